@@ -1,6 +1,6 @@
 """Long jobs that continue where they stopped, in the caller or on any `concurrent.futures.Executor`.
 
-Only the errors `JobCancelled` and `WorkerFailed` are public.
+Only the errors `JobCancelled`, `RestoreUnfinished` and `WorkerFailed` are public.
 
 A *job* is a list of *parts*: key ranges, or files. Its *ledger* stores that list with the position of each part. Its
 *work function* gets a `Turn`, a time slice for one part, and advances the part in *steps* until the turn is over:
@@ -25,11 +25,16 @@ need no channel besides the executor.
 | `parts`, `cutting` | `Part` and `Record`; key ranges as parts |
 | `ledgers` | the interface of ledgers; those in memory and in a file |
 | `stored`, `slots` | the ledger in the store, `list_jobs`, `limit_job` and `cancel_job`; what a step reads and writes |
+| `stored_kinds`, `status` | the ledgers of `once=True` and of a single call; what `list_jobs` returns |
+| `continuing` | whether a call continues, starts again or is refused |
+| `fence`, `table_notes` | steps commit only in one life of their table, and until their call ends |
 | `turns`, `dispatch` | what the work function gets; which part gets the next turn, and when |
 | `crews`, `worker` | where turns run; the code that runs in a worker process |
+| `code_digests`, `gate` | workers have the caller's code; that code suspends no request |
+| `detached` | bookkeeping after a call's deadline |
 | `summary` | a ledger that only lists a job whose positions are kept elsewhere |
 """
 
-from pytikv.jobs.errors import JobCancelled, WorkerFailed
+from pytikv.jobs.errors import JobCancelled, RestoreUnfinished, WorkerFailed
 
-__all__ = ["JobCancelled", "WorkerFailed"]
+__all__ = ["JobCancelled", "RestoreUnfinished", "WorkerFailed"]

@@ -14,8 +14,12 @@ _NAME: Final = re.compile(r"[\w.-]{1,100}")
 """A valid name for a user's job. It has no colon, so it cannot clash with the names that pytikv gives to jobs."""
 
 
-def check_name(name: object) -> None:
+def check_name(name: object, once: object = False) -> None:
     """Raise WrongType or InvalidArgument unless this is None, or can be the name of a job."""
+    if not isinstance(once, bool):
+        raise WrongType(f"once must be True or False, not {type(once).__name__}")
+    if once and name is None:
+        raise InvalidArgument("once=True needs a name, by which later calls find the job")
     if name is not None and not isinstance(name, str):
         raise WrongType(f"name must be a text, not {type(name).__name__}")
     if name is not None and not _NAME.fullmatch(name):

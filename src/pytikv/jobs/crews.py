@@ -10,17 +10,22 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import contextvars
+import functools
 import inspect
+import threading
+import time
+import uuid
 from collections.abc import AsyncIterator, Callable, Sequence
-from concurrent.futures import BrokenExecutor, Executor, Future, ThreadPoolExecutor
+from concurrent.futures import BrokenExecutor, Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from typing import Any, Final, Protocol, TypeVar
 
 from pytikv.calls.current import current_deadline
 from pytikv.calls.outcome import count_writes
 from pytikv.client.handover import blocking_client
-from pytikv.errors import DeadlineExceeded
-from pytikv.jobs import worker
+from pytikv.errors import DeadlineExceeded, TikvError
+from pytikv.jobs import detached, fence, worker
 from pytikv.jobs.errors import WorkerFailed
+from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import Part
 from pytikv.jobs.turns import Ended, Order, Turn, Work
 from pytikv.rt.caller import CallerRuntime
@@ -36,10 +41,13 @@ SILENCE_S: Final = 900.0
 _STOP_S: Final = 30.0
 _LANES: Final = 1024
 _FIRST_WIDTH: Final = 32
+_FIRST_WIDTH_WITHOUT_CANCEL: Final = 4
 
 
 class Crew(Protocol):
     """Whatever runs the turns of a job: the caller itself, or an executor."""
+
+    gate: Gate
 
     @property
     def lanes(self) -> int:
@@ -63,17 +71,31 @@ class Crew(Protocol):
 class _Caller:
     """Runs turns in the caller: several coroutines at once, or one blocking function."""
 
-    def __init__(self, rt: Runtime, clients: Sequence[Any], work: Work, jobs: int) -> None:
+    def __init__(self, rt: Runtime, clients: Sequence[Any], work: Work, jobs: int, reports: bool) -> None:
+        self.gate = Gate(rt)
+        self._reports = reports
         self._rt = rt
         self._clients = clients
         self._work = work
         self.lanes = self.width = jobs
 
     async def run(self, order: Order, report: Report) -> int:
-        turn = Turn(order, self._clients, self._rt.now, report)
+        # With asyncio, the program's code stops the whole event loop in any case.
+        if self.lanes == 1 or not self._rt.exclusive_connections:
+            return (await self._take(Turn(order, self._clients, self._rt.now, report))).units
+        async with self.gate.shared():
+            if not self._reports:
+                return (await self._take(Turn(order, self._clients, self._rt.now, report, self.gate))).units
+            # A report must wait for the gate, which `Turn.advance` cannot. So the turn has a single step.
+            ended = await self._take(Turn(order._replace(seconds=0), self._clients, self._rt.now, gate=self.gate))
+            async with self.gate.alone():
+                report(ended.part, ended.results)
+            return ended.units
+
+    async def _take(self, turn: Turn) -> Ended:
         if (running := self._work(turn)) is not None:
             await running
-        return turn.ended().units
+        return turn.ended()
 
     def stop(self) -> None:
         pass
@@ -82,7 +104,15 @@ class _Caller:
 class _Pool:
     """Submits each turn to an executor, by calling `task`."""
 
-    def __init__(self, rt: Runtime, task: Callable[[Order], Future[Ended]], writes: bool, lanes: int = _LANES) -> None:
+    def __init__(
+        self, rt: Runtime, executor: Executor, task: Callable[[Order], Future[Ended]], writes: bool, lanes: int = _LANES
+    ) -> None:
+        self.gate = Gate(rt)
+        # Dask's futures never count as running, so `cancel` succeeds although the task goes on.
+        self._can_cancel = isinstance(executor, (ThreadPoolExecutor, ProcessPoolExecutor))
+        self._call = uuid.uuid4().hex
+        self._fence = fence.NO_FENCE
+        self._has_lost_task = False
         self.lanes = lanes
         self._rt = rt
         self._task = task
@@ -96,14 +126,19 @@ class _Pool:
     def width(self) -> int:
         # An executor does not reveal its size. Allow one running and one queued turn for each worker seen so far, and
         # some more turns to reach further workers.
-        return _FIRST_WIDTH + 2 * len(self._workers)
+        # After an error, the call waits for all turns that it cannot cancel.
+        first = _FIRST_WIDTH if self._can_cancel else _FIRST_WIDTH_WITHOUT_CANCEL
+        return first + 2 * len(self._workers)
 
     async def run(self, order: Order, report: Report) -> int:
         if self._writes:
             count_writes()
+            self._fence = order.fence._replace(call=self._call)
+            order = order._replace(fence=self._fence)
         ended = await self.result(lambda: self._task(order), order.seconds)
         self._workers.add(ended.worker)
-        report(ended.part, ended.results)
+        async with self.gate.shared(), self.gate.alone():
+            report(ended.part, ended.results)
         if ended.error is not None:
             raise ended.error
         return ended.units
@@ -117,12 +152,21 @@ class _Pool:
             self._futures.add(future)
             await self._wait(future, seconds)
             self._futures.discard(future)
-            if future.cancelled():
-                raise WorkerFailed("the executor has cancelled a task of the job: call again to continue")
-            return future.result()
+            return self._outcome(future)
         except BrokenExecutor as error:
             self._is_broken = True
-            raise WorkerFailed(f"a worker has died ({error}): call again with a new executor to continue") from error
+            raise WorkerFailed(f"a worker has died ({error}), so the executor must be replaced") from error
+
+    def _outcome(self, future: Future[T]) -> T:
+        if future.cancelled():
+            self._has_lost_task = not self._can_cancel
+            raise WorkerFailed("the executor has cancelled a task of the job")
+        error = future.exception()
+        # A turn returns the errors of its work, so this one is the executor's, such as Dask's KilledWorker.
+        if isinstance(error, Exception) and not isinstance(error, (TikvError, OSError, BrokenExecutor)):
+            self._has_lost_task = True
+            raise WorkerFailed(f"the executor has given up a task ({type(error).__name__}: {error})") from error
+        return future.result()
 
     async def _wait(self, future: Future[Any], seconds: float) -> None:
         done = SharedFuture[None]()
@@ -134,7 +178,7 @@ class _Pool:
                 raise DeadlineExceeded("the deadline has passed while the job waited for its workers")
             if now >= silent_at:
                 raise WorkerFailed(
-                    f"no worker has ended a task for {now - self._heard_at:.0f} s: has the executor any?"
+                    f"no worker has ended a task for {now - self._heard_at:.0f} s, so the executor may have none"
                 )
             with contextlib.suppress(TimeoutError):
                 await self._rt.wait(done, min(silent_at, now + SILENCE_S, deadline or silent_at))
@@ -143,16 +187,32 @@ class _Pool:
     def stop(self) -> None:
         # A broken pool fails its tasks itself. In Python 3.11, a cancelled task keeps the pool from ending its
         # processes.
-        if self._is_broken:
+        if self._is_broken or not self._can_cancel:
             return
         for future in list(self._futures):
             future.cancel()
 
-    async def end(self) -> None:
-        """Cancel the turns that have not begun, and wait for the running ones."""
+    async def end(self, db: Any) -> None:
+        """Return when no turn can write any more. `db` is the job's first client."""
         self.stop()
-        if running := [future for future in self._futures if not future.done()]:
-            await self._rt.run_blocking(concurrent.futures.wait, running, _STOP_S)
+        running = [future for future in self._futures if not future.done()]
+        if not running and not self._has_lost_task:
+            return
+        revoked = None
+        if self._fence.scope is not None:
+            revoked = threading.Event()
+            detached.start_detached(self._rt, functools.partial(self._fence.revoke, db), revoked.set)
+        # After Ctrl-C, a blocking call gets only a second for its awaits, so this must be the last one.
+        await self._rt.run_blocking(self._outwait, running, revoked)
+
+    def _outwait(self, running: list[Future[Any]], revoked: threading.Event | None) -> None:
+        _, left = concurrent.futures.wait(running, _STOP_S)
+        if revoked is not None:
+            revoked.wait(2 * detached.TIMEOUT_S)
+            if left or self._has_lost_task:
+                time.sleep(fence.LEASE_S)
+        for future in () if self._is_broken else left:
+            future.cancel()
 
 
 def shares_memory(executor: Executor | None) -> bool:
@@ -164,14 +224,22 @@ def shares_memory(executor: Executor | None) -> bool:
 
 @contextlib.asynccontextmanager
 async def hired(
-    rt: Runtime, clients: Sequence[Any], work: Work, executor: Executor | None, jobs: int, *, writes: bool
+    rt: Runtime,
+    clients: Sequence[Any],
+    work: Work,
+    executor: Executor | None,
+    jobs: int,
+    *,
+    writes: bool,
+    reports: bool = False,
 ) -> AsyncIterator[Crew]:
-    """Provide the `Crew` that runs a job's turns. No turn runs after the block.
+    """Provide the `Crew` that runs a job's turns. No turn writes after the block.
 
-    Raises InvalidArgument if the workers cannot load the work function or cannot connect.
+    `reports`: the reports of progress call the program's code. Raises InvalidArgument if the workers cannot load the
+    work function or cannot connect.
     """
     if executor is None and (jobs == 1 or inspect.iscoroutinefunction(work)):
-        yield _Caller(rt, clients, work, jobs)
+        yield _Caller(rt, clients, work, jobs, reports)
         return
     async with contextlib.AsyncExitStack() as stack:
         lanes = _LANES
@@ -180,13 +248,13 @@ async def hired(
             executor = stack.enter_context(ThreadPoolExecutor(jobs, "pytikv-job"))
         if shares_memory(executor):
             shared = [await rt.run_blocking(stack.enter_context, blocking_client(one)) for one in clients]
-            pool = _Pool(rt, _in_thread(executor, shared, work), writes, lanes)
-            stack.push_async_callback(pool.end)
+            pool = _Pool(rt, executor, _in_thread(executor, shared, work), writes, lanes)
+            stack.push_async_callback(pool.end, clients[0])
         else:
             parcel = worker.pack(executor, clients, work)
             stack.callback(worker.release, parcel)
-            pool = _Pool(rt, _in_process(executor, parcel), writes)
-            stack.push_async_callback(pool.end)
+            pool = _Pool(rt, executor, _in_process(executor, parcel), writes)
+            stack.push_async_callback(pool.end, clients[0])
             submit = executor.submit
             await pool.result(lambda: submit(worker.try_parcel, parcel), 0)
         yield pool

@@ -201,7 +201,8 @@ class Dispatch:
                 _, number = heapq.heappop(self._waiting)
                 self._running += 1
                 part, slot = self._tally.parts[number], self._ledger.slot(number)
-                return Order(part, slot, self._record.ts, self._budget.grant(now), self._turn_s, self._record.rate)
+                record, allowance = self._record, self._budget.grant(now)
+                return Order(part, slot, record.ts, allowance, self._turn_s, record.rate, self._ledger.fence)
             else:
                 wake_at = min(self._budget.free_at, self._poll_at) if has_room else self._poll_at
                 with contextlib.suppress(TimeoutError):
@@ -209,7 +210,8 @@ class Dispatch:
         return None
 
     async def _poll(self) -> None:
-        record = await self._ledger.poll(self._record)
+        async with self._crew.gate.shared():
+            record = await self._ledger.poll(self._record)
         if record.rate != self._record.rate:
             self._budget.limit(record.rate, self._rt.now())
         self._record = record

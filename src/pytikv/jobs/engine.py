@@ -11,18 +11,23 @@ from typing import Any, Final
 from pytikv.client.arguments import check_count
 from pytikv.client.handover import runtime_of_client
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
+from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, new_owner
 from pytikv.jobs.arguments import MAX_JOBS, check_executor, check_rate
 from pytikv.jobs.crews import Crew, hired
 from pytikv.jobs.dispatch import Dispatch, Tally
-from pytikv.jobs.errors import JobFinished
-from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
+from pytikv.jobs.errors import JobCancelled, JobFinished, WorkerFailed
+from pytikv.jobs.ledgers import Ledger, MemoryLedger, State, terms_of
 from pytikv.jobs.parts import Part, Record
 from pytikv.jobs.turns import Work
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 
 TURN_S: Final = 1.0
+_NOT_REPEATABLE: Final = (
+    "The job has no name, so another call would start at the first row and change some rows twice, unless its "
+    "conditions or its function leave out the rows that are done"
+)
 
 
 @dataclasses.dataclass
@@ -83,14 +88,14 @@ class Job:
         check_executor(self.executor)
         check_count("jobs", self.jobs, low=1, high=MAX_JOBS)
         check_rate(self.rate, self.ledger.label.unit)
-        self.record = Record(self.ledger.label, self.ledger.identity, ts=self.ts, notes=self.notes)
+        self.record = terms_of(self.ledger)._replace(ts=self.ts, notes=self.notes, barrier=new_owner(self.ts))
 
     async def run(self) -> list[Part] | None:
         """Do the job with the runtime of its first client. Return its parts, or None if another caller has finished it.
 
         After an error or a cancellation, the finished steps stay, and no turn is still running. Raises the first error
-        of a part, JobCancelled, WorkerFailed, and InvalidArgument before anything is written if the workers cannot do
-        the work.
+        of a part, JobCancelled, RestoreUnfinished, WorkerFailed, and InvalidArgument before anything is written if the
+        workers cannot do the work.
         """
         return await self._run(runtime_of_client(self.clients[0]))
 
@@ -105,27 +110,56 @@ class Job:
             return rt.run(self._run(rt))
 
     async def _run(self, rt: Runtime) -> list[Part] | None:
+        try:
+            return await self._run_and_close(rt)
+        except JobFinished:
+            if not self.ledger.is_repeatable:
+                raise JobCancelled(
+                    "the job has stopped, because its table was dropped or it paused for a day"
+                ) from None
+            return None
+        except (Exception, KeyboardInterrupt, rt.Cancelled) as error:
+            if isinstance(error, WorkerFailed):
+                self._advise(error)
+            await self.ledger.abandon()
+            raise
+
+    def _advise(self, error: WorkerFailed) -> None:
+        if not self.ledger.is_repeatable:
+            error.retryable = False
+            error.args = (f"{error}. {_NOT_REPEATABLE}",)
+        elif error.retryable:
+            error.args = (f"{error}: call again to finish the job",)
+
+    async def _run_and_close(self, rt: Runtime) -> list[Part]:
+        found = await self.ledger.load()
+        if found is not None:
+            self.record = found.record._replace(life=self.record.life, options=self.record.options)
+            self.is_continued = True
         async with contextlib.AsyncExitStack() as stack:
-            crew = hired(rt, self.clients, self.work, self.executor, self.jobs, writes=self.writes)
-            found = await self.ledger.load()
-            if found is not None:
-                self.record, self.is_continued = found.record, True
-            barrier = None
-            if self.reads_from is not None:
-                is_kept = type(self.ledger) is not MemoryLedger
-                barrier = AsyncHeldBarrier(self.reads_from, self.record.label.kind, self.record.ts, resumable=is_kept)
-                self.record = self.record._replace(ts=int(await stack.enter_async_context(barrier)))
-            try:
-                async with crew as hands:
-                    parts = await self._do_parts(rt, hands, await self._begin(found))
-                if barrier is not None:
-                    await barrier.check()
-                if self.finish is not None:
-                    await self.finish(parts)
-            except JobFinished:
-                return None
+            barrier = await self._hold_barrier(stack)
+            reports = self.on_progress is not None
+            crew = hired(rt, self.clients, self.work, self.executor, self.jobs, writes=self.writes, reports=reports)
+            async with crew as hands:
+                parts = await self._do_parts(rt, hands, await self._begin(found))
+            if barrier is not None:
+                await barrier.check()
+            if self.ledger.fence.scope is not None:
+                await self.ledger.fence.check(backend_of(self.clients[0]), self.record.ts)
+            if self.finish is not None:
+                await self.finish(parts)
             await self.ledger.close()
         return parts
+
+    async def _hold_barrier(self, stack: contextlib.AsyncExitStack) -> AsyncHeldBarrier | None:
+        if self.reads_from is None:
+            return None
+        record, is_kept = self.record, type(self.ledger) is not MemoryLedger
+        barrier = AsyncHeldBarrier(
+            self.reads_from, record.label.kind, record.ts, resumable=is_kept, owner=record.barrier
+        )
+        self.record = record._replace(ts=int(await stack.enter_async_context(barrier)))
+        return barrier
 
     async def _begin(self, found: State | None) -> State:
         parts = await self.plan() if found is None else found.parts

@@ -6,11 +6,15 @@ from pytikv.errors import TikvError
 
 
 class JobCancelled(TikvError):
-    """Another program has cancelled the job, or has restarted it. What its finished steps have written stays."""
+    """Another program has cancelled or restarted the job, or has restored or emptied its table."""
+
+
+class RestoreUnfinished(TikvError):
+    """A job has not begun or has stopped, because a restore or a copy into its table is unfinished."""
 
 
 class WorkerFailed(TikvError):
-    """A worker has died or does not respond, or its error cannot be sent. Call again to continue the job."""
+    """A worker has died or does not respond, or its error cannot be sent. If `retryable`, call again."""
 
     retryable = True
 

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Mapping
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from pytikv.errors import InvalidArgument
+from pytikv.jobs.continuing import Restart, reason_to_restart
+from pytikv.jobs.fence import NO_FENCE, Fence
 from pytikv.jobs.parts import Label, Part, Record
 from pytikv.jobs.slots import Slot
+
+FORMAT: Final = 1
+"""The format of progress files. Those of pytikv 0.4 have no number."""
 
 
 class State(NamedTuple):
@@ -24,6 +30,12 @@ class Ledger(Protocol):
 
     label: Label
     identity: str
+    options: Mapping[str, str] | None
+    """See `Record.options`."""
+    fence: Fence
+    """The table of the job, with the life to which the positions of this call belong."""
+    is_repeatable: bool
+    """Whether it does no harm to repeat a call that has failed."""
 
     async def load(self) -> State | None:
         """Return the unfinished job that this call continues, or None. May refuse to replace another job."""
@@ -56,11 +68,24 @@ class Ledger(Protocol):
         """Forget the job, because it is finished."""
         ...
 
+    async def abandon(self) -> None:
+        """Clean up after a call that has failed. Raises no error of the store."""
+        ...
+
+
+def terms_of(ledger: Ledger) -> Record:
+    """Return the record that a new job would have."""
+    return Record(ledger.label, ledger.identity, life=ledger.fence.life, options=ledger.options)
+
 
 class MemoryLedger:
     """Keeps nothing, so an interrupted job starts again. A base for the ledgers that only one caller uses."""
 
-    def __init__(self, label: Label, identity: str = "") -> None:
+    options: Mapping[str, str] | None = None
+    is_repeatable = True
+
+    def __init__(self, label: Label, identity: str = "", fence: Fence = NO_FENCE) -> None:
+        self.fence = fence
         self.label = label
         self.identity = identity
 
@@ -90,6 +115,9 @@ class MemoryLedger:
     async def close(self) -> None:
         """See `Ledger.close`."""
 
+    async def abandon(self) -> None:
+        """See `Ledger.abandon`."""
+
 
 class FileLedger(MemoryLedger):
     """Keeps a job in a local file of JSON lines: the record, and then a line for each change of a part.
@@ -99,8 +127,8 @@ class FileLedger(MemoryLedger):
     another identity, and OSError.
     """
 
-    def __init__(self, path: str | Path, label: Label, identity: str) -> None:
-        super().__init__(label, identity)
+    def __init__(self, path: str | Path, label: Label, identity: str, fence: Fence = NO_FENCE) -> None:
+        super().__init__(label, identity, fence)
         self._path = Path(path)
 
     def read(self) -> State | None:
@@ -111,24 +139,28 @@ class FileLedger(MemoryLedger):
         except FileNotFoundError:
             return None
         try:
-            record = Record.from_json(json.loads(lines[0]))
-            parts = {part.number: part for part in map(Part.from_json, map(json.loads, lines[1:]))}
-        except (ValueError, TypeError, LookupError):
+            first = json.loads(lines[0])
+            if first.get("format", FORMAT) == FORMAT:
+                parts = {part.number: part for part in map(Part.from_json, map(json.loads, lines[1:]))}
+                return State(Record.from_json(first), [parts[number] for number in sorted(parts)])
+        except (ValueError, TypeError, LookupError, AttributeError):
             raise InvalidArgument(f"{self._path} is not the file of a job: delete it, or choose another") from None
-        return State(record, [parts[number] for number in sorted(parts)])
+        raise InvalidArgument(
+            f"{self._path} has format {first['format']}, and this version of pytikv reads format {FORMAT}: continue "
+            "with the version that wrote the file, or delete it to start again"
+        )
 
     async def load(self) -> State | None:
         """See `Ledger.load`."""
         state = self.read()
         if state is None:
             return None
-        record = state.record
-        if (record.label.kind, record.identity) != (self.label.kind, self.identity):
-            raise InvalidArgument(
-                f"{self._path} belongs to an unfinished {record.label.kind} of {record.label.subject} with other "
-                "arguments or data: repeat that call, or delete the file to start again"
-            )
-        return state
+        restart = Restart("repeat that call, or delete the file to start again", with_other_identity=False)
+        return None if self._reason_to_restart(state.record, restart) else state
+
+    def _reason_to_restart(self, record: Record, restart: Restart) -> str:
+        what = f"{self._path} belongs to an unfinished {record.label.kind} of {record.label.subject}"
+        return reason_to_restart(record, terms_of(self), restart, what)
 
     async def begin(self, state: State, found: State | None) -> State:
         """See `Ledger.begin`."""
@@ -139,7 +171,7 @@ class FileLedger(MemoryLedger):
         """Replace the file."""
         draft = self._path.with_name(self._path.name + ".new")
         with draft.open("w", encoding="utf-8") as file:
-            file.write(json.dumps(state.record.to_json()) + "\n")
+            file.write(json.dumps({**state.record.to_json(), "format": FORMAT}) + "\n")
             file.writelines(json.dumps(part.to_json()) + "\n" for part in state.parts)
             file.flush()
             os.fsync(file.fileno())

@@ -80,6 +80,20 @@ class Label(NamedTuple):
     table: str = ""
 
 
+class Life(NamedTuple):
+    """Tells the contents of a table from those that were replaced; see `fence`.
+
+    Attributes:
+        restored: The timestamp of the last restore or copy into the table, or 0.
+        emptied: The timestamp of its last truncation or drop, or 0.
+        store: The cluster and the keyspace.
+    """
+
+    restored: int = 0
+    emptied: int = 0
+    store: str = ""
+
+
 class Record(NamedTuple):
     """What a ledger keeps besides the parts.
 
@@ -92,7 +106,11 @@ class Record(NamedTuple):
         notes: Whatever else the job must remember, as values of JSON.
         is_cancelled: Whether the job was cancelled. It then has no parts.
         resumed_ts: In the store, the timestamp at which the latest call began.
-        resumed_units: The units that were done by then.
+        resumed_units: The units that were done by then, or by the end of the job.
+        is_finished: Whether the job has finished. Only a job with `once` still has a record then.
+        life: The life of the table to which the positions belong. None: unknown.
+        options: The reprs of the options that give the rows their meaning, except those that are None. None: unknown.
+        barrier: The owner of the GC barrier at `ts`.
     """
 
     label: Label
@@ -104,16 +122,29 @@ class Record(NamedTuple):
     is_cancelled: bool = False
     resumed_ts: int = 0
     resumed_units: int = 0
+    is_finished: bool = False
+    life: Life | None = None
+    options: Mapping[str, str] | None = None
+    barrier: str = ""
+
+    @property
+    def state(self) -> str:
+        """One of "unfinished", "finished" and "cancelled"."""
+        if self.is_cancelled:
+            return "cancelled"
+        return "finished" if self.is_finished else "unfinished"
 
     def to_json(self) -> dict[str, Any]:
         """Return the record as values of JSON."""
-        return {**self._asdict(), "label": self.label._asdict()}
+        return {**self._asdict(), "label": self.label._asdict(), "life": self.life and self.life._asdict()}
 
     @staticmethod
     def from_json(held: Mapping[str, Any]) -> Record:
         """Undo `to_json`. Members of later versions are ignored."""
         known = {name: held[name] for name in Record._fields if name in held}
         known["label"] = Label(**{name: held["label"][name] for name in Label._fields})
+        if known.get("life") is not None:
+            known["life"] = Life(**{name: held["life"][name] for name in Life._fields})
         return Record(**known)
 
 

@@ -2,30 +2,27 @@
 
 A step reads its part and writes it in the transaction of its work (`Slot`). So no work is lost or done twice, and two
 workers that get the same part conflict. Nobody needs a lease.
-
-The keys are among the reserved ones, which backups and copies leave out.
 """
 
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 
-from pytikv.client.txn.for_tables.access import Reader, backend_of, snapshot_at, write_all
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, snapshot_at, write_all
 from pytikv.client.txn.reads.restores import RESERVED_PREFIX
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import StorageError, format_key
+from pytikv.errors import CommitUndetermined, StorageError, format_key
 from pytikv.jobs.errors import JobCancelled, JobFinished
 from pytikv.jobs.parts import Part, Record
 
 T = TypeVar("T")
 
-# These keys sort after the markers and records of restores, so catalog changes and leases do not scan over them.
-RECORDS: Final = RESERVED_PREFIX + b"running/job/"
-_PARTS: Final = RESERVED_PREFIX + b"running/part/"
-_ATTACHMENTS: Final = RESERVED_PREFIX + b"running/attachment/"
+LOST_COMMITS: Final = 20
 _ATTACHMENTS_IN_PAGE: Final = 16
 _NO_MARKER: Final[Mapping[str, Any]] = {"operation": "job", "source": "", "spans": [], "identity": ""}
 """Added to every stored value. A restore reads each reserved key as a marker, and one without spans blocks nothing."""
@@ -48,47 +45,100 @@ def decode(key: bytes, value: bytes, read: Callable[[Mapping[str, Any]], T]) -> 
         raise StorageError(f"the reserved key {format_key(key)} does not belong to a job: delete it") from None
 
 
-def record_key(name: str) -> bytes:
-    """Return the key of a job's record."""
-    return RECORDS + name.encode()
+async def change(db: AsyncTransactionClient, edit: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    """Commit a change that is safe to repeat. It takes locks, because the steps of a job write all the time."""
+    for _ in range(LOST_COMMITS):
+        with contextlib.suppress(CommitUndetermined):
+            return await run_own(db, edit, isolation="SI", pessimistic=True)
+    return await run_own(db, edit, isolation="SI", pessimistic=True)
 
 
-def parts_head(run: int) -> bytes:
-    """Return the prefix of the keys of a job's parts."""
-    return _PARTS + b"%016x/" % run
+class Directory(NamedTuple):
+    """The keys that hold some jobs: `RESERVED`, or those of one table for its jobs with `once`.
+
+    Attributes:
+        head: The first bytes of these keys.
+        base: The first bytes of the table's rows. Stored parts lack them, so they also fit a copy with another name.
+        table: The `Label.table` of that table.
+    """
+
+    head: bytes
+    base: bytes = b""
+    table: str = ""
+
+    def record_key(self, name: str) -> bytes:
+        """Return the key of a job's record."""
+        return self.head + b"job/" + name.encode()
+
+    def parts_head(self, run: int) -> bytes:
+        """Return the prefix of the keys of a job's parts."""
+        return self.head + b"part/%016x/" % run
+
+    def attachments_head(self, run: int) -> bytes:
+        """Return the prefix of the keys of a job's attachments."""
+        return self.head + b"attachment/%016x/" % run
+
+    def encode_part(self, part: Part) -> bytes:
+        """Return the value to store."""
+        return encode(_with_keys(part, lambda key: key[len(self.base) :]))
+
+    def decode_part(self, key: bytes, value: bytes) -> Part:
+        """Undo `encode_part`."""
+        return _with_keys(decode(key, value, Part.from_json), lambda rest: self.base + rest)
+
+    def _decode_record(self, key: bytes, value: bytes) -> Record:
+        record = decode(key, value, Record.from_json)
+        return record._replace(label=record.label._replace(table=self.table or record.label.table))
+
+    async def read_record(self, txn: Reader, name: str) -> Record | None:
+        """Return the record of a job, if there is one."""
+        value = await txn.get(self.record_key(name))
+        return None if value is None else self._decode_record(self.record_key(name), value)
+
+    async def lock_record(self, txn: AsyncTransaction, name: str) -> Record | None:
+        """Like `read_record`, with a lock."""
+        value = await txn.get_for_update(self.record_key(name))
+        return None if value is None else self._decode_record(self.record_key(name), value)
+
+    async def read_records(self, txn: Reader) -> list[Record]:
+        """Return all records, in the order of their names."""
+        return [self._decode_record(key, value) async for key, value in txn.scan_prefix(self.record_key(""))]
+
+    async def read_parts(self, txn: Reader, run: int) -> list[Part]:
+        """Return the parts of a job, in the order of their numbers."""
+        return [self.decode_part(key, value) async for key, value in txn.scan_prefix(self.parts_head(run))]
+
+    def still_running(self, record: Record | None, name: str, run: int) -> Record:
+        """Return the stored record of a job. Raises JobFinished or JobCancelled if the job has ended."""
+        if record is None and self.table:
+            raise JobCancelled(f"job {name!r} was cancelled and forgotten, or its table was dropped")
+        if record is None or record.is_finished:
+            raise JobFinished(name)
+        if record.is_cancelled:
+            cause = f", because {record.notes['cause']}" if "cause" in record.notes else ""
+            text = f"job {name!r} was cancelled{cause}: the work of its finished steps stays"
+            if self.table:
+                text += f". To run it again from the first row, free its name with `pytikv jobs forget {name}`"
+            raise JobCancelled(text)
+        if record.run != run:
+            raise JobCancelled(f"job {name!r} was ended and begun anew by another program")
+        return record
 
 
-def attachments_head(run: int) -> bytes:
-    """Return the prefix of the keys of a job's attachments."""
-    return _ATTACHMENTS + b"%016x/" % run
+# These keys sort after the markers and records of restores, so catalog changes and leases do not scan over them.
+RESERVED: Final = Directory(RESERVED_PREFIX + b"running/")
+"""The directory of all other jobs. Backups and copies leave it out."""
+
+
+def _with_keys(part: Part, convert: Callable[[bytes], bytes]) -> Part:
+    position = None if part.position is None else convert(part.position)
+    return part._replace(start=convert(part.start), end=convert(part.end), position=position)
 
 
 async def read_attachments(txn: Reader, run: int) -> AsyncIterator[bytes]:
     """Yield what `Slot.attach` has stored for a job, in the order of the parts and then of the names."""
-    async for key, value in txn.scan_prefix(attachments_head(run), batch_size=_ATTACHMENTS_IN_PAGE):
+    async for key, value in txn.scan_prefix(RESERVED.attachments_head(run), batch_size=_ATTACHMENTS_IN_PAGE):
         yield decode(key, value, lambda held: base64.b64decode(held["data"]))
-
-
-async def read_record(txn: Reader, name: str) -> Record | None:
-    """Return the record of a job, if there is one."""
-    value = await txn.get(record_key(name))
-    return None if value is None else decode(record_key(name), value, Record.from_json)
-
-
-async def read_parts(txn: Reader, run: int) -> list[Part]:
-    """Return the parts of a job, in the order of their numbers."""
-    return [decode(key, value, Part.from_json) async for key, value in txn.scan_prefix(parts_head(run))]
-
-
-def still_running(record: Record | None, name: str, run: int) -> Record:
-    """Return the stored record of a job. Raises JobFinished or JobCancelled if the job has ended."""
-    if record is None:
-        raise JobFinished(name)
-    if record.is_cancelled:
-        raise JobCancelled(f"job {name!r} was cancelled: the work of its finished steps stays")
-    if record.run != run:
-        raise JobCancelled(f"job {name!r} was ended and begun anew by another program")
-    return record
 
 
 class Slot(NamedTuple):
@@ -100,34 +150,38 @@ class Slot(NamedTuple):
     name: str
     run: int
     number: int
+    directory: Directory = RESERVED
 
     @property
     def key(self) -> bytes:
         """The key of the part."""
-        return parts_head(self.run) + b"%08x" % self.number
+        return self.directory.parts_head(self.run) + b"%08x" % self.number
 
     async def read(self, txn: AsyncTransaction) -> Part:
         """Return the part, which another worker may have advanced, finished or shortened. Raises JobCancelled."""
         value = await (txn.get_for_update(self.key) if txn.is_pessimistic else txn.get(self.key))
         if value is not None:
-            return decode(self.key, value, Part.from_json)
-        still_running(await read_record(snapshot_at(backend_of(txn), None), self.name), self.name, self.run)
+            return self.directory.decode_part(self.key, value)
+        await self._read_record(snapshot_at(backend_of(txn), None))
         raise JobCancelled(f"job {self.name!r} has lost a part: cancel it with `pytikv jobs cancel`, and start again")
 
     async def write(self, txn: AsyncTransaction, part: Part) -> None:
         """Write the part in a transaction, with the transaction's start as its `updated_ts`."""
-        await write_all(txn, {self.key: encode(part._replace(updated_ts=int(txn.start_ts)))})
+        await write_all(txn, {self.key: self.directory.encode_part(part._replace(updated_ts=int(txn.start_ts)))})
 
     async def attach(self, txn: AsyncTransaction, name: bytes, data: bytes) -> None:
         """Store up to a megabyte that only a continued job reads. Call `write` in the same transaction."""
-        key = attachments_head(self.run) + b"%08x/" % self.number + name
+        key = self.directory.attachments_head(self.run) + b"%08x/" % self.number + name
         await write_all(txn, {key: _value_of({"data": base64.b64encode(data).decode()})})
 
     async def read_notes(self, txn: Reader) -> Mapping[str, Any]:
         """Return the notes of the whole job. Raises JobCancelled, JobFinished."""
-        return still_running(await read_record(txn, self.name), self.name, self.run).notes
+        return (await self._read_record(txn)).notes
 
     async def write_notes(self, txn: AsyncTransaction, notes: Mapping[str, Any]) -> None:
         """Replace the notes of the whole job. The steps of different parts then conflict, so do this rarely."""
-        record = still_running(await read_record(txn, self.name), self.name, self.run)
-        await write_all(txn, {record_key(self.name): encode(record._replace(notes=notes))})
+        record = await self._read_record(txn)
+        await write_all(txn, {self.directory.record_key(self.name): encode(record._replace(notes=notes))})
+
+    async def _read_record(self, txn: Reader) -> Record:
+        return self.directory.still_running(await self.directory.read_record(txn, self.name), self.name, self.run)

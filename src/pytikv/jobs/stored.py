@@ -1,7 +1,7 @@
 """The ledger in the store, and the calls that list, limit and cancel the jobs there. `slots` has the keys.
 
 A finished job leaves no keys. A cancelled job keeps its record, without parts, so that its callers can tell it from a
-job that another caller has finished.
+job that another caller has finished. `stored_kinds` has the exceptions.
 """
 
 from __future__ import annotations
@@ -9,288 +9,270 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
-from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple, TypeVar
+from collections.abc import Callable, Iterable
+from typing import Final
 
+from pytikv.calls.outcome import uncounted
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, snapshot_at, write_all
+from pytikv.client.txn.for_tables.access import backend_of, run_own, snapshot_at, write_all
+from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError
 from pytikv.jobs.arguments import check_rate
-from pytikv.jobs.ledgers import State
-from pytikv.jobs.parts import Label, Part, Record, totals, units_left
-from pytikv.jobs.slots import (
-    RECORDS,
-    Slot,
-    attachments_head,
-    decode,
-    encode,
-    parts_head,
-    read_parts,
-    read_record,
-    record_key,
-    still_running,
-)
-from pytikv.types import Timestamp
-
-T = TypeVar("T")
-
-_LOST_COMMITS: Final = 20
+from pytikv.jobs.continuing import Restart, reason_to_restart
+from pytikv.jobs.errors import RestoreUnfinished
+from pytikv.jobs.fence import NO_FENCE, Fence
+from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
+from pytikv.jobs.parts import Label, Part, Record, totals
+from pytikv.jobs.slots import LOST_COMMITS, RESERVED, Directory, Slot, change, encode
+from pytikv.jobs.status import JobStatus, status_of
+from pytikv.jobs.table_notes import noted_directories
 
 logger: Final = logging.getLogger("pytikv")
 
 
-async def _delete_parts(txn: AsyncTransaction, run: int) -> None:
+async def _delete_parts(txn: AsyncTransaction, directory: Directory, run: int) -> None:
     # The parts go first, because no step can add an attachment once its part is locked.
-    for head in (parts_head(run), attachments_head(run)):
+    for head in (directory.parts_head(run), directory.attachments_head(run)):
         # A lock may have waited for another program, which wrote keys after this transaction began.
         newest = snapshot_at(backend_of(txn), None)
         await txn.batch_delete([key async for key, _ in newest.scan_prefix(head, keys_only=True)])
 
 
-async def _change(db: AsyncTransactionClient, edit: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
-    """Commit a change that is safe to repeat. It takes locks, because the steps of a job write all the time."""
-    for _ in range(_LOST_COMMITS):
-        with contextlib.suppress(CommitUndetermined):
-            return await run_own(db, edit, isolation="SI", pessimistic=True)
-    return await run_own(db, edit, isolation="SI", pessimistic=True)
+async def end_job(txn: AsyncTransaction, directory: Directory, record: Record) -> None:
+    """Store the locked record of a job that is finished or cancelled, and delete its parts."""
+    await _delete_parts(txn, directory, record.run)
+    parts = await directory.read_parts(snapshot_at(backend_of(txn), None), record.run)
+    record = record._replace(resumed_ts=int(txn.start_ts), resumed_units=totals(parts)[record.label.unit])
+    await txn.put(directory.record_key(record.label.name), encode(record))
 
 
-async def _lock_record(txn: AsyncTransaction, name: str) -> Record | None:
-    value = await txn.get_for_update(record_key(name))
-    return None if value is None else decode(record_key(name), value, Record.from_json)
-
-
-class StoreLedger:
+class StoreLedger(MemoryLedger):
     """Keeps a job in a store, under the name of its label.
 
-    If a stored job has that name and another `identity`, it is discarded if `replaces` is set. Otherwise the call
+    If the stored job of that name cannot be continued, `restart` says whether it is discarded. By default, the call
     raises InvalidArgument.
     """
 
-    def __init__(self, db: AsyncTransactionClient, label: Label, identity: str, *, replaces: bool = False) -> None:
-        self.label = label
-        self.identity = identity
+    def __init__(
+        self,
+        db: AsyncTransactionClient,
+        label: Label,
+        identity: str,
+        *,
+        fence: Fence = NO_FENCE,
+        restart: Restart | None = None,
+    ) -> None:
+        super().__init__(label, identity, fence)
+        advice = (
+            "only the same call on the same data continues it. Choose another name, or give the job up with "
+            f"`pytikv jobs cancel {label.name}`. Either way, the next call also works on the rows that are done"
+        )
+        self._restart = restart or Restart(advice, in_new_life=False, with_other_identity=False)
         self._db = db
-        self._replaces = replaces
+        self._directory = RESERVED
         self._run = 0
+        self.discarded: tuple[Record, str] | None = None
+        """The job that this call cannot continue, and why."""
 
     async def load(self) -> State | None:
         """See `Ledger.load`."""
         snapshot = snapshot_at(backend_of(self._db), None)
-        record = await read_record(snapshot, self.label.name)
+        record = await self._directory.read_record(snapshot, self.label.name)
         if record is None or not self._continues(record):
             return None
-        return State(record, await read_parts(snapshot, record.run))
+        return State(record, await self._directory.read_parts(snapshot, record.run))
 
     def _continues(self, record: Record) -> bool:
         if record.is_cancelled:
+            self.discarded = record, record.notes.get("cause", "it was cancelled")
             return False
-        if record.identity != self.identity and not self._replaces:
-            name = self.label.name
-            raise InvalidArgument(
-                f"job {name!r} is unfinished, and had other arguments or data: repeat that call, choose another name, "
-                f"or give it up with `pytikv jobs cancel {name}`"
-            )
-        return record.identity == self.identity
+        reason = reason_to_restart(record, terms_of(self), self._restart, f"job {self.label.name!r} is unfinished")
+        if reason and self.discarded is None:
+            logger.warning("job %r starts again, because %s", self.label.name, reason)
+            self.discarded = record, reason
+        return not reason
 
     async def begin(self, state: State, found: State | None) -> State:
         """See `Ledger.begin`."""
-        name = self.label.name
-
-        async def enter(txn: AsyncTransaction) -> State:
-            stored = await _lock_record(txn, name)
-            if found is not None:
-                stored = still_running(stored, name, found.record.run)
-            if stored is not None and self._continues(stored):
-                record = stored._replace(rate=state.record.rate)
-                parts = await read_parts(snapshot_at(backend_of(txn), None), stored.run)
-                if found is not None and len(found.parts) == len(parts) < len(state.parts):
-                    parts = await self._recut(txn, stored.run, found.parts, state.parts) or parts
-            else:
-                if stored is not None:
-                    await _delete_parts(txn, stored.run)
-                record, parts = state.record._replace(run=int(txn.start_ts)), state.parts
-                await write_all(txn, {Slot(name, record.run, part.number).key: encode(part) for part in parts})
-            record = record._replace(resumed_ts=int(txn.start_ts), resumed_units=totals(parts)[self.label.unit])
-            await txn.put(record_key(name), encode(record))
-            return State(record, parts)
-
-        begun = await _change(self._db, enter)
+        # The job's own keys are no data, so they do not count for the outcome of an error.
+        begun = await uncounted(change(self._db, functools.partial(self._enter, state, found)))
         self._run = begun.record.run
         return begun
+
+    async def _enter(self, state: State, found: State | None, txn: AsyncTransaction) -> State:
+        name, directory = self.label.name, self._directory
+        stored = await directory.lock_record(txn, name)
+        await self.fence.check(backend_of(txn))
+        if found is not None:
+            stored = directory.still_running(stored, name, found.record.run)
+        if stored is not None and self._continues(stored):
+            record = stored._replace(rate=state.record.rate, life=self.fence.life, options=self.options)
+            parts = await directory.read_parts(snapshot_at(backend_of(txn), None), stored.run)
+            if found is not None and len(found.parts) == len(parts) < len(state.parts):
+                parts = await self._recut(txn, stored.run, found.parts, state.parts) or parts
+        else:
+            if stored is not None:
+                await _delete_parts(txn, directory, stored.run)
+            record, parts = state.record._replace(run=int(txn.start_ts)), state.parts
+            await self._write_parts(txn, record.run, parts)
+        record = record._replace(resumed_ts=int(txn.start_ts), resumed_units=totals(parts)[self.label.unit])
+        await txn.put(directory.record_key(name), encode(record))
+        return State(record, parts)
+
+    async def _write_parts(self, txn: AsyncTransaction, run: int, parts: list[Part]) -> None:
+        name, directory = self.label.name, self._directory
+        await write_all(txn, {Slot(name, run, one.number, directory).key: directory.encode_part(one) for one in parts})
 
     async def _recut(self, txn: AsyncTransaction, run: int, old: list[Part], new: list[Part]) -> list[Part] | None:
         """Store parts that were cut smaller, and return them. Return None if a worker has advanced one meanwhile."""
         changed = [part for part in new if part.number >= len(old) or part != old[part.number]]
-        slots = {part.number: Slot(self.label.name, run, part.number) for part in changed}
+        slots = {part.number: Slot(self.label.name, run, part.number, self._directory) for part in changed}
         for number, slot in slots.items():
             if number < len(old) and await slot.read(txn) != old[number]:
                 return None
-        await write_all(txn, {slots[part.number].key: encode(part) for part in changed})
+        await self._write_parts(txn, run, changed)
         return new
 
     def slot(self, number: int) -> Slot:
         """See `Ledger.slot`."""
-        return Slot(self.label.name, self._run, number)
-
-    def note(self, part: Part) -> None:
-        """See `Ledger.note`: the step has stored it."""
+        return Slot(self.label.name, self._run, number, self._directory)
 
     async def poll(self, record: Record) -> Record:
         """See `Ledger.poll`."""
-        stored = await read_record(snapshot_at(backend_of(self._db), None), self.label.name)
-        return still_running(stored, self.label.name, self._run)
+        stored = await self._directory.read_record(snapshot_at(backend_of(self._db), None), self.label.name)
+        return self._directory.still_running(stored, self.label.name, self._run)
 
     async def confirm(self, parts: list[Part]) -> list[Part]:
         """See `Ledger.confirm`."""
         snapshot = snapshot_at(backend_of(self._db), None)
-        still_running(await read_record(snapshot, self.label.name), self.label.name, self._run)
-        return await read_parts(snapshot, self._run)
+        stored = await self._directory.read_record(snapshot, self.label.name)
+        self._directory.still_running(stored, self.label.name, self._run)
+        return await self._directory.read_parts(snapshot, self._run)
 
     async def close(self) -> None:
         """See `Ledger.close`. After an error the job is still stored, so a repeated call does no work twice."""
         name = self.label.name
-        forget = functools.partial(_forget, name, self._run)
-        with contextlib.suppress(CommitUndetermined):
-            await run_own(self._db, forget, isolation="SI", pessimistic=True)
-            return
-        try:
-            await _change(self._db, forget)
-        except TikvError as error:
-            # The job may be gone. An error would make the program call again, which would then repeat all the work.
-            logger.warning(
-                "job %r has finished, but may still be stored (%s). If `pytikv jobs ls` lists it, cancel it, or the "
-                "next call with its name will do nothing",
-                name,
-                error,
-            )
+        for attempt in range(LOST_COMMITS):
+            try:
+                await run_own(self._db, functools.partial(_forget, name, self._run), isolation="SI", pessimistic=True)
+                return
+            except CommitUndetermined:
+                continue
+            except TikvError:
+                if not attempt:
+                    raise
+                break
+        # The job may be gone. An error would make the program call again, which would then repeat all the work.
+        logger.warning(
+            "job %r has finished, but may still be stored, because the store has not responded. If `pytikv jobs ls` "
+            "lists it, cancel it, or the next call with its name will do nothing",
+            name,
+        )
 
 
 async def _forget(name: str, run: int | None, txn: AsyncTransaction) -> None:
-    record = await _lock_record(txn, name)
+    record = await RESERVED.lock_record(txn, name)
     if record is not None and run in (None, record.run):
-        await _delete_parts(txn, record.run)
-        await txn.delete(record_key(name))
+        await _delete_parts(txn, RESERVED, record.run)
+        await txn.delete(RESERVED.record_key(name))
 
 
 async def forget_job(db: AsyncTransactionClient, name: str, run: int | None = None) -> None:
     """Delete a job that is finished or obsolete, if it is stored. With `run`, a later job with that name stays."""
-    if run is not None or await read_record(snapshot_at(backend_of(db), None), name) is not None:
-        await _change(db, functools.partial(_forget, name, run))
+    if run is not None or await RESERVED.read_record(snapshot_at(backend_of(db), None), name) is not None:
+        await change(db, functools.partial(_forget, name, run))
 
 
 async def forget_jobs(db: AsyncTransactionClient, is_void: Callable[[Label], bool]) -> None:
     """Like `forget_job`, for all jobs whose labels pass a test."""
-    for record in await _read_records(snapshot_at(backend_of(db), None)):
+    for record in await RESERVED.read_records(snapshot_at(backend_of(db), None)):
         if is_void(record.label):
             await forget_job(db, record.label.name, record.run)
 
 
-async def cancel_jobs(db: AsyncTransactionClient, is_void: Callable[[Label], bool]) -> None:
-    """Like `cancel_job`, for all jobs whose labels pass a test."""
-    for record in await _read_records(snapshot_at(backend_of(db), None)):
-        if is_void(record.label):
+async def cancel_jobs(
+    db: AsyncTransactionClient, directory: Directory, is_void: Callable[[Label], bool], reason: str
+) -> None:
+    """Like `cancel_job`, for all unfinished jobs whose labels pass a test."""
+    for record in await directory.read_records(snapshot_at(backend_of(db), None)):
+        if record.state == "unfinished" and is_void(record.label):
             # The job may have finished since it was listed.
             with contextlib.suppress(InvalidArgument):
-                await cancel_job(db, record.label.name)
+                await cancel_job(db, record.label.name, directory, reason)
 
 
-async def _read_records(txn: Reader) -> list[Record]:
-    return [decode(key, value, Record.from_json) async for key, value in txn.scan_prefix(RECORDS)]
+async def jobs_in(db: AsyncTransactionClient, directories: Iterable[Directory]) -> list[JobStatus]:
+    """Return all jobs that have a record in some directories. Writes nothing."""
+    now_ts = await db.current_timestamp()
+    snapshot = snapshot_at(backend_of(db), now_ts)
+    found = []
+    for directory in directories:
+        for record in await directory.read_records(snapshot):
+            status = status_of(record, await directory.read_parts(snapshot, record.run), now_ts)
+            found.append(status._replace(once=bool(directory.table)))
+    return found
 
 
-class JobStatus(NamedTuple):
-    """The progress of a stored job.
-
-    Attributes:
-        label: What the job is called.
-        parts: The number of its parts.
-        finished_parts: How many of them are done.
-        units: The units that are done, as `label.unit` names them.
-        units_left: An estimate of the remaining units, or None.
-        speed: Units per second, from the start of the latest call to its last step.
-        rate: The limit in units per second, or None.
-        age: Seconds since the job began.
-        idle: Seconds since its last step. If this is minutes, no program runs the job.
-    """
-
-    label: Label
-    parts: int
-    finished_parts: int
-    units: int
-    units_left: int | None
-    speed: float
-    rate: float | None
-    age: float
-    idle: float
-
-    @property
-    def seconds_left(self) -> float | None:
-        """An estimate of the remaining time at that speed, or None."""
-        if self.units_left is None or not self.speed:
-            return None
-        return self.units_left / min(self.speed, self.rate or self.speed)
-
-
-def status_of(record: Record, parts: list[Part], now_ts: int) -> JobStatus:
-    """Return the progress of a job at a timestamp."""
-
-    def seconds(since: int, until: int) -> float:
-        return max(Timestamp(until).physical_ms - Timestamp(since).physical_ms, 0) / 1000
-
-    unit = record.label.unit
-    units = totals(parts)[unit]
-    last_ts = max([record.resumed_ts, *(part.updated_ts for part in parts)])
-    worked_s = seconds(record.resumed_ts, last_ts)
-    return JobStatus(
-        record.label,
-        parts=len(parts),
-        finished_parts=sum(part.is_done for part in parts),
-        units=units,
-        units_left=units_left(parts, unit),
-        speed=(units - record.resumed_units) / worked_s if worked_s else 0.0,
-        rate=record.rate,
-        age=seconds(record.run, now_ts),
-        idle=seconds(last_ts, now_ts),
-    )
+async def known_directories(db: AsyncTransactionClient) -> list[Directory]:
+    """Return the directories that calls in this store have used. A restored table may have brought another."""
+    return [RESERVED, *await noted_directories(snapshot_at(backend_of(db), None))]
 
 
 async def list_jobs(db: AsyncTransactionClient) -> list[JobStatus]:
-    """Return the unfinished jobs of a store, running or not, in the order of their names. Writes nothing."""
-    now_ts = await db.current_timestamp()
-    snapshot = snapshot_at(backend_of(db), now_ts)
-    records = await _read_records(snapshot)
-    return [status_of(one, await read_parts(snapshot, one.run), now_ts) for one in records if not one.is_cancelled]
+    """Return the unfinished jobs of a store, running or not. Writes nothing."""
+    return [job for job in await jobs_in(db, await known_directories(db)) if job.state == "unfinished"]
 
 
 def _no_job(name: str) -> InvalidArgument:
     return InvalidArgument(f"there is no unfinished job {name!r}: `pytikv jobs ls` lists them")
 
 
-async def limit_job(db: AsyncTransactionClient, name: str, rate: float | None) -> None:
+async def _lock_to_edit(txn: AsyncTransaction, directory: Directory, name: str) -> Record | None:
+    key = directory.record_key(name)
+    if directory.table and (run := await unfinished_run(txn, [(key, key + b"\0")])):
+        raise RestoreUnfinished(
+            f"job {name!r} was not changed, because its table is a part of {run}: finish that first"
+        )
+    return await directory.lock_record(txn, name)
+
+
+async def limit_job(db: AsyncTransactionClient, name: str, rate: float | None, directory: Directory = RESERVED) -> None:
     """Change the rate of a job until its next call. None lifts the limit. Raises InvalidArgument for an unknown job."""
 
     async def limit(txn: AsyncTransaction) -> None:
-        record = await _lock_record(txn, name)
-        if record is None or record.is_cancelled:
+        record = await _lock_to_edit(txn, directory, name)
+        if record is None or record.state != "unfinished":
             raise _no_job(name)
-        await txn.put(record_key(name), encode(record._replace(rate=check_rate(rate, record.label.unit))))
+        await txn.put(directory.record_key(name), encode(record._replace(rate=check_rate(rate, record.label.unit))))
 
-    await _change(db, limit)
+    await change(db, limit)
 
 
-async def cancel_job(db: AsyncTransactionClient, name: str) -> None:
-    """End a job, so that no further step commits and its next call starts again. Its work so far stays.
+async def cancel_job(db: AsyncTransactionClient, name: str, directory: Directory = RESERVED, reason: str = "") -> None:
+    """End a job, so that no further step commits. Its work so far stays.
 
     Its callers raise JobCancelled. Raises InvalidArgument for an unknown job.
     """
 
     async def cancel(txn: AsyncTransaction) -> None:
-        record = await _lock_record(txn, name)
-        if record is None:
+        record = await _lock_to_edit(txn, directory, name)
+        if record is None or record.is_finished:
             raise _no_job(name)
-        await _delete_parts(txn, record.run)
-        await txn.put(record_key(name), encode(record._replace(is_cancelled=True)))
+        if not record.is_cancelled:
+            notes = {**record.notes, "cause": reason} if reason else record.notes
+            await end_job(txn, directory, record._replace(is_cancelled=True, notes=notes))
 
-    await _change(db, cancel)
+    await change(db, cancel)
+
+
+async def free_name(db: AsyncTransactionClient, name: str, directory: Directory) -> None:
+    """Delete the record of a job with `once` that has ended. Raises InvalidArgument if the job is unfinished."""
+
+    async def delete(txn: AsyncTransaction) -> None:
+        record = await _lock_to_edit(txn, directory, name)
+        if record is not None and record.state == "unfinished":
+            raise InvalidArgument(f"job {name!r} is unfinished: stop it first with `pytikv jobs cancel {name}`")
+        await txn.delete(directory.record_key(name))
+
+    await change(db, delete)

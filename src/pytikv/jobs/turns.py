@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import core_of
+from pytikv.jobs.fence import NO_FENCE, Fence
+from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import Part
 from pytikv.jobs.slots import Slot
 
@@ -20,6 +23,7 @@ class Order(NamedTuple):
     allowance: int | None
     seconds: float
     rate: float | None = None
+    fence: Fence = NO_FENCE
 
 
 class Ended(NamedTuple):
@@ -42,6 +46,7 @@ class Turn:
         ts: The timestamp at which all parts read, or None.
         allowance: The units that the rate allows for this turn, or None. No step should take many more.
         rate: The present limit of the whole job, or None.
+        fence: What each step checks.
     """
 
     def __init__(
@@ -50,6 +55,7 @@ class Turn:
         clients: Sequence[Any],
         now: Callable[[], float],
         on_step: Callable[[Part, Sequence[Any]], bool] | None = None,
+        gate: Gate | None = None,
     ) -> None:
         self.clients = clients
         self.part = order.part
@@ -57,6 +63,8 @@ class Turn:
         self.ts = order.ts
         self.allowance = order.allowance
         self.rate = order.rate
+        self.fence = order.fence
+        self._gate = gate
         self._now = now
         self._ends_at = now() + order.seconds
         self._on_step = on_step
@@ -74,6 +82,10 @@ class Turn:
     def is_over(self) -> bool:
         """Whether the work function must return. It may also return earlier, after at least one step."""
         return self._is_over or self.part.is_done
+
+    def alone(self, *, takes_locks: bool = False) -> contextlib.AbstractAsyncContextManager[None]:
+        """Return the context in which a step calls a function of the program; see `Gate.alone`."""
+        return contextlib.nullcontext() if self._gate is None else self._gate.alone(takes_locks=takes_locks)
 
     def advance(self, part: Part, units: int, *results: Any) -> None:
         """Report a step that is committed or written: the part after it, and the units that count for the rate.

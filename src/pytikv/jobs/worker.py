@@ -22,11 +22,12 @@ import uuid
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.client.handover import Address, address_of
 from pytikv.client.txn.for_tables.access import runtime_of
 from pytikv.errors import InvalidArgument, TikvError
+from pytikv.jobs.code_digests import Digests, digests_of_caller, first_difference, is_program_code
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.turns import Ended, Order, Turn, Work
 from pytikv.rt.clock import monotonic
@@ -66,7 +67,7 @@ def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
             "interceptors at the top level of a module"
         ) from error
     try:
-        return Sealed((uuid.uuid4().hex, pickled_addresses, dumps((work, _declarations_in(executor, work)))))
+        return Sealed((uuid.uuid4().hex, pickled_addresses, dumps((work, _release_of(executor, work)))))
     except Exception as error:
         raise InvalidArgument(
             f"the job cannot be sent to the workers ({error}): define its functions and classes at the top level of a "
@@ -91,30 +92,42 @@ def _dumps(pickler: Any, value: object) -> bytes:
     return file.getvalue()
 
 
-def _declarations_in(executor: Executor, work: object) -> list[tuple[Any, tuple[str, str]]]:
-    """Find the objects in a work function that have the method `_declaration_for_workers`.
+class _Release(NamedTuple):
+    """The caller's tables and code. A pickle has only their names, and a worker may have imported other versions.
 
-    Return each object with that method's result, a name and a digest.
-
-    A pickle has only the names of classes, and a worker may have imported another release of them.
+    Attributes:
+        declarations: Each object with the method `_declaration_for_workers`, and its result: a name and a digest.
+        code: The program's functions and classes in the work function.
+        digests: Their digests in the caller.
     """
-    found: dict[int, Any] = {}
+
+    declarations: list[tuple[Any, tuple[str, str]]]
+    code: list[Any]
+    digests: Digests
+
+
+def _release_of(executor: Executor, work: object) -> _Release:
+    tables: dict[int, Any] = {}
+    code: dict[int, Any] = {}
 
     def note(_: object, value: object) -> None:
         if hasattr(type(value), "_declaration_for_workers"):
-            found[id(value)] = value
+            tables[id(value)] = value
+        elif is_program_code(value):
+            code[id(value)] = value
 
     _dumps(type("Noting", (_pickler(executor),), {"persistent_id": note}), work)
-    return [(value, value._declaration_for_workers()) for value in found.values()]
+    roots = list(code.values())
+    return _Release([(one, one._declaration_for_workers()) for one in tables.values()], roots, digests_of_caller(roots))
 
 
-def _require_same(declarations: Sequence[tuple[Any, tuple[str, str]]]) -> None:
-    for value, (name, digest) in declarations:
+def _require_same(release: _Release) -> None:
+    advice = "start the workers again with the caller's release"
+    for value, (name, digest) in release.declarations:
         if value._declaration_for_workers() != (name, digest):
-            raise InvalidArgument(
-                f"a worker has other fields or types for {name} than the caller: start the workers again with the "
-                "caller's release"
-            )
+            raise InvalidArgument(f"a worker has other fields or types for {name} than the caller: {advice}")
+    if name := first_difference(release.code, release.digests):
+        raise InvalidArgument(f"a worker has another version of {name} than the caller: {advice} and version of Python")
 
 
 def _loads(pickled: bytes) -> Any:
@@ -158,8 +171,8 @@ class _Unpacked:
 
     def __init__(self, parcel: Parcel, connections: _Connections) -> None:
         _, addresses, pickled = parcel.content
-        self.work, declarations = _loads(pickled)
-        _require_same(declarations)
+        self.work, of_caller = _loads(pickled)
+        _require_same(of_caller)
         with contextlib.ExitStack() as stack:
             self.clients = stack.enter_context(connections.use(addresses))
             if isinstance(self.work, contextlib.AbstractContextManager):

@@ -43,7 +43,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import os
-from collections.abc import Collection, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, overload
@@ -51,22 +51,25 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar, overload
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, core_of
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.state.open_blocks import check_write
-from pytikv.errors import InvalidArgument, TikvError, WrongType  # noqa: F401 (for the hints of LoadReport)
+from pytikv.errors import InvalidArgument, TikvError, WrongType
 from pytikv.jobs.arguments import check_rate
+from pytikv.jobs.fence import read_fence
 from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import read_only
 from pytikv.model.files.file_sets import PartReader, find_files
 from pytikv.model.files.releases import Allowed
-from pytikv.model.files.row_source import Reading, row_source
+from pytikv.model.files.row_source import Reading, RowStream, row_source
 from pytikv.model.loading.load_ledger import LoadLedger, load_label
 from pytikv.model.loading.load_options import Load, LoadOptions
 from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused, warn_of
+from pytikv.model.loading.load_terms import LoadTerms
 from pytikv.model.loading.loader import Loader
 from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order
 from pytikv.model.loading.part_stream import KeptStream, PartSource, PartStream
 from pytikv.model.storage.dispatch import in_client, listed
+from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import ReflectedTable, Table
 
 __all__ = ["LoadReport", "Refused", "load"]
@@ -188,7 +191,7 @@ def load(
         date_format: `DD/MM/YYYY` or `MM/DD/YYYY`. None: detected per column.
         time_zone: Zone of the times that name none: `Europe/Berlin`, `+01:00`. Without one, they cannot be in keys.
         sheet: Name or number (from 1) of the sheet in a workbook. None: the only one with the needed columns.
-        max_errors: Number of bad rows to skip.
+        max_errors: Number of bad rows to skip, in all runs of a continued load together.
         checkpoint: File that stores the progress, so that the same call continues. The rows must have their ids.
         split: Number of regions to create before loading, 0 for none. The rows are then read twice.
         max_bytes: Size of the rows that are written together.
@@ -239,14 +242,55 @@ def _load(db: Any, table: Table[Any], rows: Any, reading: Reading, options: Load
     if _has_parts(rows, course.progress_file):
         return _load_files(db, shared, str(rows), reading, course)
 
-    source, state = row_source(shared.release, rows, reading), None
-    if course.progress_file is not None:
+    source = row_source(shared.release, rows, reading)
+
+    def resume(path: Path, terms: LoadTerms) -> KeptStream:
         parts = PartSource.of_stream(source)
-        ledger = LoadLedger(course.progress_file, table.schema.place, source.name, shared.note)
-        state = KeptStream(parts, ledger, ledger.find(parts.parts), table.rows)
-        source = state.source
-    loader = Loader(shared, source, state, course.split, course.on_progress, course.rate)
-    return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
+        ledger = LoadLedger(path, table.schema.place, source.name, terms, shared.note)
+        return KeptStream(parts, ledger, ledger.find(parts.parts), table.rows)
+
+    return _load_in_caller(db, shared, reading, course, source, resume)
+
+
+async def _read_terms(shared: Load, reading: Reading) -> LoadTerms:
+    ts = int(await shared.db.current_timestamp())
+    fence = await read_fence(shared.db, scope_of(shared.table.schema.place, has_files=True), ts)
+    return LoadTerms.of(shared, reading, fence, ts)
+
+
+def _load_in_caller(
+    db: Any,
+    shared: Load,
+    reading: Reading,
+    course: _Course,
+    source: RowStream,
+    resume: Callable[[Path, LoadTerms], KeptStream],
+    replaced_job: str = "",
+) -> Any:
+    """Load `source`, or with a progress file, what `resume` leaves of it."""
+
+    async def prepare() -> Loader | None:
+        if replaced_job:
+            await forget_job(shared.db, replaced_job)
+        if course.progress_file is None:
+            return Loader(shared, source, None, course.split, course.on_progress, course.rate)
+        try:
+            terms = await _read_terms(shared, reading)
+        except TikvError as error:
+            shared.report.error = error
+            shared.ending.conclude()
+            return None
+        state = resume(course.progress_file, terms)
+        return Loader(shared, state.source, state, course.split, course.on_progress, course.rate, terms.fence)
+
+    async def run() -> LoadReport:
+        loader = await prepare()
+        return shared.report if loader is None else await loader.run()
+
+    if not isinstance(db, TransactionClient):
+        return run()
+    loader = runtime_of(db).run(prepare())
+    return shared.report if loader is None else loader.run_blocking(db)
 
 
 def _checked(options: LoadOptions) -> LoadOptions:
@@ -272,42 +316,36 @@ def _load_files(db: Any, shared: Load, name: str, reading: Reading, course: _Cou
     files, found = find_files(name, reading, shared.release)
     reader, place = PartReader(files, shared.release), shared.table.schema.place
     parts = PartSource.of_files(files, reader, reader.parts(found))
-    if course.progress_file is None:
-        source, state = PartStream(parts).source, None
-    else:
-        ledger = LoadLedger(course.progress_file, place, files, shared.note)
+
+    def resume(path: Path, terms: LoadTerms) -> KeptStream:
+        ledger = LoadLedger(path, place, files, terms, shared.note)
         earlier = ledger.find(parts.parts, keeps_last=shared.options.keep_last, by_number=not files.is_folder)
-        state = KeptStream(parts, ledger, earlier, shared.table.rows)
-        source = state.source
-    loader = Loader(shared, source, state, course.split, course.on_progress, course.rate)
-    if not files.is_folder:
-        return loader.run_blocking(db) if isinstance(db, TransactionClient) else loader.run()
+        return KeptStream(parts, ledger, earlier, shared.table.rows)
 
     # This load takes the place of one that workers have left unfinished.
-    label = load_label(place, files.top)
-    if isinstance(db, TransactionClient):
-        in_client(db, forget_job, label.name)
-        return loader.run_blocking(db)
-
-    async def run() -> LoadReport:
-        await forget_job(db, label.name)
-        return await loader.run()
-
-    return run()
+    replaced_job = load_label(place, files.top).name if files.is_folder else ""
+    return _load_in_caller(db, shared, reading, course, PartStream(parts).source, resume, replaced_job)
 
 
 def _load_in_parallel(db: Any, shared: Load, rows: Any, reading: Reading, course: _Course) -> Any:
-    assert course.executor is not None
     if not isinstance(rows, (str, Path)) or str(rows) == "-" or (os.path.exists(rows) and not _is_stored(rows)):
         raise InvalidArgument("workers read the rows themselves, so their load needs a file or a folder")
     refuse_order(shared)
     files, found = find_files(str(rows), reading, shared.release)
-    parts, ledger = PartReader(files, shared.release).parts(found), None
-    if course.progress_file is not None:
-        ledger = LoadLedger(course.progress_file, shared.table.schema.place, files, shared.note)
-        ledger.find(parts)
-    job = ParallelLoad(shared, files, parts, ledger, course.executor, course.split, course.on_progress, course.rate)
-    return in_client(db, lambda _: job.run())
+    parts = PartReader(files, shared.release).parts(found)
+
+    async def run(_: object) -> LoadReport:
+        assert course.executor is not None
+        terms, ledger = await _read_terms(shared, reading), None
+        if course.progress_file is not None:
+            ledger = LoadLedger(course.progress_file, shared.table.schema.place, files, terms, shared.note)
+            ledger.find(parts)
+        job = ParallelLoad(
+            shared, terms, files, parts, ledger, course.executor, course.split, course.on_progress, course.rate
+        )
+        return await job.run()
+
+    return in_client(db, run)
 
 
 def _is_stored(path: str | Path) -> bool:

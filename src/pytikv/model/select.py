@@ -443,6 +443,7 @@ class Select(Subquery, Generic[T]):
         rate: float | None = None,
         name: str | None = None,
         executor: Executor | None = None,
+        once: bool = False,
     ) -> Progress: ...
     @overload
     def backfill(
@@ -456,6 +457,7 @@ class Select(Subquery, Generic[T]):
         rate: float | None = None,
         name: str | None = None,
         executor: Executor | None = None,
+        once: bool = False,
     ) -> Coroutine[Any, Any, Progress]: ...
     def backfill(
         self,
@@ -468,24 +470,29 @@ class Select(Subquery, Generic[T]):
         rate: float | None = None,
         name: str | None = None,
         executor: Executor | None = None,
+        once: bool = False,
     ) -> object:
         """Store the changes that `function` returns for each record, in many transactions. None leaves a row as it is.
 
         A change to the record itself is not stored. If the function does not return that field, a strict client raises
         WrongType, and others warn.
 
-        The table may be in use, but rows that others write meanwhile may be missed. After an error, call it again: it
-        starts from the beginning. A transaction may also be repeated, so `function` must be safe to apply twice, unless
-        the conditions exclude finished rows. They cannot have a subquery.
+        The table may be in use, but rows that others write meanwhile may be missed. One call changes a row only
+        once, though a repeated transaction calls `function` again. Without a `name`, the next call starts from the
+        beginning, also after an error. The conditions cannot have a subquery.
 
         With a `name`, the job keeps its positions in the store. The same call then continues after an interruption, and
         each row is changed once. Such a job walks the table's key, and uses no index. When it has finished, the name is
         free again. Until then, a call with this name and other conditions raises InvalidArgument. Functions
         cannot be compared, so a job with a name cannot have one as a condition.
 
+        With `once`, the name stays taken until `pytikv jobs forget`, and backups of the table include the job. Calling
+        a finished job changes nothing, and the result has `was_finished`. Calling a cancelled one raises JobCancelled.
+
         The other options are those of `Table.build_index`.
         """
-        return self._writes("backfill").backfill(db, function, Pace(batch, jobs, rate, executor), on_progress, name)
+        pace = Pace(batch, jobs, rate, executor)
+        return self._writes("backfill").backfill(db, function, pace, on_progress, name, once)
 
     @overload  # generated
     def delete_in_steps(
@@ -498,6 +505,7 @@ class Select(Subquery, Generic[T]):
         rate: float | None = None,
         name: str | None = None,
         executor: Executor | None = None,
+        once: bool = False,
     ) -> Progress: ...
     @overload
     def delete_in_steps(
@@ -510,6 +518,7 @@ class Select(Subquery, Generic[T]):
         rate: float | None = None,
         name: str | None = None,
         executor: Executor | None = None,
+        once: bool = False,
     ) -> Coroutine[Any, Any, Progress]: ...
     def delete_in_steps(
         self,
@@ -521,9 +530,11 @@ class Select(Subquery, Generic[T]):
         rate: float | None = None,
         name: str | None = None,
         executor: Executor | None = None,
+        once: bool = False,
     ) -> object:
         """Delete any number of rows, in the way of `backfill`. Without a condition, the query needs `allow_scan`."""
-        return self._writes("delete_in_steps").delete_in_steps(db, Pace(batch, jobs, rate, executor), on_progress, name)
+        pace = Pace(batch, jobs, rate, executor)
+        return self._writes("delete_in_steps").delete_in_steps(db, pace, on_progress, name, once)
 
     def _writes(self, method: str) -> Writes:
         # The import is here because many programs write only by key.

@@ -19,7 +19,7 @@ from pytikv.backup.plan.requests import JOBS, Location, RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import BackupFacts, RestorePlan, Selection
 from pytikv.backup.plan.routes import Route, Task
 from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, table_at, tables_in
-from pytikv.backup.plan.tables import find_table, lost_indexes, places_in
+from pytikv.backup.plan.tables import find_table, lost_indexes, places_in, with_jobs
 from pytikv.backup.plan.waves import waves
 from pytikv.backup.spans import Kind, joined
 from pytikv.backup.store.blocks import BlockWriter
@@ -182,7 +182,7 @@ def _select(request: RestoreRequest, source: Source) -> tuple[BackupFacts, Selec
 def _find_table(source: Source, name: str, prefix: bytes | None) -> Footprint:
     # Only a search among all tables shows that a name alone is unambiguous.
     catalogs = source.all_catalogs() if prefix is None else source.catalogs
-    return find_table(source.scan_sound, catalogs, name, prefix)
+    return with_jobs(source.scan_sound, find_table(source.scan_sound, catalogs, name, prefix))
 
 
 def _go_to_moment(request: RestoreRequest, source: Source, log: LogFacts | None) -> Choice:

@@ -16,6 +16,9 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Any, Literal
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from pytikv._version import __version__
 from pytikv.backup.errors import BackupError
 from pytikv.backup.folder.chains import Chains, Found, Link, Rest, found_by_region, parts_ahead
@@ -43,6 +46,7 @@ from pytikv.backup.store.passes import Steps, run_pass, try_workers
 from pytikv.backup.store.reader import Reader, copying
 from pytikv.backup.store.stores import Store, open_store
 from pytikv.client.base import ConnectTarget
+from pytikv.client.txn.for_tables.barrier import new_owner
 from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.types import KeyRange, Timestamp
 
@@ -210,10 +214,11 @@ class _Run:
         """Complete the backup."""
         plan = self._to_continue(at) if self._claim.is_used and not start_over else None
         self.job.report.continued = plan is not None
+        owner = new_owner(at) if plan is None else plan.barrier or ""
         try:
-            with copying(self.source, self.spans, "backup", plan.ts if plan else at, self.job) as reader:
+            with copying(self.source, self.spans, "backup", plan.ts if plan else at, self.job, owner) as reader:
                 if plan is None:
-                    plan = self._begin(reader.ts)
+                    plan = self._begin(reader.ts, owner)
                 else:
                     self._resume(plan)
                 ledger = FolderLedger(self.folder, plan, is_secret=self.recipients is not None)
@@ -286,9 +291,10 @@ class _Run:
             logger.warning("the encrypted backup in %s was interrupted, and begins again", folder)
         return plan
 
-    def _begin(self, ts: int | None) -> Plan:
+    def _begin(self, ts: int | None, owner: str) -> Plan:
         origin, regions = self.source.origin, fitting_regions(self.source.regions(self.spans))
         plan = Plan(uuid.uuid4().hex, __version__, _now("seconds"), origin, ts and int(ts), self.spans, regions)
+        plan = replace(plan, barrier=owner or UNSET)
         if self.follower is not None:
             if self._claim.is_used:
                 with contextlib.suppress(BackupError):

@@ -31,7 +31,7 @@ from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.ledgers import MemoryLedger, State
 from pytikv.jobs.parts import Label, Part, Record
-from pytikv.jobs.stored import JobStatus, status_of
+from pytikv.jobs.status import JobStatus, status_of
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 

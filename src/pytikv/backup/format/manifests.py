@@ -79,6 +79,8 @@ class Plan(Heading, frozen=True):
 
     spans: Annotated[list[Span], msgspec.Meta(min_length=1, max_length=2)]
     regions: list[Span]
+    # Only a backup of a chosen moment stores this: what tells its GC barrier from others at that moment.
+    barrier: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class Manifest(msgspec.Struct, frozen=True):

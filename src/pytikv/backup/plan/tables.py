@@ -29,10 +29,23 @@ class Move(NamedTuple):
         if self.restored is self.saved:
             return [Route(span) for span in spans_of([*self.saved.data, *self.saved.notes])]
         old, new = self.saved.place, self.restored.place
-        return [
+        routes = [
             Route(Span("txn", *self.saved.data[0]), old.head, new.head),
             Route(point(old.description_key), old.description_key, new.description_key),
         ]
+        # The spans identify a run. Without jobs, they are those of a restore that pytikv 0.4 has begun.
+        if self.saved.has_jobs:
+            routes.append(Route(_jobs_of(old), old.jobs_head, new.jobs_head))
+        return routes
+
+
+def _jobs_of(place: Place) -> Span:
+    return Span("txn", place.jobs_head, place.jobs_head + b"\xff")
+
+
+def with_jobs(scan: Scan, table: Footprint) -> Footprint:
+    """Return a table of a backup with `has_jobs`."""
+    return table._replace(has_jobs=next(scan(_jobs_of(table.place)), None) is not None)
 
 
 def find_table(scan: Scan, catalogs: Iterable[bytes], name: str, prefix: bytes | None) -> Footprint:

@@ -124,22 +124,26 @@ def _without_reserved(block: Block) -> Block:
 
 
 @contextlib.contextmanager
-def reading(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job) -> Iterator[Reader]:
+def reading(
+    store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job, owner: str | None = None
+) -> Iterator[Reader]:
     """Read a store at `ts` (None: now) under a GC barrier. The end of the block checks that nothing was collected."""
     with contextlib.ExitStack() as stack:
         held = None
         if of_kind("txn", spans):
-            held = stack.enter_context(HeldBarrier(store.txn, purpose, ts, resumable=purpose != "verify"))
+            held = stack.enter_context(HeldBarrier(store.txn, purpose, ts, resumable=purpose != "verify", owner=owner))
         yield Reader(store, spans, held, job)
 
 
 @contextlib.contextmanager
-def copying(store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job) -> Iterator[Reader]:
+def copying(
+    store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job, owner: str = ""
+) -> Iterator[Reader]:
     """Like `reading`, for a backup or a copy. Raises BackupError if the store is only half restored."""
     for refusal in filter(None, map(store.other_kind, spans)):
         raise BackupError(refusal)
     try:
-        with reading(store, spans, purpose, ts, job) as reader:
+        with reading(store, spans, purpose, ts, job, owner) as reader:
             for marker in Markers(store, spans).find(reader.ts):
                 if ts is not None:
                     raise BackupError(f"at that moment, {store} held {marker}: choose an earlier or a later moment")

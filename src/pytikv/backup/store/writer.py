@@ -332,4 +332,5 @@ class Writer:
                     self._markers.change(self.marker, Event.STOP, self.marker)
                 else:
                     # The run before this one, or a worker that does not respond, may still send raw writes.
-                    self._markers.save(self.marker)
+                    # With another run in the marker, none of their transactions commits.
+                    self._markers.change(self.marker, Event.TAKE_OVER, replace(self.marker, run=uuid.uuid4().hex))

@@ -165,13 +165,22 @@ class Transitions:
             await self._leases.outwait(self._backend, (BUILDING, *began.items()))
         return began
 
-    async def finish(self, began: Mapping[str, int], *, if_empty: bool = False) -> bool:
+    async def finish(
+        self,
+        began: Mapping[str, int],
+        *,
+        if_empty: bool = False,
+        check: Callable[[TxnBackend, int], Awaitable[object]] | None = None,
+    ) -> bool:
         """Make indexes or marks ready, unless they were taken out of use since they began. Return whether all are.
 
         All steps of the build must have committed, so that the entries are complete at this transaction's start_ts.
+        `check` gets that timestamp, and raises if a restore has undone steps.
         """
 
         async def end(txn: AsyncTransaction, row: CatalogRow) -> bool:
+            if check is not None:
+                await check(self._backend, txn.start_ts)
             if not if_empty or await is_empty(txn, self._layout.everything()):
                 for name, at in began.items():
                     if row.is_in(name, BUILDING, at):

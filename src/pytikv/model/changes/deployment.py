@@ -24,6 +24,7 @@ from pytikv.model.changes.accepting import accept_steps
 from pytikv.model.changes.planning import Plan, Step, plan_of
 from pytikv.model.errors import SchemaError, read_only, shown
 from pytikv.model.storage.dispatch import in_client
+from pytikv.model.storage.job_ledgers import fence_of
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 from pytikv.model.table import ReflectedTable, Table
 from pytikv.model.upkeep.checks import Check
@@ -128,7 +129,7 @@ def accept(db: Any, tables: Tables, names: Iterable[str], *, sample: int | None 
     listed: list[Any] = take_all(names) if isinstance(names, Iterable) and not isinstance(names, str) else [None]
     if not all(isinstance(name, str) for name in listed):
         raise WrongType(f"names must be a list of subjects, such as ['user.status'], not {shown(names)}")
-    return in_client(db, accept_steps, _checked(tables, sample), listed, sample)
+    return in_client(db, _accept, _checked(tables, sample), listed, sample)
 
 
 def _checked(tables: Any, sample: int | None) -> list[Table[Any]]:
@@ -153,10 +154,20 @@ async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: in
     return [step for one in plans for step in (*one.misfits, *one.warnings.values(), *one.due)]
 
 
+async def _accept(
+    db: AsyncTransactionClient, tables: list[Table[Any]], names: list[str], sample: int | None
+) -> list[Step]:
+    for table in tables:
+        await fence_of(db, table.schema.place)
+    return await accept_steps(db, tables, names, sample)
+
+
 async def _apply(
     db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
     await check_workers(backend_of(db).rt, [db], pace.executor, [table.rows for table in tables])
+    for table in tables:
+        await fence_of(db, table.schema.place)
     done: list[Step] = []
     unsafe: list[str] = []
     for table in tables:
@@ -184,6 +195,8 @@ def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> l
 async def _carry_out(
     db: AsyncTransactionClient, table: Table[Any], planned: Plan, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
+    # A restore may have begun while earlier tables were changed.
+    await fence_of(db, table.schema.place)
     for step in planned.warnings.values():
         if not step.is_accepted:
             logger.warning("applying a change that plan reports: %s", step)

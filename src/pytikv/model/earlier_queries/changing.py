@@ -17,6 +17,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from pytikv._moved import pickled_in
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
@@ -30,6 +31,7 @@ from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.writing.judging import Judge, entries_in
 from pytikv.model.rows.by_key import NewRow, Rows
+from pytikv.model.storage.job_ledgers import fence_of
 from pytikv.model.storage.walk import OnProgress, Progress, Steps
 
 R = TypeVar("R")
@@ -91,7 +93,8 @@ class BulkChange(Generic[R]):
                 on_progress(Progress(changed, changed, tally.latest.position))
 
         work = functools.partial(self._work, Steps(db, batch, causal=True))
-        job = Job([db], MemoryLedger(Label("", "change")), work, _one_part, on_progress=report)
+        ledger = MemoryLedger(Label("", "change"), fence=await fence_of(db, self._rows.schema.place))
+        job = Job([db], ledger, work, _one_part, on_progress=report)
         await job.run()
         changed = job.tally.counts["changed"]
         if not changed and self._changes is not None:
@@ -100,6 +103,8 @@ class BulkChange(Generic[R]):
 
     async def _work(self, steps: Steps, turn: Turn) -> None:
         while not turn.is_over:
+            if turn.part.position is not None:
+                await turn.fence.check(backend_of(turn.db))
             # A step may be repeated, so nothing is remembered of it before it has committed.
             step = await steps.run(functools.partial(self._step, turn.part.position))
             self._plan = step.plan

@@ -10,16 +10,25 @@ of a killed run writes its piece late.
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
 import json
+import os
 import re
 import shutil
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pytikv.errors import InvalidArgument
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
+from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
+from pytikv.jobs.continuing import Restart
+from pytikv.jobs.errors import RestoreUnfinished
+from pytikv.jobs.fence import Fence, read_fence
 from pytikv.jobs.ledgers import FileLedger, State
-from pytikv.jobs.parts import Label, Part, Record
+from pytikv.jobs.parts import Label, Part, Record, totals
+from pytikv.jobs.summary import Summary
 
 _LEDGER: Final = "job.jsonl"
 _MANIFEST: Final = "manifest.json"
@@ -79,28 +88,44 @@ class Identity(NamedTuple):
     fingerprint: str
 
 
-class ExportLedger(FileLedger):
-    """The ledger in a working directory.
+async def check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
+    """Raise InvalidArgument or SnapshotTooOld if the store cannot be read at `ts`."""
+    await db.snapshot(ts)
+    async with AsyncHeldBarrier(db, "export-check", ts):
+        pass
 
-    `ts` is the timestamp that the caller has asked for, or None. `is_spoiled` tells whether a timestamp can no longer
-    be read. `admit` gets the number of parts before anything is written, and may raise to refuse the export.
+
+class ExportLedger(FileLedger):
+    """The ledger in a working directory, with a summary in the store.
+
+    `ts` is the timestamp that the caller has asked for, or None. `admit` gets the number of parts before anything is
+    written, and may raise to refuse the export.
     """
 
     def __init__(
         self,
+        db: AsyncTransactionClient,
         folder: WorkFolder,
         identity: Identity,
+        fence: Fence,
         ts: int | None,
-        is_spoiled: Callable[[int], Awaitable[bool]],
         admit: Callable[[int], None],
     ) -> None:
-        label = Label(f"export:{identity.table}", "export", f"table {identity.table}", table=identity.table)
-        super().__init__(folder.path / _LEDGER, label, json.dumps(identity))
+        assert fence.scope is not None
+        table, target = fence.scope.table, hashlib.sha256(os.fsencode(folder.path)).hexdigest()[:8]
+        label = Label(f"export:{table}.{target}", "export", f"table {identity.table}", table=table)
+        super().__init__(folder.path / _LEDGER, label, json.dumps(identity), fence)
+        self._db = db
+        self._scope = fence.scope
         self._folder = folder
         self._store = identity.store
         self._ts = ts
-        self._is_spoiled = is_spoiled
         self._admit = admit
+        parts: dict[int, Part] = {}
+        self._parts = parts
+        self._summary = Summary(db, label, 0, lambda: totals(parts.values())["rows"])
+        self.restart_reason = ""
+        """Why the export does not continue the one in the directory."""
 
     @property
     def has_job(self) -> bool:
@@ -114,11 +139,21 @@ class ExportLedger(FileLedger):
             return None
         record = state.record
         assert record.ts is not None
-        if Identity(*json.loads(record.identity)).store == self._store and await self._is_spoiled(record.ts):
-            return None
+        if Identity(*json.loads(record.identity)).store == self._store:
+            try:
+                await check_timestamp(self._db, record.ts)
+                # The rows belong to the life at their timestamp, which the files of pytikv 0.4 do not name.
+                record = record._replace(life=(await read_fence(self._db, self._scope, record.ts)).life)
+            except (InvalidArgument, SnapshotTooOld, RestoreUnfinished):
+                # That export can never be finished.
+                return None
         if record.identity != self.identity or self._ts not in (None, record.ts):
             path = self._folder.path
             raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
+        self.restart_reason = self._reason_to_restart(record, Restart())
+        if self.restart_reason:
+            await self.release(record)
+            return None
         return state
 
     async def begin(self, state: State, found: State | None) -> State:
@@ -132,11 +167,29 @@ class ExportLedger(FileLedger):
             self._adopt_files(found)
         await super().begin(state, found)
         (self._folder.path / _MANIFEST).unlink(missing_ok=True)
+        self._parts.update(enumerate(state.parts))
+        await self._summary.begin(state.record.rate)
         return state
+
+    def note(self, part: Part) -> None:
+        """See `Ledger.note`."""
+        super().note(part)
+        self._parts[part.number] = part
+
+    async def poll(self, record: Record) -> Record:
+        """See `Ledger.poll`."""
+        return await self._summary.poll(record)
+
+    async def release(self, record: Record) -> None:
+        """Delete the summary and the GC barrier of a job that no call will continue. Otherwise the barrier expires."""
+        await self._summary.withdraw()
+        with contextlib.suppress(TikvError):
+            await self._db.delete_gc_barrier(barrier_name("export", record.ts, record.barrier))
 
     async def close(self) -> None:
         """See `Ledger.close`."""
         self.discard()
+        await self._summary.withdraw()
 
     def discard(self) -> None:
         """Delete the working directory."""

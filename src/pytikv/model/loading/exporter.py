@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import functools
 import operator
 from collections.abc import Sequence
 from concurrent.futures import Executor
@@ -12,20 +10,22 @@ from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
-from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
-from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
+from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
+from pytikv.errors import InvalidArgument
 from pytikv.jobs.cutting import refine
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
+from pytikv.jobs.fence import read_fence
 from pytikv.jobs.parts import Part, totals
 from pytikv.model.errors import RowError
 from pytikv.model.loading import export_steps
-from pytikv.model.loading.export_folder import ExportLedger, Identity, PartFiles, WorkFolder
+from pytikv.model.loading.export_folder import ExportLedger, Identity, PartFiles, WorkFolder, check_timestamp
 from pytikv.model.loading.export_formats import TextFiles
 from pytikv.model.loading.export_report import ExportReport, OnExport, with_notes
 from pytikv.model.loading.export_steps import ExportSteps, FileForm, rest_of
 from pytikv.model.loading.pace import Pace
 from pytikv.model.regions import TablePart, table_parts
+from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import Table
 from pytikv.transfer.dumper import check_target, exported_file, standard_output, sync_directory
 
@@ -50,8 +50,9 @@ async def export_to_stdout(
         return pace.allowance is None or step_rows < pace.allowance
 
     if ts is not None:
-        await _check_timestamp(db, ts)
+        await check_timestamp(db, ts)
     async with AsyncHeldBarrier(db, "export", ts) as held:
+        await read_fence(db, scope_of(table.schema.place), held)
         parts = await table_parts(db, table, held)
         report = ExportReport(parts[0].ts, len(parts))
         out = standard_output(form.format)
@@ -71,13 +72,6 @@ async def export_to_stdout(
 
 def _parts_of(found: Sequence[TablePart]) -> list[Part]:
     return [Part(number, one.head + one.start, one.head + one.end) for number, one in enumerate(found)]
-
-
-async def _check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
-    """Raise InvalidArgument or SnapshotTooOld if the store cannot be read at `ts`."""
-    await db.snapshot(ts)
-    async with AsyncHeldBarrier(db, "export-check", ts):
-        pass
 
 
 class FileExport:
@@ -108,11 +102,12 @@ class FileExport:
     ) -> ExportReport:
         """Export the rows that are missing, and put all of them into the target."""
         if ts is not None:
-            await _check_timestamp(db, ts)
+            await check_timestamp(db, ts)
+        fence = await read_fence(db, scope_of(self._table.schema.place, has_files=True), ts)
         self._prepare_target()
         store = f"{db.cluster_id}/{db.config.keyspace or ''}"
         identity = Identity(store, self._files.identity, self._table.name, self._table.schema.fingerprint)
-        ledger = ExportLedger(self._folder, identity, ts, functools.partial(_is_spoiled, db), self._refuse_surplus)
+        ledger = ExportLedger(db, self._folder, identity, fence, ts, self._refuse_surplus)
         job = self._job(db, ledger, ts, concurrency, executor)
         try:
             await job.run()
@@ -121,8 +116,10 @@ class FileExport:
                 # A correction of the row would not be visible at this timestamp, so the export cannot be resumed.
                 ledger.discard()
             if job.record.ts is not None and not ledger.has_job:
-                await _release(db, job.record.ts)
+                await ledger.release(job.record)
             raise
+        if ledger.restart_reason:
+            self._report.notes.append(f"an unfinished export was discarded, because {ledger.restart_reason}")
         return with_notes(self._report, self._table, has_old_rows=job.is_continued and ts is None)
 
     def _job(
@@ -160,7 +157,7 @@ class FileExport:
             reads_from=db,
             ts=ts,
             writes=False,
-            on_progress=tell,
+            on_progress=None if self._on_progress is None else tell,
         )
         return job
 
@@ -217,18 +214,3 @@ def _is_moved(file: Path, target: Path) -> bool:
         # The file is missing, or the target is on another file system.
         return False
     return True
-
-
-async def _release(db: AsyncTransactionClient, ts: int) -> None:
-    """Delete the GC barrier that a failed job has left for its next call. If that fails, the barrier expires later."""
-    with contextlib.suppress(TikvError):
-        await db.delete_gc_barrier(barrier_name("export", ts))
-
-
-async def _is_spoiled(db: AsyncTransactionClient, ts: int) -> bool:
-    """Tell whether an earlier export from this store can never be finished, because its timestamp cannot be read."""
-    try:
-        await _check_timestamp(db, ts)
-    except (InvalidArgument, SnapshotTooOld):
-        return True
-    return False

@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import Final
 
 from pytikv.errors import InvalidArgument
-from pytikv.jobs.ledgers import FileLedger, State
-from pytikv.jobs.parts import Label, Part, Record
+from pytikv.jobs.ledgers import FileLedger, State, terms_of
+from pytikv.jobs.parts import Label, Part, Record, totals
 from pytikv.model.files.file_sets import FileSet, acknowledged_rows, rows_of
 from pytikv.model.loading.kept_keys import KeyFile
-from pytikv.model.storage.jobs import label_of
+from pytikv.model.loading.load_terms import LoadTerms, restart_note
+from pytikv.model.storage.job_ledgers import label_of
 from pytikv.model.storage.place import Place
 from pytikv.transfer.checkpoint import Checkpoint, changed_input_note
 from pytikv.transfer.csv_rows import Note
@@ -45,15 +46,24 @@ class LoadLedger(FileLedger):
     It also continues from the progress file of pytikv 0.3.0 and earlier, which has one row count for all parts.
     """
 
-    def __init__(self, path: Path, place: Place, source: FileSet | str, note: Note) -> None:
+    def __init__(self, path: Path, place: Place, source: FileSet | str, terms: LoadTerms, note: Note) -> None:
         self._top = str(source.top) if isinstance(source, FileSet) else None
         name = source.name if isinstance(source, FileSet) else source
-        super().__init__(path, load_label(place, self._top or name), f"{name} into table {place.name!r}")
+        super().__init__(path, load_label(place, self._top or name), f"{name} into table {place.name!r}", terms.fence)
+        self.options = terms.options
+        self.earlier: Record | None = None
+        """The record of the earlier run that `find` has found, even if this one starts again."""
+        self._terms = terms
         self.keys = KeyFile(path)
         self._note = note
         self._found: State | None = None
         self._written = State(Record(self.label, self.identity), [])
         self._appended = 0
+
+    @property
+    def record(self) -> Record:
+        """The record that this run writes."""
+        return terms_of(self)._replace(notes={"began_ts": self._terms.began_ts(self.earlier)})
 
     def find(self, new: list[Part], *, keeps_last: bool = False, by_number: bool = False) -> list[Part] | None:
         """Return the parts with the progress of an earlier run, or None. Raises InvalidArgument.
@@ -64,7 +74,8 @@ class LoadLedger(FileLedger):
         parts = self._of_ledger(new, keeps_last, by_number) if _is_ledger(self._path) else self._of_checkpoint(new)
         if parts is not None:
             self.keys.trim(parts)
-            self._found = State(Record(self.label, self.identity), parts)
+            self.earlier = self.earlier or Record(self.label)
+            self._found = State(self.record, parts)
         return parts
 
     async def load(self) -> State | None:
@@ -98,12 +109,18 @@ class LoadLedger(FileLedger):
                 f"{self._path} belongs to an import of {state.record.identity}, not {self.identity}: "
                 "choose another file"
             )
+        self.earlier = state.record
+        restart = self._terms.restart("that file", has_rows=any(map(rows_of, state.parts)))
+        if reason := self._reason_to_restart(state.record, restart):
+            self._note(restart_note(reason))
+            return self._after(0, new)
         if not by_number or _stamps(state.parts) == _stamps(new):
             return self._of_unchanged_files(state.parts, new, keeps_last)
         rows = acknowledged_rows(state.parts)
         if rows:
             self._note(changed_input_note(rows, self._path))
-        return self._after(rows, new)
+        parts, bad = self._after(rows, new), totals(state.parts)["bad"]
+        return [part._replace(counts={**part.counts, "bad": bad}) for part in parts[:1]] + parts[1:]
 
     def _of_unchanged_files(self, old: list[Part], new: list[Part], keeps_last: bool) -> list[Part]:
         held = {_extent(part): part for part in old if rows_of(part)}

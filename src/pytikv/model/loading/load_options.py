@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.errors import InvalidArgument
 from pytikv.model.files.releases import Allowed, Release
 from pytikv.model.loading.deferred_fields import DeferredFields
 from pytikv.model.loading.load_report import Ending, LoadReport
@@ -44,6 +45,17 @@ class Load:
         self.release.note_undroppable()
         self.losses = Losses(self.db, rows, self.release, keep_last=options.keep_last)
         self.ending = Ending(self.table.name, self.report, self.losses, self.deferred, strict)
+
+    def errors_left(self, bad_before: int) -> int:
+        """Return how many bad rows this run may skip after those of earlier runs. Raises InvalidArgument."""
+        if bad_before:
+            self.note(f"bad rows that earlier runs have skipped: {bad_before:,}")
+        if bad_before > self.options.max_errors:
+            raise InvalidArgument(
+                f"earlier runs have skipped more bad rows than this one allows: pass max_errors={bad_before} or more. "
+                "To start again, delete the progress file, or cancel the job if it has no such file"
+            )
+        return self.options.max_errors - bad_before
 
 
 def release_of(

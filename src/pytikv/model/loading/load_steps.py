@@ -10,13 +10,14 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.for_tables.access import backend_of, run_own
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined
 from pytikv.jobs.engine import TURN_S
+from pytikv.jobs.fence import FenceLease
 from pytikv.jobs.parts import Part
 from pytikv.jobs.slots import Slot
 from pytikv.jobs.turns import Turn
@@ -51,11 +52,15 @@ class Step(NamedTuple):
 class _StepProgress:
     """The `Progress` of one step. It collects the keys of the acknowledged rows."""
 
-    def __init__(self, part: Part, is_resumed: bool) -> None:
+    def __init__(self, part: Part, is_resumed: bool, began_ts: int) -> None:
+        # An executor may run a step twice, also in the first run.
+        self.own_since: int | None = began_ts
+        # The caller counts the bad rows of all steps and runs.
+        self.bad_before = 0
         self.skipped = self._acknowledged = rows_of(part)
         self.is_resumed = is_resumed
         self.keys = SharedKeys()
-        self.key_bytes = 0
+        self.key_bytes = self.bad = 0
         self._number = part.number
         self._written: list[bytes] = []
         self._wave: list[bytes] = []
@@ -64,7 +69,8 @@ class _StepProgress:
         self._wave = wave.keys()
         self.key_bytes += sum(map(len, self._wave))
 
-    def save(self, acknowledged: int) -> None:
+    def save(self, acknowledged: int, bad_lines: Sequence[int] = ()) -> None:
+        self.bad += len(bad_lines)
         if acknowledged > self._acknowledged:
             self._written += self._wave
             self._acknowledged = acknowledged
@@ -131,6 +137,7 @@ class LoadSteps:
     options: LoadOptions
     is_resumed: bool
     most_rows: int
+    began_ts: int
 
     def _load(self, turn: Turn) -> Load:
         # Only the caller logs notes, so that each appears once.
@@ -139,18 +146,17 @@ class LoadSteps:
 
     async def write(self, turn: Turn) -> None:
         """Implements `Work`. A step that has stopped says why in its report."""
-        load, part, progress = self._load(turn), turn.part, _StepProgress(turn.part, self.is_resumed)
+        load, part, progress = self._load(turn), turn.part, _StepProgress(turn.part, self.is_resumed, self.began_ts)
         reader = PartReader(self.files, load.release)
         rows = _Slice(reader, turn, None, self.most_rows, lambda: progress.key_bytes > _STEP_KEY_BYTES)
         source = RowStream(self.files.name, rows.open, self.files.locator([part]))
-        report = await Loader(load, source, progress).write_all()
+        report = await Loader(load, source, progress, fence=turn.fence).write_all()
 
         is_done = report.is_complete and rows.is_last
-        bad = len(report.errors) if report.is_complete else 0
         read = part.notes["bytes"] if is_done else report.done_bytes
         more_bytes = max(read - part.counts.get("bytes", 0), 0)
         count = report.acknowledged - report.skipped
-        part = advanced(part, rows.opened, count, is_done=is_done, bad=bad, bytes=more_bytes)
+        part = advanced(part, rows.opened, count, is_done=is_done, bad=progress.bad, bytes=more_bytes)
         step = Step(progress.step_keys(), report, load.ending.advice, load.losses.kept_times)
         # The caller must learn of the written rows even if their position cannot be stored.
         turn.advance(part, count, step)
@@ -174,6 +180,7 @@ async def _store(turn: Turn, slot: Slot, part: Part, keys: StepKeys) -> None:
     """Store a position with its keys, unless another run of the step has come further. Raises JobCancelled."""
 
     async def write(txn: AsyncTransaction) -> None:
+        await FenceLease(backend_of(txn), turn.fence).cover(txn)
         stored = await slot.read(txn)
         if (stored.is_done, rows_of(stored)) < (part.is_done, rows_of(part)):
             await slot.write(txn, part)

@@ -11,7 +11,9 @@ from pytikv.calls.outcome import settle
 from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, runtime_of
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
+from pytikv.jobs.fence import Fence, FenceLease
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.cycles import Form, Wave, unique_conflicts, waves_of
@@ -20,6 +22,7 @@ from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused
 from pytikv.model.loading.losses import Reset
+from pytikv.model.loading.own_rows import with_stored_values
 from pytikv.model.loading.pace import Pace
 from pytikv.model.loading.plain_rows import Collected, PlainRows, value_of
 from pytikv.model.loading.presplit import borders_of, sample_of
@@ -27,6 +30,7 @@ from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
 from pytikv.model.loading.waiting_rows import WaitingRows
 from pytikv.model.loading.wave_rows import Given, Taken, WaveRows
 from pytikv.model.storage.dispatch import recorded_in_client
+from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.transfer.duplicates import duplicates_note
 from pytikv.transfer.readers import BadRow
 
@@ -45,6 +49,11 @@ _DRAFTS_STAY: Final = (
 
 class _Writer(AsyncBatchWriter):
     """Takes rows that are already encoded, so that a load can keep them while the source changes its records."""
+
+    lease: FenceLease
+
+    async def _begin_attempt(self, txn: AsyncTransaction) -> None:
+        await self.lease.cover(txn)
 
     def add_encoded(self, operation: Operation) -> Any:
         return self._add(operation)
@@ -65,14 +74,18 @@ class Progress(Protocol):
     """The number of rows that were acknowledged before. The source begins after them."""
     is_resumed: bool
     """Whether an earlier run may have written rows beyond these."""
+    own_since: int | None
+    """The timestamp since which earlier attempts may have written rows: 0 if it is unknown, None without any."""
+    bad_before: int
+    """The number of bad rows that earlier runs have skipped."""
     keys: SharedKeys
     """Has the keys that later rows must not repeat, once the source is open."""
 
     def begin_wave(self, passed: int, wave: WaveRows) -> None:
         """Note the rows that are about to be written. They end after `passed` rows of the source."""
 
-    def save(self, acknowledged: int) -> None:
-        """Store the number of acknowledged rows."""
+    def save(self, acknowledged: int, bad_lines: Sequence[int] = ()) -> None:
+        """Store the number of acknowledged rows. `bad_lines` has those that were skipped since the last call."""
 
     def remove(self) -> None:
         """Forget the load, because it is complete."""
@@ -88,6 +101,7 @@ class Loader:
         split: The number of regions to create first.
         on_progress: Is called with the report after each wave.
         rate: The most rows per second.
+        fence: The life of the table in which the rows are written. None: the one at the first wave.
     """
 
     def __init__(
@@ -98,7 +112,9 @@ class Loader:
         split: int = 0,
         on_progress: OnLoad | None = None,
         rate: float | None = None,
+        fence: Fence | None = None,
     ) -> None:
+        self._load = load
         self._db, self._table, self.report, self._note = load.db, load.table, load.report, load.note
         self._losses, self._deferred, self._ending = load.losses, load.deferred, load.ending
         self._wave_bytes, self._max_errors = load.options.max_bytes, load.options.max_errors
@@ -111,6 +127,10 @@ class Loader:
         self._writer = _Writer(
             self._db, max_items=None, max_bytes=1 << 62, concurrency=load.options.concurrency, expect_new=True
         )
+        fence = fence or Fence(scope_of(self._table.schema.place, has_files=True))
+        self._writer.lease = self._lease = FenceLease(backend_of(self._db), fence)
+        self._bad_lines: list[int] = []
+        """The skipped rows that are not acknowledged yet."""
         self._passed = 0 if state is None else state.skipped
         self._keys = LoadKeys(self._table.rows, can_repeat=state is not None, has_begun=self._passed > 0)
         self._waiting = WaitingRows(self._table.rows)
@@ -160,6 +180,11 @@ class Loader:
         """Read the source, and yield the calls to the client. Each must have ended before the next is asked for."""
         report, more = self.report, _MORE
         report.skipped = report.acknowledged = self._passed
+        try:
+            self._max_errors = self._load.errors_left(0 if self._state is None else self._state.bad_before)
+        except InvalidArgument as error:
+            self._fail(error)
+            return
         # An earlier run has split the regions before it wrote its first row.
         if self._split and not report.skipped:
             with self._source.open() as opened:
@@ -178,7 +203,16 @@ class Loader:
                 yield from self._calls_for_waiting()
             elif self._waiting.count:
                 self._note(f"rows that were not written because their parents had not come: {self._waiting.count:,}")
+        if more is _ALL and not self._has_failed:
+            yield self._confirm_life()
         self._end(more)
+
+    async def _confirm_life(self) -> None:
+        """Fail if a restore or a truncation has come during the last wave."""
+        try:
+            await self._lease.check()
+        except TikvError as error:
+            self._fail(error)
 
     def _recorded(self, write: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
         return recorded_in_client(self._table.schema, "load", self._db, write)
@@ -317,7 +351,10 @@ class Loader:
     def _may_skip(self, row: BadRow) -> bool:
         """Report a bad row, and tell whether the load goes on."""
         self.report.errors.append(self._located(row))
-        return len(self.report.errors) <= self._max_errors
+        if len(self.report.errors) > self._max_errors:
+            return False
+        self._bad_lines.append(row.line)
+        return True
 
     def _located(self, row: BadRow | Refused) -> Refused:
         if self._source.locate is None:
@@ -380,6 +417,7 @@ class Loader:
         try:
             self._count_duplicates()
             self._losses.check_wave(self._duplicates)
+            await self._lease.check()
             await self._keys.before_wave(backend_of(self._db), (key for _, key in self._latest))
         except TikvError as failure:
             self._fail(failure)
@@ -457,6 +495,7 @@ class Loader:
         report = self.report
         report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
         report.errors += map(self._located, sorted(refused))
+        self._bad_lines += [row.line for row in refused]
         # Line numbers from several files do not give the order of the rows, so sort only those of a single source.
         if self._source.locate is None:
             report.errors.sort()
@@ -481,25 +520,49 @@ class Loader:
         self.report.error, self._has_failed = error, True
 
     def _tell_progress(self) -> None:
-        if self._state is not None:
-            self._state.save(self.report.acknowledged)
+        if self._state is not None and self.report.acknowledged == self._passed:
+            self._state.save(self._passed, self._bad_lines)
+            self._bad_lines = []
         if self._on_progress is not None:
             self._on_progress(self.report)
 
     async def _flush(self) -> dict[int, TikvError]:
         """Write the wave, and return the errors by position. For a refused row, try the one that it displaced."""
         errors: dict[int, TikvError] = {}
+        repeated = set[int]()
         while True:
             result = await self._writer.flush()
             failed = dict(result.errors)
             result.errors.clear()
             result.unprocessed.clear()
             errors |= {self._latest[item]: error for item, error in failed.items()}
-            if not failed or not all(map(_is_refusal, failed.values())):
+            resets = [at for at, error in errors.items() if isinstance(error, Reset) and at not in repeated]
+            if resets and await self._add_as_own(resets):
+                repeated.update(resets)
+                for at in resets:
+                    del errors[at], failed[self._added.operations[at].item]
+            elif not failed or not all(map(_is_refusal, errors.values())):
                 return errors
             for at, operation in enumerate(self._added.operations):
-                if operation.item in failed and at not in errors:
+                if operation.item in failed and _is_refusal(failed[operation.item]) and at not in errors:
                     self._latest[self._writer.add_encoded(operation)] = at
+
+    async def _add_as_own(self, positions: list[int]) -> bool:
+        """Add rows of the wave again, if an earlier attempt may have written them; see `own_rows`."""
+        if self._state is None or self._state.own_since is None:
+            return False
+        taken = [self._added[at] for at in positions]
+        try:
+            operations = await with_stored_values(self._load, taken, self._state.own_since)
+        except TikvError as error:
+            self._fail(error)
+            return False
+        for row, operation in zip(taken, operations, strict=True):
+            if operation is not row.operation:
+                self._prepare(operation, row.given)
+                operation.row.may_repeat = True
+            self._writer.add_encoded(operation)
+        return True
 
 
 def _average_sizes(wave: Sequence[Operation]) -> tuple[int, int]:

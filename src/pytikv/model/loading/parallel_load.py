@@ -18,9 +18,11 @@ from pytikv.errors import InvalidArgument, TikvError
 from pytikv.jobs.crews import check_workers
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
+from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
 from pytikv.jobs.parts import Part, totals
-from pytikv.jobs.stored import forget_job
+from pytikv.jobs.slots import RESERVED
+from pytikv.jobs.stored import StoreLedger, forget_job, jobs_in
 from pytikv.model.errors import shown
 from pytikv.model.files.file_sets import FileSet, PartReader, acknowledged_rows, rows_of
 from pytikv.model.loading.kept_keys import Coverage, StepKeys, stored_keys
@@ -28,10 +30,11 @@ from pytikv.model.loading.load_ledger import LoadLedger, digest, load_label
 from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.load_report import LoadReport, OnLoad
 from pytikv.model.loading.load_steps import LONGEST_STEP_S, LoadSteps, Step
+from pytikv.model.loading.load_terms import LoadTerms, restart_note
 from pytikv.model.loading.part_stream import PartSource, PartStream
 from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.loading.shared_keys import Shared, SharedKeys, unpack_keys
-from pytikv.model.storage.jobs import stored_ledger
+from pytikv.model.storage.job_ledgers import stored_ledger
 from pytikv.model.storage.layout import given_key
 from pytikv.settings import strictness
 
@@ -88,6 +91,7 @@ class ParallelLoad:
     """One call of a load with an executor. `_parts` are the parts to use if no earlier job is continued."""
 
     _load: Load
+    _terms: LoadTerms
     _files: FileSet
     _parts: list[Part]
     _progress: LoadLedger | None
@@ -111,8 +115,8 @@ class ParallelLoad:
         """Load all rows, and return the report."""
         ledger = await self._ledger()
         found = await ledger.load()
-        steps = LoadSteps(self._load.table, self._files, self._load.options, found is not None, STEP_ROWS)
         earlier = self._parts if found is None else found.parts
+        steps = self._steps(ledger, found)
         job = self._job(steps, ledger if found is None else cast("Ledger", _AsFound(ledger, found)))
         self._begin_report(earlier)
         try:
@@ -130,6 +134,17 @@ class ParallelLoad:
             await self._forget()
         return self._end_report()
 
+    def _steps(self, ledger: Ledger, found: State | None) -> LoadSteps:
+        record, options = None, self._load.options
+        if found is not None:
+            record = found.record
+            options = dataclasses.replace(options, max_errors=max(options.max_errors - totals(found.parts)["bad"], 0))
+        elif isinstance(ledger, StoreLedger) and ledger.discarded is not None:
+            record, reason = ledger.discarded
+            self._load.note(restart_note(reason))
+        self._terms = self._terms._replace(ts=self._terms.began_ts(record))
+        return LoadSteps(self._load.table, self._files, options, found is not None, STEP_ROWS, self._terms.ts)
+
     async def _start_again(self) -> LoadReport:
         self._load.note("rows of that job were deleted since, so all files are loaded again")
         await self._forget()
@@ -142,7 +157,12 @@ class ParallelLoad:
         schema = self._load.table.schema
         shaping = (schema.fingerprint, self._files, tuple(self._load.options.defer_fields))
         identity = digest((shaping, [(part.name, part.notes) for part in self._parts]))
-        return await stored_ledger(self._db, schema.place, self._label, identity)
+        name = self._label.name
+        has_rows = any(job.units for job in await jobs_in(self._db, [RESERVED]) if job.label.name == name)
+        restart = self._terms.restart(f"run `pytikv jobs cancel {name}`", has_rows=has_rows)
+        ledger = await stored_ledger(self._db, schema.place, self._label, identity, restart)
+        ledger.options = self._terms.options
+        return ledger
 
     async def _forget(self) -> None:
         if self._progress is not None:
@@ -154,6 +174,7 @@ class ParallelLoad:
         """Run the checks before the first row. Then recall the keys of earlier runs, or split the regions."""
         try:
             self._load.losses.check_wave(0)
+            self._load.errors_left(self._bad_before)
         except InvalidArgument as error:
             self._report.error = error
             raise _Stop from None
@@ -207,7 +228,14 @@ class ParallelLoad:
             return self._parts
 
         job = Job(
-            [self._db], ledger, steps.write, plan, executor=self._executor, rate=self._rate, turn_s=LONGEST_STEP_S
+            [self._db],
+            ledger,
+            steps.write,
+            plan,
+            executor=self._executor,
+            rate=self._rate,
+            turn_s=LONGEST_STEP_S,
+            notes={"began_ts": steps.began_ts},
         )
         job.on_result, job.on_progress = self._take, self._tell
         return job
@@ -232,10 +260,13 @@ class ParallelLoad:
                 self._load.note(note)
             ending.advice = step.advice or ending.advice
             self._load.losses.kept_times += step.kept_times
-            self._has_stopped |= not step.report.is_complete or len(report.errors) > self._load.options.max_errors
+            bad = self._bad_before + len(report.errors)
+            self._has_stopped |= not step.report.is_complete or bad > self._load.options.max_errors
         if shared := self._keys.add(step.keys.part, step.keys.keys):
             report.duplicates += 0 if step.report is None else shared.keys
             self._report_shared(step.keys.part, shared)
+        if isinstance(report.error, (JobCancelled, RestoreUnfinished)):
+            raise report.error
         if self._has_stopped:
             raise _Stop
 
@@ -263,8 +294,6 @@ class ParallelLoad:
         if report.skipped and self._progress is None:
             self._load.note(f"this run continues the unfinished job {self._label.name!r}, and skips its rows")
         self._bad_before = sums["bad"]
-        if sums["bad"]:
-            self._load.note(f"bad rows that earlier runs have skipped: {sums['bad']:,}")
 
     def _count(self, tally: Tally) -> None:
         report = self._report

@@ -6,12 +6,12 @@ import bisect
 import contextlib
 import dataclasses
 import itertools
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, cast
 
 from pytikv.jobs.ledgers import State
-from pytikv.jobs.parts import Part, Record
+from pytikv.jobs.parts import Part, totals
 from pytikv.model.files.file_sets import FileSet, PartReader, advanced, rows_of
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.kept_keys import Coverage, StepKeys, keys_of
@@ -55,6 +55,8 @@ class _Stretch:
     start: int
     end: int | None = None
     last_line: int = 0
+    bad: int = 0
+    """How many of its acknowledged rows were skipped."""
 
     def within(self, rows: int) -> int:
         """Return how many of the first `rows` rows of the stream are in this stretch."""
@@ -127,6 +129,8 @@ class KeptStream(PartStream):
     def __init__(self, parts: PartSource, ledger: LoadLedger, earlier: list[Part] | None, rows: Rows[Any]) -> None:
         super().__init__(parts if earlier is None else parts._replace(parts=earlier))
         self.is_resumed = earlier is not None
+        self.own_since: int | None = ledger.record.notes["began_ts"] if self.is_resumed else None
+        self.bad_before = totals(self._parts)["bad"]
         self.keys = SharedKeys()
         self._ledger = ledger
         self._table_rows = rows
@@ -175,18 +179,21 @@ class KeptStream(PartStream):
                 at = stop
         self._noted = passed
 
-    def save(self, acknowledged: int) -> None:
+    def save(self, acknowledged: int, bad_lines: Sequence[int] = ()) -> None:
         """Store the position that each part has after the first `acknowledged` rows of the stream."""
         self._write_once()
+        for line in bad_lines if self._stretches else ():
+            ended = (one for one in self._stretches if line <= one.last_line)
+            next(ended, self._stretches[-1]).bad += 1
         for one in self._stretches:
             rows, is_done = one.within(acknowledged), one.is_within(acknowledged)
             if rows or is_done:
-                self._ledger.note(advanced(one.part, one.opened, rows, is_done=is_done))
+                self._ledger.note(advanced(one.part, one.opened, rows, is_done=is_done, bad=one.bad))
         self._stretches = [one for one in self._stretches if not one.is_within(acknowledged)]
 
     def _write_once(self) -> None:
         if not self._is_written:
-            self._ledger.write(State(Record(self._ledger.label, self._ledger.identity), self._parts))
+            self._ledger.write(State(self._ledger.record, self._parts))
             self._is_written = True
 
     def remove(self) -> None:

@@ -263,10 +263,21 @@ def recorded(
 def on_whole_table(
     table: TableSchema, operation: str, db: object, work: Work[T], *args: object, writes: bool = True
 ) -> Any:
-    """Like `in_client`, as an operation of a table."""
+    """Like `in_client`, as an operation of a table. One that `writes` raises RestoreUnfinished."""
     if writes and isinstance(db, _CLIENTS):
         check_write(backend_of(core_of(db)), operation, table.name)
+    # A sweep has a stricter guard, and its callers expect that guard's error.
+    if writes and operation != "sweep":
+        work = functools.partial(_unless_half_restored, table, work)
     return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args)))
+
+
+async def _unless_half_restored(table: TableSchema, work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
+    # The import is here because many programs run no job.
+    from pytikv.model.storage.job_ledgers import fence_of
+
+    await fence_of(db, table.place)
+    return await work(db, *args)
 
 
 def recorded_in_client(

@@ -7,22 +7,23 @@ part, processes the next pairs, and writes the part, all in one transaction. Oth
 from __future__ import annotations
 
 import functools
+import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.reads.restores import last_restore
 from pytikv.jobs.cutting import cut, refine
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Label, Part
-from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
+from pytikv.jobs.stored_kinds import OnceLedger
 from pytikv.jobs.turns import Work
+from pytikv.model.storage.job_ledgers import fence_of
 from pytikv.model.storage.passes import Inspection, Keep, Look, Looking, Pass, Stepping
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import (
+    FinishedBefore,
     OnProgress,
     Pace,
     Progress,
@@ -34,34 +35,7 @@ from pytikv.model.storage.walk import (
 
 _UNSTORED: Final = Label("", "walk")
 
-
-def label_of(place: Place, kind: str, detail: str, subject: str) -> Label:
-    """Return the label of a table's job, such as `build:user.age`."""
-    return Label(f"{kind}:{table_label(place)}{detail}", kind, subject, table=table_label(place))
-
-
-def table_label(place: Place) -> str:
-    """Return the `Label.table` of a table's jobs."""
-    return f"{place.prefix.hex()}/{place.name}" if place.prefix else place.name
-
-
-async def forget_changes(db: AsyncTransactionClient, place: Place) -> None:
-    """End a table's unfinished loads, backfills, deletions and checks, because its rows are about to be deleted."""
-    table = table_label(place)
-    # A caller takes a forgotten job for finished. That is true only of the jobs that work on existing rows.
-    await cancel_jobs(db, lambda label: label.kind == "load" and label.table == table)
-    await forget_jobs(db, lambda label: label.kind in ("backfill", "delete", "check") and label.table == table)
-
-
-async def stored_ledger(
-    db: AsyncTransactionClient, place: Place, label: Label, identity: object, *, replaces: bool = True
-) -> Ledger:
-    """Return the ledger of a table's job.
-
-    A restore changes the rows but not the job's positions, so the last restore is part of the job's identity.
-    """
-    restored = await last_restore(await db.snapshot(), [prefix_range(place.head)])
-    return StoreLedger(db, label, repr((place.is_text, restored, identity)), replaces=replaces)
+logger: Final = logging.getLogger("pytikv")
 
 
 def _begun_at(part: Part, after: bytes) -> Part:
@@ -114,7 +88,8 @@ def _progress(tally: Tally, position: bytes | None) -> Progress:
 class Walk:
     """Walks over the pairs of some key ranges at one pace.
 
-    `read` replaces the scan with which a step gets its pairs. `small` is passed to `Steps`.
+    `read` replaces the scan with which a step gets its pairs. `small` is passed to `Steps`. A walk without a ledger
+    stops if the table at `place` is restored.
     """
 
     def __init__(
@@ -123,6 +98,7 @@ class Walk:
         pace: Pace,
         on_progress: OnProgress | None = None,
         *,
+        place: Place | None = None,
         read: ReadStep = rows_of_step,
         small: bytes | None = None,
     ) -> None:
@@ -131,10 +107,16 @@ class Walk:
         self._on_progress = on_progress
         self._small = small
         self._read = read
+        self._place = place
+
+    async def _unstored(self) -> Ledger:
+        if self._place is None:
+            return MemoryLedger(_UNSTORED)
+        return MemoryLedger(_UNSTORED, fence=await fence_of(self._db, self._place))
 
     async def run(self, spans: Spans, step: Step, after: bytes | None = None) -> Progress:
         """Process all pairs after the key `after`, and store no position. Return the last progress."""
-        return await self.run_passes(MemoryLedger(_UNSTORED), [Pass(spans, step)], after=after)
+        return await self.run_passes(await self._unstored(), [Pass(spans, step)], after=after)
 
     async def run_passes(
         self,
@@ -161,12 +143,17 @@ class Walk:
 
         work = Stepping(self._db, self._pace, passes, self._read, self._small).work
         job = self._job(ledger, work, functools.partial(self._plan, passes, after), [one.spans for one in passes])
-        job.extend, job.finish, job.on_progress = functools.partial(_with_later_passes, passes), end, report
+        job.extend, job.finish = functools.partial(_with_later_passes, passes), end
+        if self._on_progress is not None:
+            job.on_progress = report
         try:
             parts = await job.run()
         finally:
             # The job and this function would form a reference cycle.
             job.finish = None
+        if parts is None and not job.tally.parts and isinstance(ledger, OnceLedger):
+            logger.warning("job %r has already finished, so this call has changed nothing", ledger.label.name)
+            return FinishedBefore(0, 0, None)
         return self._report(job.tally, None) if parts is None else _progress(job.tally, None)
 
     async def look(
@@ -178,7 +165,7 @@ class Walk:
     ) -> None:
         """Pass all pairs to `look` in batches, and its results to `on_result`. `on_position` gets `Tally.position`."""
         work = Looking(self._db, self._pace, [Inspection(spans, look)]).work
-        job = self._job(MemoryLedger(_UNSTORED), work, functools.partial(cut, self._db, spans), [spans])
+        job = self._job(await self._unstored(), work, functools.partial(cut, self._db, spans), [spans])
         job.writes, job.on_result = False, on_result
         if on_position is not None:
             job.on_progress = lambda tally: on_position(tally.position)

@@ -5,6 +5,7 @@ If the executor uses other processes, the steps are pickled. So they must be met
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -15,6 +16,7 @@ from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.cutting import Within
+from pytikv.jobs.fence import FenceLease
 from pytikv.jobs.parts import Part
 from pytikv.jobs.slots import Slot
 from pytikv.jobs.turns import Turn
@@ -43,6 +45,7 @@ class Pass(NamedTuple):
         repeats: The number of an earlier pass. This pass then exists only in a continued walk, and covers the keys
             that the earlier pass had done before the interruption. With None, it covers all its spans.
         is_for_continued: Whether the pass exists only in a continued walk.
+        calls_program: Whether the step calls a function that the program has given to the job, which may be slow.
     """
 
     spans: Spans
@@ -51,6 +54,7 @@ class Pass(NamedTuple):
     is_reported: bool = True
     repeats: int | None = None
     is_for_continued: bool = False
+    calls_program: bool = False
 
 
 class Inspection(NamedTuple):
@@ -127,13 +131,26 @@ class Stepping(_Work):
             turn.advance(*await steps.run(functools.partial(self._attempt, turn), size, self._pace.isolation))
 
     async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
+        # On a half-restored table, the step itself could fail, or store a description.
+        await turn.fence.check(backend_of(txn), txn.start_ts)
+        if txn.is_pessimistic and self._passes[turn.part.stage].calls_program:
+            # A lane that has locks must not wait for another.
+            async with turn.alone(takes_locks=True):
+                done = await self._step(turn, txn, size)
+        else:
+            done = await self._step(turn, txn, size)
+        await FenceLease(backend_of(txn), turn.fence).cover(txn)
+        return done
+
+    async def _step(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
         part = turn.part if turn.slot is None else await turn.slot.read(txn)
         if part.is_done:
             return part, 0
         own = self._passes[part.stage]
         found, position = await self._read(txn, Within(own.spans, *part.rest), size)
         await self._wait_for_others()
-        changed = await own.step(txn, found, position)
+        async with turn.alone() if own.calls_program and not txn.is_pessimistic else contextlib.nullcontext():
+            changed = await own.step(txn, found, position)
         counted = len(found) if own.is_counted else 0
         part = _advanced(part, found, position, counted=counted, changed=changed if own.is_reported else 0)
         if turn.slot is not None:
@@ -157,6 +174,7 @@ class Looking(_Work):
         size = self._size(turn)
         while not turn.is_over:
             snapshot = await turn.db.snapshot()
+            await turn.fence.check(backend_of(turn.db), snapshot.ts)
             found = await read_batch(snapshot, Within(spans, *turn.part.rest), None, size)
             await self._wait_for_others()
             result = await look(turn.db, snapshot, found)

@@ -16,6 +16,7 @@ NOTES: Final = encode((3,))
 SWEEPS: Final = encode((4,))
 _DESCRIPTION: Final = encode((5,))
 GUARDS: Final = encode((6,))
+_JOBS: Final = encode((7,))
 
 
 class Place(NamedTuple):
@@ -50,6 +51,11 @@ class Place(NamedTuple):
         """The key of the description."""
         # No index has '@' in its name, so this text key is not the position of a sweep.
         return self.catalog_key + b"_@description" if self.is_text else self.head + _DESCRIPTION
+
+    @property
+    def jobs_head(self) -> bytes:
+        """The first bytes of the keys of the jobs with `once`."""
+        return self.catalog_key + b"_@jobs/" if self.is_text else self.head + _JOBS
 
     def index_head(self, index: str) -> bytes:
         """Return the first bytes of the keys of an index's entries."""

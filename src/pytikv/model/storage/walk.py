@@ -83,12 +83,29 @@ class Progress:
     position: bytes | None
     """The stored key up to which all rows are processed, or None at the end."""
 
+    @property
+    def was_finished(self) -> bool:
+        """Whether the call has done nothing, because its job has `once` and had already finished."""
+        return isinstance(self, FinishedBefore)
+
     def __reduce__(self) -> tuple[object, ...]:
         values = dataclasses.astuple(self)
         if type(self) is Progress:
             return Progress, values
         # `update_where` returns a subclass that 0.2.0 does not have.
         return ClassOrBase(type(self)), values
+
+
+class FinishedBefore(Progress):
+    """The result of calling a job with `once` after it has finished. It equals `Progress(0, 0, None)`."""
+
+    __slots__ = ()
+
+    def __eq__(self, other: object) -> bool:
+        return other == Progress(0, 0, None) if type(other) is Progress else isinstance(other, FinishedBefore)
+
+    def __hash__(self) -> int:
+        return hash(Progress(0, 0, None))
 
 
 OnProgress = Callable[[Progress], None]

@@ -28,6 +28,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, TikvError, TransactionTooLarge
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled
+from pytikv.jobs.fence import NO_FENCE
 from pytikv.jobs.parts import Label, Part
 from pytikv.jobs.stored import forget_job
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow
@@ -38,7 +39,8 @@ from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.indexes import violation
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.rows.pending import read_to_write
-from pytikv.model.storage.jobs import Walk, label_of, stored_ledger
+from pytikv.model.storage.job_ledgers import label_of, stored_ledger
+from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.key_columns import entry_pairs
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.passes import Pass
@@ -68,6 +70,7 @@ class Build(TableJob):
         self._name = name
         self._label = build_label(rows.schema.place, name)
         self._began = 0
+        self._fence = NO_FENCE
         self._has_leftovers = False
         """Whether an earlier build has left entries, which the steps then need not write again."""
         self._defaults = rows.stored.defaults_in(rows.schema.indexes[name])
@@ -89,9 +92,12 @@ class Build(TableJob):
         try:
             progress = await self._walk()
         except _FAILURES as error:
+            # After a restore, the catalog row is no longer that of this build.
+            await self._fence.check(self._backend)
             await self._withdraw(error)
             raise
         except (SchemaError, JobCancelled):
+            await self._fence.check(self._backend)
             await self._end_if_unwanted()
             raise
         row = await self._db.run(self._catalog.read)
@@ -128,9 +134,10 @@ class Build(TableJob):
             passes.append(Pass(rows, self._step_again, is_counted=False, repeats=1))
 
         async def finish(job: Job, parts: list[Part]) -> None:
-            await self._transitions.finish({self._name: self._began})
+            await self._transitions.finish({self._name: self._began}, check=job.ledger.fence.check)
 
         ledger = await stored_ledger(self._db, self._schema.place, self._label, self._began)
+        self._fence = ledger.fence
         # Versions up to 0.3.0 keep their position in the catalog.
         after = (await self._db.run(self._catalog.read)).work.get(f"build {self._name}")
         is_covering = bool(self._schema.indexes[self._name].covering)

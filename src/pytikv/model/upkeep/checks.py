@@ -38,7 +38,6 @@ from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.pending import read_to_write
-from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, behind, repeatable
@@ -207,11 +206,11 @@ class Check(TableJob):
 
     async def _check_rows(self, names: Sequence[str], spans: Spans) -> None:
         look = functools.partial(self._look_at_rows, names)
-        await Walk(self._db, self._pace).look(spans, look, self._add, self._tell)
+        await self._walker().look(spans, look, self._add, self._tell)
 
     async def _check_entries(self, name: str, spans: Spans) -> None:
         """Find the entries of an index that belong to no row."""
-        walk, balance = Walk(self._db, self._pace), self._balances[name]
+        walk, balance = self._walker(), self._balances[name]
 
         def subtract(digests: list[int]) -> None:
             self._report.entries += len(digests)

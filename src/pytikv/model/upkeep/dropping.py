@@ -28,7 +28,7 @@ from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.jobs import Walk, forget_changes, table_label
+from pytikv.model.storage.job_ledgers import emptying, table_label
 from pytikv.model.storage.walk import Found, OnProgress, Pace, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
 from pytikv.model.upkeep.referred import links_in_use
@@ -63,13 +63,13 @@ class _Drop(TableJob):
         for link in await links_in_use(await self._db.snapshot(), self._declaration):
             if link.child != self._place:
                 raise link_refusals.parent_in_use(link, "dropped")
-        await forget_changes(self._db, self._place)
         await self._linking.remove_all()
         await self._transitions.retire(_live_indexes)
-        deleted = await Walk(self._db, self._pace, self._on_progress).run(self._row_ranges, self._delete_rows)
+        async with emptying(self._db, self._place):
+            deleted = await self._walker(self._on_progress).run(self._row_ranges, self._delete_rows)
 
         stored = await self._footprint()
-        await Walk(self._db, self._pace).run(sorted([*stored.data, *stored.notes]), self._delete_leftovers)
+        await self._walker().run(sorted([*stored.data, *stored.notes]), self._delete_leftovers)
         await forget_jobs(self._db, lambda label: label.table == table_label(self._place))
         removed: dict[bytes, bytes] = {}
         await repeatable(self._db, self._delete_catalog, removed)

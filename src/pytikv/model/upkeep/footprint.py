@@ -42,6 +42,8 @@ class Footprint(NamedTuple):
     """The description, and what migrations and sweeps note about rows. A table without rows may have them too."""
     sequences: list[Range]
     """Where the sequence of its ids is. The catalog does not name it, so these ranges hold all that it may be."""
+    has_jobs: bool = False
+    """Whether the notes are known to include jobs with `once`."""
 
 
 def footprint(place: Place, catalog: bytes | None) -> Footprint:
@@ -60,7 +62,7 @@ def footprint(place: Place, catalog: bytes | None) -> Footprint:
 def renamed(table: Footprint, name: str) -> Footprint:
     """Return the footprint of a copy under another name. Raises InvalidArgument for a name that it cannot have.
 
-    Only the keys that begin with `place.head` and the description can be copied. The values of notes contain keys.
+    Only the keys that begin with `place.head`, the description and the jobs can be copied. Other notes contain keys.
     So a table with text keys loses its indexes: their keys do not name the table, and belong to the original.
     The copy has no references, neither from nor to it.
     """

@@ -37,7 +37,8 @@ from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.rows.plain_updates import PlainUpdates
-from pytikv.model.storage.jobs import Walk, label_of, stored_ledger
+from pytikv.model.storage.job_ledgers import call_ledger, label_of, stored_ledger
+from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import plain_fields
@@ -159,25 +160,26 @@ class Maintenance(TableJob):
         work = f"build {mark}" if mark in began else f"migrate {version}"
         after = (await self._db.run(self._catalog.read)).work.get(work)
 
-        async def finish(job: Job | None = None, parts: Sequence[Part] = ()) -> None:
+        async def finish(job: Job, parts: Sequence[Part]) -> None:
             if fields is not None:
                 await fields.finish()
             if began:
-                await self._transitions.finish(began)  # does nothing if an older release has written meanwhile
+                # This does nothing if an older release has written meanwhile.
+                await self._transitions.finish(began, check=job.ledger.fence.check)
             if mark not in began:
                 forget = functools.partial(revise, self._catalog)
                 await repeatable(self._db, forget, lambda row: row.work.pop(work, None), attempts=_ATTEMPTS)
             await forget_jobs(self._db, functools.partial(_is_covered, label))
 
-        walk = Walk(self._db, self._pace, self._on_progress)
+        walk = self._walker(self._on_progress)
         if self._schema.is_text and self._migration.convert is not None:
             assert fields is None  # a strict client refuses convert
-            progress = await walk.run(rows, functools.partial(self._converting_step, work), after)
-            await finish()
-            return progress
-        passes = [Pass(rows, self._step)]
+            converting = Pass(rows, functools.partial(self._converting_step, work))
+            own = await call_ledger(self._db, place, kind)
+            return await walk.run_passes(own, [converting], after=after, finish=finish)
+        passes = [Pass(rows, self._step, calls_program=self._migration.convert is not None)]
         if not self._schema.is_text and (self._may_miss_writes or after is not None or not version):
-            passes.append(Pass(rows, self._step, is_counted=False, repeats=0))
+            passes.append(passes[0]._replace(is_counted=False, repeats=0))
         # An interrupted job is continued only if it deleted the same fields as this call does.
         retired = None if fields is None else await fields.retired_names()
         ledger = await stored_ledger(self._db, place, label, (sorted(began.items()), retired))
@@ -226,7 +228,7 @@ class Maintenance(TableJob):
                 return 0
             return await self._delete(txn, found)
 
-        await Walk(self._db, Pace(self._pace.batch)).run([self._layout.note_range()], step)
+        await Walk(self._db, Pace(self._pace.batch), place=self._schema.place).run([self._layout.note_range()], step)
 
     def _older(self, values: dict[bytes, bytes]) -> dict[bytes, bytes]:
         """Return the rows that `migrate` rewrites."""
@@ -418,5 +420,5 @@ class Maintenance(TableJob):
         await self._transitions.remove(name)
         await forget_job(self._db, build_label(self._schema.place, name).name)
         position = self._layout.sweep_key(name)
-        await Walk(self._db, self._pace).run([(position, position + b"\0"), *self._layout.late_ranges(name, 0)], step)
-        return await Walk(self._db, self._pace, self._on_progress).run([entries], step)
+        await self._walker().run([(position, position + b"\0"), *self._layout.late_ranges(name, 0)], step)
+        return await self._walker(self._on_progress).run([entries], step)

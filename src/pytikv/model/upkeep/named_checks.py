@@ -19,7 +19,7 @@ from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.parts import Part, totals
 from pytikv.jobs.slots import Slot
-from pytikv.model.storage.jobs import Walk, label_of, stored_ledger
+from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.passes import Inspection
 from pytikv.model.storage.walk import Progress
 from pytikv.model.upkeep.checks import KEPT_PROBLEMS, Check, CheckReport, Findings, Problem
@@ -68,7 +68,7 @@ class NamedCheck(Check):
         links = [(link.fields, link.target.place) for link in self._links]
         identity = (self._repairs, indexes, links, self._catalog.comparisons.digest)
         ledger = await stored_ledger(self._db, place, label, identity)
-        await Walk(self._db, self._pace).inspect(ledger, passes, self._keep, self._tell_tally, self._finish)
+        await self._walker().inspect(ledger, passes, self._keep, self._tell_tally, self._finish)
         if not self._has_finished:
             raise JobCancelled(f"another program has finished the job {label.name!r}, and has got its report")
         return self._report

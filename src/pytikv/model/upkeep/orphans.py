@@ -18,7 +18,8 @@ from pytikv.model.catalog.links import Link
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
-from pytikv.model.storage.jobs import Walk, label_of, stored_ledger
+from pytikv.model.storage.job_ledgers import label_of, stored_ledger
+from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.stored_rows import StoredRow
@@ -131,7 +132,7 @@ class LinkCheck(TableJob):
 
         rows = self._layout.ranges(None)
         if spans := sorted(span for part in parts for span in Within(rows, part.start, part.end)):
-            await Walk(self._db, self._pace).look(spans, self._look, add)
+            await self._walker().look(spans, self._look, add)
         if not count:
             return None
         return SchemaError(

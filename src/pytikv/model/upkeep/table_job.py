@@ -21,6 +21,7 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.walk import OnProgress, Pace
 
 _OF_CLIENT: Final = ("_db", "_backend", "_transitions", "_pace", "_on_progress")
@@ -60,6 +61,9 @@ class TableJob:
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         self._derive()
+
+    def _walker(self, on_progress: OnProgress | None = None) -> Walk:
+        return Walk(self._db, self._pace, on_progress, place=self._schema.place)
 
     async def _check_workers(self, function: object = None) -> None:
         """Raise InvalidArgument if the executor cannot run this job. Call this before the catalog is changed."""

@@ -10,7 +10,7 @@ from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.links import CASCADE, Link
 from pytikv.model.errors import RowError
 from pytikv.model.references.declaration import nullable_fields
-from pytikv.model.storage.jobs import Walk, forget_changes
+from pytikv.model.storage.job_ledgers import emptying
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.referred import links_in_use
 from pytikv.model.upkeep.table_job import TableJob
@@ -27,12 +27,12 @@ class Truncation(TableJob):
                 raise link_refusals.parent_in_use(link, "truncated")
         for link in filter(self._nullable, links):
             await self._clear(link)
-        await forget_changes(self._db, self._schema.place)
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             return await self._rows.writer.delete_at(txn, [row_key for row_key, _ in found])
 
-        return await Walk(self._db, self._pace, self._on_progress).run(self._layout.ranges(None), step)
+        async with emptying(self._db, self._schema.place):
+            return await self._walker(self._on_progress).run(self._layout.ranges(None), step)
 
     def _nullable(self, link: Link) -> list[str]:
         has_fields = self._rows.records.fields.keys() >= set(link.fields)
@@ -51,7 +51,7 @@ class Truncation(TableJob):
                         keys.append(row.encoded_key)
             return len(await self._rows.writer.update_rows(txn, keys, changes)) if keys else 0
 
-        await Walk(self._db, self._pace).run(self._layout.ranges(None), step)
+        await self._walker().run(self._layout.ranges(None), step)
 
 
 def _cascades(link: Link, is_declared: bool) -> bool:

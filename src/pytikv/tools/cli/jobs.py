@@ -1,8 +1,9 @@
-"""`jobs ls`, `jobs limit` and `jobs cancel`: the unfinished jobs of a store or a folder, from any machine."""
+"""`jobs ls`, `limit`, `cancel` and `forget`: the jobs of a store or a folder, from any machine."""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Annotated, Any, Final, Protocol, TypeVar
 
@@ -17,17 +18,22 @@ from pytikv.tools.cli.session import transaction_client
 
 if TYPE_CHECKING:
     from pytikv import TransactionClient
-    from pytikv.jobs.stored import JobStatus
+    from pytikv.jobs.slots import Directory
+    from pytikv.jobs.status import JobStatus
 
 T = TypeVar("T")
 
 _COLUMNS: Final = ["job", "done", "speed", "limit", "time left", "last step"]
+_MAX_OTHER_KEYS: Final = 10_000
 _STALLED_S: Final = 60
 """After this many seconds without a step, a job is listed without a speed and without an estimate of the time left."""
 
 JobArgument = Annotated[str, typer.Argument(metavar="JOB", help="The name that `pytikv jobs ls` shows.")]
 FolderOption = Annotated[
     str | None, typer.Option("--folder", metavar="FOLDER", help="The folder of a backup, in place of the store.")
+]
+TableOption = Annotated[
+    str | None, typer.Option("--table", metavar="TABLE", help="The job's table, if several have a job of that name.")
 ]
 
 
@@ -42,23 +48,48 @@ class _Jobs(Protocol):
 
 
 class _StoreJobs:
-    def __init__(self, db: TransactionClient) -> None:
+    """The jobs of a store, or of one of its tables. `statuses` finds those that the other methods take."""
+
+    def __init__(self, db: TransactionClient, table: str | None) -> None:
         self._db = db
+        self._table = table
+        self._directories: dict[tuple[str, bool], Directory] = {}
+        """By the name of a job, and whether it has ended."""
 
     def statuses(self) -> list[JobStatus]:
-        from pytikv.jobs.stored import list_jobs
+        from pytikv.jobs.stored import jobs_in
 
-        return self._call(list_jobs)
+        found = []
+        for directory in self._all_directories():
+            for job in self._call(jobs_in, [directory]):
+                if self._table in (None, job.label.table) and (job.once or not _has_ended(job)):
+                    self._directories[job.label.name, _has_ended(job)] = directory
+                    found.append(job)
+        return sorted(found, key=lambda job: job.label)
+
+    def _all_directories(self) -> set[Directory]:
+        from pytikv.jobs.stored import known_directories
+        from pytikv.model.storage.job_ledgers import directory_of
+        from pytikv.model.upkeep.discovery import stored_tables
+
+        # A restored table may have brought jobs that no call has used in this store.
+        tables, _ = self._call(functools.partial(stored_tables, max_other_keys=_MAX_OTHER_KEYS))
+        return {*self._call(known_directories), *(directory_of(table.place) for table in tables)}
 
     def limit(self, name: str, rate: float | None) -> None:
         from pytikv.jobs.stored import limit_job
 
-        self._call(limit_job, name, rate)
+        self._call(limit_job, name, rate, self._directories[name, False])
 
     def cancel(self, name: str) -> None:
         from pytikv.jobs.stored import cancel_job
 
-        self._call(cancel_job, name)
+        self._call(cancel_job, name, self._directories[name, False])
+
+    def forget(self, name: str) -> None:
+        from pytikv.jobs.stored import free_name
+
+        self._call(free_name, name, self._directories[name, True])
 
     def _call(self, function: Callable[..., Coroutine[Any, Any, T]], *arguments: Any) -> T:
         from pytikv.client.txn.for_tables.access import core_of, runtime_of
@@ -67,10 +98,10 @@ class _StoreJobs:
 
 
 @contextlib.contextmanager
-def _opened(url: str, folder: str | None) -> Iterator[_Jobs]:
+def _opened(url: str, folder: str | None, table: str | None = None) -> Iterator[_Jobs]:
     if folder is None:
         with transaction_client(url, reads=True) as db:
-            yield _StoreJobs(db)
+            yield _StoreJobs(db, table)
         return
     from pytikv.backup.folder.folders import Folder
     from pytikv.backup.folder.ledger import FolderJobs
@@ -83,7 +114,7 @@ def _opened(url: str, folder: str | None) -> Iterator[_Jobs]:
     "pytikv jobs ls", "pytikv jobs ls --url tikv://pd1:2379/shop --json", "pytikv jobs ls --folder /backups/monday"
 )
 def ls(url: UrlOption = DEFAULT_URL, folder: FolderOption = None, as_json: JsonOption = False) -> None:
-    """List the unfinished jobs with their progress, speed and time left.
+    """List the unfinished jobs with their progress, speed and time left, and those that ran with once=True.
 
     If the last step of a job was minutes ago, no program runs it. The call or command that began it continues it.
     """
@@ -100,13 +131,14 @@ def limit(
     ],
     url: UrlOption = DEFAULT_URL,
     folder: FolderOption = None,
+    table: TableOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Change the rate of a running job. It applies within seconds, and until the job is called again."""
     wanted = parse_rate(rate)
     if wanted is None and rate != "none":
         raise Failure(f"RATE must be a number such as 5000 or 20MB, or none, not {rate!r}", code=USAGE)
-    with _opened(url, folder) as place:
+    with _opened(url, folder, table) as place:
         unit = _find(place, name).label.unit
         if unit != "bytes" and "b" in rate.lower():
             raise Failure(f"job {name!r} counts {unit}, not bytes", advice=f"give {unit} per second", code=USAGE)
@@ -121,13 +153,15 @@ def cancel(
     yes: YesOption = False,
     url: UrlOption = DEFAULT_URL,
     folder: FolderOption = None,
+    table: TableOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Stop a job and delete its positions, so that it would start again. What it has written stays.
 
-    A backup, restore or copy only stops: it stays unfinished, and the same command continues it.
+    A job with once=True starts again only after `jobs forget`. A backup, restore, copy or export only stops: it stays
+    unfinished, and the same command continues it.
     """
-    with _opened(url, folder) as place:
+    with _opened(url, folder, table) as place:
         status = _find(place, name)
         if not yes:
             confirm_deletion(f"the job {name}", url if folder is None else "its folder")
@@ -136,11 +170,43 @@ def cancel(
     output.result(_record(status), f"cancelled job {name} after {done}", as_json=as_json)
 
 
-def _find(place: _Jobs, name: str) -> JobStatus:
-    for status in place.statuses():
-        if status.label.name == name:
-            return status
-    raise Failure(f"there is no unfinished job {name!r}", advice="`pytikv jobs ls` lists them")
+@command("pytikv jobs forget prices-2027", "pytikv jobs forget prices-2027 --table product --yes")
+def forget(
+    name: JobArgument,
+    yes: YesOption = False,
+    url: UrlOption = DEFAULT_URL,
+    table: TableOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Free the name of a finished or cancelled job with once=True.
+
+    The next call with that name is a new job, which changes all matching rows again.
+    """
+    with transaction_client(url, reads=True) as db:
+        place = _StoreJobs(db, table)
+        status = _find(place, name, has_ended=True)
+        if not yes:
+            confirm_deletion(f"the record of the {status.state} job {name}", url)
+        place.forget(name)
+    output.result(_record(status), f"forgot the {status.state} job {name}", as_json=as_json)
+
+
+def _has_ended(status: JobStatus) -> bool:
+    return status.state != "unfinished"
+
+
+def _find(place: _Jobs, name: str, *, has_ended: bool = False) -> JobStatus:
+    named = [status for status in place.statuses() if status.label.name == name]
+    found = [status for status in named if _has_ended(status) == has_ended]
+    if len(found) > 1:
+        tables = ", ".join(status.label.table for status in found)
+        raise Failure(f"several tables have a job {name!r}: {tables}", advice="choose one with --table", code=USAGE)
+    if found:
+        return found[0]
+    if named and has_ended:
+        raise Failure(f"job {name!r} is unfinished", advice=f"stop it first with `pytikv jobs cancel {name}`")
+    state = "finished or cancelled" if has_ended else "unfinished"
+    raise Failure(f"there is no {state} job {name!r}", advice="`pytikv jobs ls` lists them")
 
 
 def _seconds_left(status: JobStatus) -> float | None:
@@ -155,6 +221,8 @@ def _record(status: JobStatus) -> dict[str, Any]:
 def _row(status: JobStatus) -> list[str]:
     unit, left = status.label.unit, _seconds_left(status)
     done = _amount(status.units, unit)
+    if _has_ended(status):
+        return [status.label.name, f"{done} ({status.state})", "-", "-", "-", f"{_clock(status.idle)} ago"]
     if status.units_left:
         done += f" ({100 * status.units // (status.units + status.units_left)}%)"
     return [
@@ -180,6 +248,6 @@ def _clock(seconds: float) -> str:
     return f"{minutes // 60}:{minutes % 60:02}:{rest:02}"
 
 
-@command(panels={"Jobs": [ls, limit, cancel]}, needs_subcommand=True)
+@command(panels={"Jobs": [ls, limit, cancel, forget]}, needs_subcommand=True)
 def jobs() -> None:
     """List, limit and cancel the long jobs of a store, such as index builds and restores."""

@@ -14,6 +14,7 @@ from pytikv.client.txn.gc import pd_etcd
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.errors import StorageError, format_key
 from pytikv.jobs.stored import list_jobs
+from pytikv.jobs.stored_kinds import UNNAMED
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.data import has_transactional_data
 from pytikv.tools.doctor.figures import seconds_between
@@ -82,7 +83,8 @@ async def jobs(site: Site, deadline: float) -> list[ev.Job]:
     """List the unfinished jobs of the keyspace. Restores and copies are left to `restores`, which knows their cure."""
     db = site.need_db()
     marked = {marker.operation for marker in await markers(db)}
-    found = [one for one in await list_jobs(db) if one.label.kind not in marked]
+    # No call continues a job without a name.
+    found = [one for one in await list_jobs(db) if one.label.kind not in {*marked, UNNAMED}]
     return [ev.Job(one.label.name, one.label.kind, one.label.subject, one.idle) for one in found]
 
 

@@ -421,11 +421,19 @@ class AsyncBatchWriter(AsyncWriter[Item]):
                 self._met |= homes
         await self._run(_apply, tables, operations)
 
+    async def _begin_attempt(self, txn: AsyncTransaction) -> None:
+        """A load adds a condition to each transaction here."""
+
     async def _run(self, work: _Work, tables: _Tables, operations: Sequence[Operation]) -> None:
         spared = self._unwritten if _may_cascade(operations[0]) else {}
+
+        async def attempt(txn: AsyncTransaction) -> bool:
+            await self._begin_attempt(txn)
+            return await _bounded(txn, work, tables, operations, spared)
+
         for lost in range(_LOST_COMMITS):
             try:
-                has_released = await run_escalating(self._db, _bounded, work, tables, operations, spared, **_OPTIONS)
+                has_released = await run_escalating(self._db, attempt, **_OPTIONS)
             except CommitUndetermined:
                 self._lost.update(operation.place for operation in operations)
                 for writer, (rows, _) in tables.items():

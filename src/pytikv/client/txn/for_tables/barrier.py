@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import uuid
 from types import TracebackType
 from typing import Final
 
@@ -29,30 +30,43 @@ _ATTEMPTS: Final = 10
 logger: Final = logging.getLogger("pytikv")
 
 
-def barrier_name(purpose: str, ts: int | None) -> str:
+def barrier_name(purpose: str, ts: int | None, owner: str = "") -> str:
     """Return the name of a held barrier."""
-    return f"pytikv-{purpose}-{ts}"
+    return f"pytikv-{purpose}-{ts}" + (f"-{owner}" if owner else "")
+
+
+def new_owner(ts: int | None) -> str:
+    """Return what tells a new run from others that read at `ts`. A run that takes a new timestamp needs nothing."""
+    return "" if ts is None else uuid.uuid4().hex[:12]
 
 
 class AsyncHeldBarrier:
     """Keeps the data of `ts` (None: now) readable during an `async with` block, which gets the timestamp.
 
-    The barrier's name is `purpose` and the timestamp. With `resumable`, the barrier stays for `BARRIER_TTL_S` after an
-    error, so that another run can continue. Raises SnapshotTooOld, at the start or the end of the block.
+    Each run has its own barrier. With `resumable`, the barrier stays for `BARRIER_TTL_S` after an error. Such a run
+    stores its `owner`, so that the call which continues it takes the barrier over. Raises SnapshotTooOld, at the start
+    or the end of the block.
     """
 
     def __init__(
-        self, db: AsyncTransactionClient, purpose: str, ts: int | None = None, *, resumable: bool = False
+        self,
+        db: AsyncTransactionClient,
+        purpose: str,
+        ts: int | None = None,
+        *,
+        resumable: bool = False,
+        owner: str | None = None,
     ) -> None:
         self._db = db
         self._purpose = purpose
         self._ts = ts
+        self._owner = new_owner(ts) if owner is None else owner
         self._resumable = resumable
         self._renewals: Task[None] | None = None
 
     @property
     def _name(self) -> str:
-        return barrier_name(self._purpose, self._ts)
+        return barrier_name(self._purpose, self._ts, self._owner)
 
     async def __aenter__(self) -> Timestamp:
         ts = await self._set_now() if self._ts is None else await self._set(self._ts)
@@ -118,9 +132,17 @@ class AsyncHeldBarrier:
 class HeldBarrier:
     """Like `AsyncHeldBarrier`, for a blocking client and a `with` block."""
 
-    def __init__(self, db: TransactionClient, purpose: str, ts: int | None = None, *, resumable: bool = False) -> None:
+    def __init__(
+        self,
+        db: TransactionClient,
+        purpose: str,
+        ts: int | None = None,
+        *,
+        resumable: bool = False,
+        owner: str | None = None,
+    ) -> None:
         self._rt = db._rt
-        self._core = AsyncHeldBarrier(db._core, purpose, ts, resumable=resumable)
+        self._core = AsyncHeldBarrier(db._core, purpose, ts, resumable=resumable, owner=owner)
 
     def __enter__(self) -> Timestamp:
         return self._rt.run(self._core.__aenter__())

@@ -15,6 +15,8 @@ from pytikv.errors import StorageError, format_key
 
 RESERVED_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
 RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
+TABLE_NOTE_PREFIX: Final = RECORD_PREFIX + b"~table/"
+"""The keys of `jobs.table_notes`. They sort after the records, and scans hide them likewise."""
 
 
 def hides_records(start: bytes, end: bytes) -> bool:
@@ -37,21 +39,36 @@ class _View(Protocol):
 
     def scan(self, start: bytes, end: bytes, /) -> AsyncIterable[tuple[bytes, bytes]]: ...
 
-    def scan_prefix(self, prefix: bytes, /) -> AsyncIterable[tuple[bytes, bytes]]: ...
-
 
 async def unfinished_run(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> str:
     """Name the unfinished restore or copy that writes to any of some ranges, or return "". Raises StorageError."""
     found = ""
     async for key, value in view.scan(RESERVED_PREFIX, RECORD_PREFIX):
-        try:
-            marker = json.loads(value)
-            spans = [(span["start"], span["end"]) for span in marker["spans"] if span["kind"] == "txn"]
-            if _overlap(spans, ranges):
-                found = f"an unfinished {marker['operation']} from {marker['source']}"
-        except (ValueError, TypeError, KeyError):
-            raise StorageError(f"the reserved key {format_key(key)} is no marker: delete that key") from None
+        found = _run_into(key, value, ranges, counts_standby=True) or found
     return found
+
+
+def _run_into(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes]], *, counts_standby: bool) -> str:
+    try:
+        marker = json.loads(value)
+        spans = [(span["start"], span["end"]) for span in marker["spans"] if span["kind"] == "txn"]
+        is_whole = marker.get("position") is not None and not marker.get("source_holds")
+        if _overlap(spans, ranges) and (counts_standby or not is_whole):
+            return f"an unfinished {marker['operation']} from {marker['source']}"
+    except (ValueError, TypeError, KeyError):
+        raise StorageError(f"the reserved key {format_key(key)} is no marker: delete that key") from None
+    return ""
+
+
+async def restore_state(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> tuple[str, int]:
+    """Return `unfinished_run` and `last_restore` with one scan. A standby that has all data counts as finished."""
+    unfinished, restored = "", 0
+    async for key, value in view.scan(RESERVED_PREFIX, TABLE_NOTE_PREFIX):
+        if key < RECORD_PREFIX:
+            unfinished = _run_into(key, value, ranges, counts_standby=False) or unfinished
+        else:
+            restored = max(restored, _written_until(key, value, ranges) or 0)
+    return unfinished, restored
 
 
 async def last_restore(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> int:
@@ -73,14 +90,18 @@ async def ended_between(then: _View, now: _View, ranges: Sequence[tuple[bytes, b
 async def _records(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> dict[bytes, int]:
     """Return the timestamps of the records that concern some ranges, by the keys of their markers."""
     found: dict[bytes, int] = {}
-    async for key, value in view.scan_prefix(RECORD_PREFIX):
-        try:
-            record = json.loads(value)
-            if _overlap(record["written"], ranges):
-                found[RESERVED_PREFIX + key.removeprefix(RECORD_PREFIX)] = int(record["ts"])
-        except (ValueError, TypeError, KeyError):
-            raise StorageError(f"the reserved key {format_key(key)} is no record of a restore: delete it") from None
+    async for key, value in view.scan(RECORD_PREFIX, TABLE_NOTE_PREFIX):
+        if (ts := _written_until(key, value, ranges)) is not None:
+            found[RESERVED_PREFIX + key.removeprefix(RECORD_PREFIX)] = ts
     return found
+
+
+def _written_until(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes]]) -> int | None:
+    try:
+        record = json.loads(value)
+        return int(record["ts"]) if _overlap(record["written"], ranges) else None
+    except (ValueError, TypeError, KeyError):
+        raise StorageError(f"the reserved key {format_key(key)} is no record of a restore: delete it") from None
 
 
 def _overlap(encoded: Iterable[tuple[str, str]], ranges: Sequence[tuple[bytes, bytes]]) -> bool:

@@ -78,19 +78,25 @@ class Writes:
         return self._optimizer.plan(query._replace(fields=())), query
 
     def backfill(
-        self, db: object, function: Callable[[Any], object], pace: Pace, report: OnProgress | None, job: str | None
+        self,
+        db: object,
+        function: Callable[[Any], object],
+        pace: Pace,
+        report: OnProgress | None,
+        job: str | None,
+        once: bool,
     ) -> object:
         """See `Select.backfill`."""
         if not callable(function):
             raise WrongType(f"backfill takes a function that returns the changes for a record, not {shown(function)}")
         if self._query.fields is not None:
             raise InvalidArgument("backfill gives whole records to its function: leave out only() and values()")
-        return self._in_steps("backfill", db, function, pace, report, job)
+        return self._in_steps("backfill", db, function, pace, report, job, once)
 
-    def delete_in_steps(self, db: object, pace: Pace, report: OnProgress | None, job: str | None) -> object:
+    def delete_in_steps(self, db: object, pace: Pace, report: OnProgress | None, job: str | None, once: bool) -> object:
         """See `Select.delete_in_steps`."""
         self._require_condition("delete_in_steps")
-        return self._in_steps("delete_in_steps", db, None, pace, report, job)
+        return self._in_steps("delete_in_steps", db, None, pace, report, job, once)
 
     def _in_steps(
         self,
@@ -100,6 +106,7 @@ class Writes:
         pace: Pace,
         report: OnProgress | None,
         job: str | None,
+        once: bool,
     ) -> object:
         if isinstance(db, (Transaction, AsyncTransaction)):
             raise WrongType(
@@ -113,7 +120,7 @@ class Writes:
         # The import is here because it loads the engine of jobs.
         from pytikv.model.queries.writing.stepwise import StepwiseChange
 
-        check_name(job)
+        check_name(job, once)
         queries = [self._query, *(use.query() for use in all_subqueries(self._query))]
         if job is not None and any(query.where is not None for query in queries):
             ending = (
@@ -129,7 +136,7 @@ class Writes:
                 "term, or call allow_scan() to read the whole table"
             )
         change = StepwiseChange(self._rows, self._planner.plan(candidates(self._query)), self._query, function)
-        return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job)
+        return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job, once)
 
     def _check_subqueries(self, name: str, *, deletes: bool) -> None:
         """Raise InvalidArgument unless each step of a job can judge its own rows by the subqueries."""

@@ -41,7 +41,8 @@ from pytikv.model.queries.writing.related_steps import all_subqueries, candidate
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.plain_updates import PlainUpdates
-from pytikv.model.storage.jobs import Walk, stored_ledger, table_label
+from pytikv.model.storage.job_ledgers import call_ledger, named_ledger, table_label
+from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import EncodedKey, Span
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, StepSpans
@@ -90,27 +91,35 @@ class StepwiseChange(Generic[R]):
         return Queries(self._rows, b"").planner.plan(Query())
 
     async def run(
-        self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None, name: str | None
+        self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None, name: str | None, once: bool
     ) -> Progress:
         """Change all rows. With a `name`, the job is stored, and continues an interrupted job of that name."""
         if self._has_relations:
             pace = dataclasses.replace(pace, isolation="serializable")
-        walk = Walk(db, pace, on_progress, read=self._read)
+        walk = Walk(db, pace, on_progress, place=self._rows.schema.place, read=self._read)
         if name is not None:
-            return await self._run_named(db, walk, name)
+            return await self._run_named(db, walk, name, once)
         if self._has_relations:
             self._candidates = await fewer_candidates(await db.snapshot(), self._query)
             self._plan = Queries(self._rows, b"").planner.plan(self._candidates)
         self._plan = self._walked = await prepared(await db.snapshot(), self._rows, self._plan, is_resumed=False)
         if self._plan.index is None or self._function is None:
-            return await walk.run(self._spans(), self._step)
+            return await self._run_unnamed(db, walk)
         async with AsyncHeldBarrier(db, "backfill") as ts:
             self._listed_at = int(ts)
             # The index must have been complete at that timestamp.
             await prepared(db.snapshot(ts), self._rows, self._plan, is_resumed=True)
-            return await walk.run(self._spans(), self._step)
+            return await self._run_unnamed(db, walk)
 
-    async def _run_named(self, db: AsyncTransactionClient, walk: Walk, name: str) -> Progress:
+    async def _run_unnamed(self, db: AsyncTransactionClient, walk: Walk) -> Progress:
+        if self._function is None:
+            return await walk.run(self._spans(), self._step)
+        return await walk.run_passes(await call_ledger(db, self._rows.schema.place, "backfill"), self._passes())
+
+    def _passes(self) -> list[Pass]:
+        return [Pass(self._spans(), self._step, calls_program=self._function is not None)]
+
+    async def _run_named(self, db: AsyncTransactionClient, walk: Walk, name: str, once: bool) -> Progress:
         by_key = next((plan for plan in _choices(self._plan) if plan.index is None), None)
         self._plan, self._walked = by_key or self._plan, by_key or self._all_rows()
         await self._rows.catalog.require_table(await db.snapshot())
@@ -119,9 +128,13 @@ class StepwiseChange(Generic[R]):
         conditions = sorted(
             repr(([one.field for one in each.subjects()], each.identity())) for each in self._query.conditions
         )
-        digest = hashlib.sha256(repr((conditions, self._query.named, self._spans())).encode()).hexdigest()
-        ledger = await stored_ledger(db, place, label, (kind, digest), replaces=False)
-        return await walk.run_passes(ledger, [Pass(self._spans(), self._step)])
+
+        def identity(spans: Spans) -> tuple[str, str]:
+            return kind, hashlib.sha256(repr((conditions, self._query.named, spans)).encode()).hexdigest()
+
+        relative = [(start.removeprefix(place.head), end.removeprefix(place.head)) for start, end in self._spans()]
+        ledger = await named_ledger(db, place, label, identity(self._spans()), identity(relative), once=once)
+        return await walk.run_passes(ledger, self._passes())
 
     def _spans(self) -> Spans:
         return sorted((head + start, head + end) for group in self._walked.spans for head, start, end in group)
@@ -143,6 +156,9 @@ class StepwiseChange(Generic[R]):
             while len(found) < size and (page := await pages.next_page(size - len(found))):
                 found += page
             count *= 2
+        if self._listed_at is not None and not txn.is_pessimistic:
+            # The steps of all lanes read here at once, but call their functions one after another.
+            await txn.batch_get(self._rows.layout.row_keys(keys_of_rows(self._walked, found)))
         return found, found[-1][0] if len(found) == size else None
 
     def _pages(self, txn: Reader, spans: Spans, wanted: int) -> StoredPages:

@@ -1,0 +1,135 @@
+"""Let the steps of a call commit only in one life of their table, and only until the call has ended.
+
+A restore or a copy into a table begins a new *life*, and so does a truncation. A call reads the life when it begins,
+and its steps compare it. A call that ends while workers still have its tasks *revokes* itself in the store.
+
+A check allows commits for `LEASE_S`, as measured by PD's timestamps, so a suspended worker cannot commit later.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, conditions_of, snapshot_at
+from pytikv.client.txn.reads.restores import restore_state
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import TransactionAborted
+from pytikv.jobs.continuing import changed_life
+from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
+from pytikv.jobs.parts import Life
+from pytikv.jobs.table_notes import TableNote, change_note, read_note
+from pytikv.types import Timestamp
+
+LEASE_S = 2.0
+_REVOKED_CALLS: Final = 64
+"""How many of the latest revoked calls a table remembers."""
+
+
+class Scope(NamedTuple):
+    """The table of a job: its `Label.table` and the range of its rows.
+
+    `has_files` is set if the job moves rows to or from files. Only then does a truncation or another store count as
+    another life. A job that works on the stored rows finds that they are gone.
+    """
+
+    table: str
+    keys: tuple[bytes, bytes]
+    has_files: bool = False
+
+
+class Fence(NamedTuple):
+    """What the steps of a call check. Without a `scope`, nothing. Only a call with workers has an id in `call`."""
+
+    scope: Scope | None = None
+    life: Life | None = None
+    call: str = ""
+
+    async def check(self, backend: TxnBackend, ts: int | None = None) -> Fence:
+        """Check the table at a timestamp (None: now). Raises JobCancelled, RestoreUnfinished.
+
+        Return the fence with its life. One that had none gets the life at that timestamp.
+        """
+        if self.scope is None:
+            return self
+        table, keys, has_files = self.scope
+        snapshot = snapshot_at(backend, ts)
+        unfinished, restored = await restore_state(snapshot, [keys])
+        if unfinished:
+            raise RestoreUnfinished(f"table {table!r} is incomplete, because of {unfinished}: finish that first")
+        note = await read_note(snapshot, table) if has_files or self.call else TableNote()
+        if self.call in note.revoked:
+            raise JobCancelled("the call that started this task has ended")
+        life = (self.life or Life())._replace(restored=restored, emptied=note.emptied if has_files else 0)
+        if reason := changed_life(self.life, life):
+            raise JobCancelled(f"the job on table {table!r} has stopped, because {reason} while it ran")
+        return self._replace(life=life)
+
+    async def revoke(self, db: AsyncTransactionClient) -> None:
+        """Let all later checks of this call fail."""
+
+        def add(note: TableNote, _: int) -> TableNote:
+            return note._replace(revoked=[*note.revoked, self.call][-_REVOKED_CALLS:])
+
+        if self.scope is not None:
+            await change_note(db, self.scope.table, add)
+
+
+NO_FENCE: Final = Fence()
+
+
+async def read_fence(db: AsyncTransactionClient, scope: Scope, ts: int | None = None) -> Fence:
+    """Return the fence for the life that a table has at a timestamp (None: now). Raises RestoreUnfinished."""
+    fence = await Fence(scope).check(backend_of(db), ts)
+    assert fence.life is not None
+    if not scope.has_files:
+        return fence
+    return fence._replace(life=fence.life._replace(store=f"{db.cluster_id}/{db.config.keyspace or ''}"))
+
+
+async def begin_new_life(db: AsyncTransactionClient, table: str) -> None:
+    """Note that a table is being emptied."""
+    await change_note(db, table, lambda note, ts: note._replace(emptied=ts))
+
+
+class FenceLease:
+    """The latest check of a fence, as a condition of commits; see `client.txn.state.conditions`."""
+
+    def __init__(self, backend: TxnBackend, fence: Fence) -> None:
+        self._backend = backend
+        self._fence = fence
+        self._until = 0
+
+    async def check(self) -> None:
+        """Check the fence now. Raises JobCancelled, RestoreUnfinished."""
+        if self._fence.scope is not None:
+            snapshot = await snapshot_at(self._backend, None)
+            assert snapshot.ts is not None
+            self._fence = await self._fence.check(self._backend, snapshot.ts)
+            self._until = max(self._until, snapshot.ts + Timestamp.compose(int(LEASE_S * 1000)))
+
+    async def cover(self, txn: AsyncTransaction) -> None:
+        """Let a transaction commit only under this lease. Raises like `check`."""
+        if self._fence.scope is not None:
+            if self._until <= txn.start_ts:
+                await self.check()
+            conditions_of(txn)[self] = self
+
+    def begin_commit(self) -> bool:
+        """Implements `Condition`."""
+        return True
+
+    def holds_until(self) -> int:
+        """Implements `Condition`."""
+        return self._until
+
+    async def renew(self) -> None:
+        """Implements `Condition`. The next attempt of the transaction gets the real error from `cover`."""
+        try:
+            await self.check()
+        except (JobCancelled, RestoreUnfinished) as error:
+            raise TransactionAborted(str(error)) from error
+
+    def end_commit(self) -> None:
+        """Implements `Condition`."""

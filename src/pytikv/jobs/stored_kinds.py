@@ -1,0 +1,99 @@
+"""Two further ledgers in the store: one that a job keeps for good, and one that lasts for a single call."""
+
+from __future__ import annotations
+
+import functools
+from typing import Final
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, snapshot_at, write_all
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.jobs.continuing import Restart, reason_to_restart
+from pytikv.jobs.detached import run_detached
+from pytikv.jobs.fence import Fence
+from pytikv.jobs.ledgers import State, terms_of
+from pytikv.jobs.parts import Label, Record
+from pytikv.jobs.slots import RESERVED, Directory, Slot, change, encode
+from pytikv.jobs.stored import StoreLedger, end_job, forget_job, jobs_in
+from pytikv.jobs.table_notes import note_directory
+
+UNNAMED: Final = "unnamed"
+"""The kind of the jobs of `CallLedger`."""
+_ABANDONED_S: Final = 24 * 3600
+
+
+class OnceLedger(StoreLedger):
+    """Keeps a job among the keys of its table, and keeps its record after its end.
+
+    Backups have these keys together with the rows, so the positions hold in every life of the table.
+    """
+
+    def __init__(
+        self, db: AsyncTransactionClient, label: Label, identity: str, fence: Fence, directory: Directory
+    ) -> None:
+        super().__init__(db, label, identity, fence=fence)
+        self._directory = directory
+
+    async def load(self) -> State | None:
+        """See `Ledger.load`. Raises JobFinished and JobCancelled for a job that has ended."""
+        await note_directory(self._db, self._directory)
+        return await super().load()
+
+    def _continues(self, record: Record) -> bool:
+        name = self.label.name
+        if not record.is_cancelled:
+            advice = Restart("repeat that call, or choose another name", with_other_identity=False)
+            reason_to_restart(record._replace(life=None), terms_of(self), advice, f"job {name!r} is {record.state}")
+        self._directory.still_running(record, name, record.run)
+        return True
+
+    async def adopt(self, earlier: StoreLedger) -> None:
+        """Take over the positions of an unfinished job that began without `once`. Its callers stop."""
+        name = self.label.name
+
+        async def move(txn: AsyncTransaction) -> None:
+            record = await RESERVED.lock_record(txn, name)
+            if record is None or record.is_cancelled or await self._directory.lock_record(txn, name) is not None:
+                return
+            await self.fence.check(backend_of(txn))
+            for part in await RESERVED.read_parts(snapshot_at(backend_of(txn), None), record.run):
+                slot = Slot(name, record.run, part.number)
+                await slot._replace(directory=self._directory).write(txn, await slot.read(txn))
+            await write_all(txn, {self._directory.record_key(name): encode(record._replace(identity=self.identity))})
+            await end_job(txn, RESERVED, record._replace(is_cancelled=True))
+
+        if await earlier.load() is not None:
+            await change(self._db, move)
+
+    async def close(self) -> None:
+        """See `Ledger.close`."""
+
+        async def finish(txn: AsyncTransaction) -> None:
+            record = await self._directory.lock_record(txn, self.label.name)
+            # A restore may have brought back this record with earlier positions.
+            await self.fence.check(backend_of(txn))
+            if record is not None and record.run == self._run and record.state == "unfinished":
+                await end_job(txn, self._directory, record._replace(is_finished=True))
+
+        await change(self._db, finish)
+
+
+class CallLedger(StoreLedger):
+    """Keeps the positions of one call, so that a repeated task or commit does no step twice. No call continues it."""
+
+    is_repeatable = False
+
+    async def load(self) -> State | None:
+        """See `Ledger.load`. This removes what killed calls have left long ago."""
+        for job in await jobs_in(self._db, [RESERVED]):
+            if job.label.kind == UNNAMED and job.idle > _ABANDONED_S:
+                await forget_job(self._db, job.label.name)
+        return None
+
+    async def close(self) -> None:
+        """See `Ledger.close`. An error here would make the program repeat work that is done."""
+        await self.abandon()
+
+    async def abandon(self) -> None:
+        """See `Ledger.abandon`."""
+        await run_detached(backend_of(self._db).rt, functools.partial(forget_job, self._db, self.label.name))

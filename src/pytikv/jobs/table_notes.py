@@ -1,0 +1,70 @@
+"""What a store remembers about the jobs of a table. A note outlasts its table, and backups and scans leave it out."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import Reader
+from pytikv.client.txn.reads.restores import TABLE_NOTE_PREFIX, encode_record
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.jobs.slots import Directory, change, decode
+
+
+class TableNote(NamedTuple):
+    """The note of one table.
+
+    Attributes:
+        emptied: When a truncation or a drop last began or ended, or 0.
+        revoked: The latest calls that ended while workers had their tasks.
+        directory: `head` and `base` of the table's `Directory` in hex, once a call has used it.
+    """
+
+    emptied: int = 0
+    revoked: Sequence[str] = ()
+    directory: Sequence[str] = ()
+
+
+def _from_json(held: Mapping[str, Any]) -> TableNote:
+    return TableNote(**{name: held[name] for name in TableNote._fields if name in held})
+
+
+def _decode(key: bytes, value: bytes | None) -> TableNote:
+    return TableNote() if value is None else decode(key, value, _from_json)
+
+
+async def read_note(txn: Reader, table: str) -> TableNote:
+    """Return the note of the table that has this `Label.table`."""
+    key = TABLE_NOTE_PREFIX + table.encode()
+    return _decode(key, await txn.get(key))
+
+
+async def change_note(db: AsyncTransactionClient, table: str, edit: Callable[[TableNote, int], TableNote]) -> None:
+    """Store what `edit` returns for the note and a new timestamp. It may be called several times."""
+    key = TABLE_NOTE_PREFIX + table.encode()
+
+    async def write(txn: AsyncTransaction) -> None:
+        note = edit(_decode(key, await txn.get_for_update(key)), int(txn.start_ts))
+        # Releases that know no notes read this as the record of a restore that has written nothing.
+        await txn.put(key, json.dumps({**json.loads(encode_record("job", [], 0)), "job": note._asdict()}).encode())
+
+    await change(db, write)
+
+
+async def note_directory(db: AsyncTransactionClient, directory: Directory) -> None:
+    """Let `noted_directories` find the jobs that a table keeps."""
+    place = [directory.head.hex(), directory.base.hex()]
+    if (await read_note(await db.snapshot(), directory.table)).directory != place:
+        await change_note(db, directory.table, lambda note, _: note._replace(directory=place))
+
+
+async def noted_directories(txn: Reader) -> list[Directory]:
+    """Return the directories of tables that calls in this store have used."""
+    found = []
+    async for key, value in txn.scan_prefix(TABLE_NOTE_PREFIX):
+        if place := _decode(key, value).directory:
+            head, base = map(bytes.fromhex, place)
+            found.append(Directory(head, base, key.removeprefix(TABLE_NOTE_PREFIX).decode()))
+    return found

@@ -1,0 +1,95 @@
+"""The names, fences and ledgers of a table's jobs."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+from typing import Final
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.jobs.continuing import Restart
+from pytikv.jobs.fence import Fence, Scope, begin_new_life, read_fence
+from pytikv.jobs.parts import Label
+from pytikv.jobs.slots import RESERVED, Directory
+from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
+from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.tuples import prefix_range
+
+_ALWAYS: Final = Restart()
+
+
+def label_of(place: Place, kind: str, detail: str, subject: str) -> Label:
+    """Return the label of a table's job, such as `build:user.age`."""
+    return Label(f"{kind}:{table_label(place)}{detail}", kind, subject, table=table_label(place))
+
+
+def table_label(place: Place) -> str:
+    """Return the `Label.table` of a table's jobs."""
+    return f"{place.prefix.hex()}/{place.name}" if place.prefix else place.name
+
+
+def scope_of(place: Place, *, has_files: bool = False) -> Scope:
+    """Return a table as the engine of jobs knows it."""
+    return Scope(table_label(place), prefix_range(place.head), has_files)
+
+
+def directory_of(place: Place) -> Directory:
+    """Return where a table keeps its jobs with `once`."""
+    return Directory(place.jobs_head, place.head, table_label(place))
+
+
+async def fence_of(db: AsyncTransactionClient, place: Place) -> Fence:
+    """Return the fence for the present life of a table. Raises RestoreUnfinished."""
+    return await read_fence(db, scope_of(place))
+
+
+@contextlib.asynccontextmanager
+async def emptying(db: AsyncTransactionClient, place: Place) -> AsyncIterator[None]:
+    """End the life of a table, whose rows the block deletes, and with it the table's unfinished jobs."""
+    table, reason = table_label(place), "its table was truncated or dropped"
+    await begin_new_life(db, table)
+    await cancel_jobs(db, directory_of(place), lambda _: True, reason)
+    await cancel_jobs(db, RESERVED, lambda label: label.kind == "load" and label.table == table, reason)
+    yield
+    # A load may have begun meanwhile.
+    await begin_new_life(db, table)
+    # A forgotten job counts as finished, and its name is free. That is right only when all its rows are gone.
+    await forget_jobs(db, lambda label: label.kind in ("backfill", "delete", "check") and label.table == table)
+
+
+async def stored_ledger(
+    db: AsyncTransactionClient, place: Place, label: Label, identity: object, restart: Restart | None = _ALWAYS
+) -> StoreLedger:
+    """Return the ledger of a table's job. With `restart=None`, the job never starts again by itself."""
+    fence = await read_fence(db, scope_of(place, has_files=label.kind == "load"))
+    assert fence.life is not None
+    # The records of pytikv 0.4 have no life. They have the last restore in their identity.
+    return StoreLedger(db, label, repr((place.is_text, fence.life.restored, identity)), fence=fence, restart=restart)
+
+
+async def named_ledger(
+    db: AsyncTransactionClient, place: Place, label: Label, identity: object, portable: object, *, once: bool
+) -> StoreLedger:
+    """Return the ledger of a job that the user has named. `portable` is like `identity`, without the table's name.
+
+    A job that has had `once` keeps it, and one that gets it keeps its positions.
+    """
+    plain = await stored_ledger(db, place, label, identity, None)
+    directory, snapshot = directory_of(place), await db.snapshot()
+    lasting = OnceLedger(db, label, repr(portable), plain.fence, directory)
+    if await directory.read_record(snapshot, label.name) is not None:
+        return lasting
+    if not once:
+        return plain
+    earlier = await RESERVED.read_record(snapshot, label.name)
+    if earlier is not None and earlier.label.table == label.table:
+        await lasting.adopt(plain)
+    return lasting
+
+
+async def call_ledger(db: AsyncTransactionClient, place: Place, operation: str) -> CallLedger:
+    """Return the ledger of a job without a name whose steps must not be repeated."""
+    ts = await db.current_timestamp()
+    label = label_of(place, operation, f".{int(ts):x}", f"table {place.name}")._replace(kind=UNNAMED)
+    return CallLedger(db, label, "", fence=await read_fence(db, scope_of(place), ts))
