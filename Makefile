@@ -124,8 +124,8 @@ type: $(HAS)-test $(HAS)-type ## Run mypy --strict and pyright
 	$(BIN)/pyright
 	$(BIN)/pyright --project tests/project/typing
 
-sim: $(HAS)-test ## Run simulations with faults (SEEDS=1000, ARGS="--kind txn")
-	$(BIN)/python -m pytikv.tools.simulation.simulate $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
+sim: $(HAS)-test ## Run simulations with faults (SEEDS=1000, ARGS="--kind app --cpu-seconds 60")
+	$(BIN)/python -m tests.simulate $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
 
 mutate: ## Plant faults in the source and report those that no test notices (SEED=1, FAULTS=100)
 	$(MAKE) VENV=.cache/venv-mutate .cache/venv-mutate/.has-test

@@ -2,6 +2,7 @@
 
     python -m pytikv.tools.simulation.simulate --seeds 1000                       # seeds 0 to 999 of every kind
     python -m pytikv.tools.simulation.simulate --kind txn --seeds 1000            # only transactions
+    python -m pytikv.tools.simulation.simulate --kind txn --cpu-seconds 3600      # fresh seeds for an hour of CPU
     python -m pytikv.tools.simulation.simulate --kind txn --seed 42 --history     # repeat one, with its history
     python -m pytikv.tools.simulation.simulate --kind overload --svg goodput.svg  # a chart of goodput under overload
 
@@ -18,18 +19,21 @@ the run with exit code 130, and the summary says how to continue (`--start`).
 from __future__ import annotations
 
 import argparse
+import contextlib
+import functools
 import gc
 import json
 import multiprocessing
 import os
 import pathlib
+import random
 import signal
 import sys
 import time
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterator
-from typing import Final
+from collections.abc import Callable, Generator, Mapping
+from typing import Final, NamedTuple
 
 from pytikv.tools.simulation import overload_report
 from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_cluster_txn
@@ -42,7 +46,9 @@ from pytikv.tools.simulation.txn_simulation import run_txn
 from pytikv.tools.simulation.watch_simulation import run_cluster_watch, run_watch
 from pytikv.tools.simulation.zones_simulation import run_zones_raw, run_zones_txn
 
+_COMMAND: Final = "python -m pytikv.tools.simulation.simulate"
 _SEEDS = 200
+_MOST_SEEDS_A_SECOND: Final = 100
 _SHOWN = 20
 _BAR = 30
 _INTERRUPTED: Final = 130
@@ -66,21 +72,33 @@ _COLLECTED_TOGETHER: Final = 16
 _LOG_EVERY_S: Final = 60.0
 
 Job = tuple[str, int]
-Result = tuple[Job, bool, str, dict[str, int]]
+Kinds = Mapping[str, Callable[[int], Outcome]]
 
 
-def main(arguments: list[str] | None = None) -> int:
-    options = _parser().parse_args(arguments)
+class _Result(NamedTuple):
+    job: Job
+    ok: bool
+    text: str
+    counts: dict[str, int]
+    cpu_s: float
+
+
+def main(arguments: list[str] | None = None, *, kinds: Kinds = KINDS, command: str = _COMMAND) -> int:
+    """Run the command line. A program with further `kinds` gives its own `command`, which a failure names."""
+    options = _parser(kinds, command).parse_args(arguments)
     if options.kind == _OVERLOAD:
         return overload_report.show(options.seed or 0, as_json=options.json, svg=options.svg)
-    kinds = list(KINDS) if options.kind == "all" else [options.kind]
+    chosen = list(kinds) if options.kind == "all" else [options.kind]
     if options.seed is not None:
-        return max(_replay(kind, options.seed, history=options.history) for kind in kinds)
-    jobs = [(kind, seed) for seed in range(options.start, options.start + options.seeds) for kind in kinds]
-    report = _Report(jobs, is_live=sys.stderr.isatty() and not options.json)
+        return max(_show(kind, kinds[kind](options.seed), history=options.history) for kind in chosen)
+    jobs = [(kind, seed) for seed in _seeds(options, len(chosen)) for kind in chosen]
+    report = _Report(jobs, command, options.cpu_seconds, is_live=sys.stderr.isatty() and not options.json)
     try:
-        for result in _all(jobs, options.jobs):
-            report.add(*result)
+        with contextlib.closing(_all(kinds, jobs, options.jobs)) as results:
+            for result in results:
+                report.add(result)
+                if report.share_done == 1 or (options.fail_fast and report.failed):
+                    break
     except KeyboardInterrupt:
         report.summarize(as_json=options.json)
         return _INTERRUPTED
@@ -88,15 +106,25 @@ def main(arguments: list[str] | None = None) -> int:
     return 1 if report.failed else 0
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="python -m pytikv.tools.simulation.simulate", description="Simulate clusters and clients under faults."
-    )
+def _seeds(options: argparse.Namespace, kinds: int) -> range:
+    if options.cpu_seconds is None:
+        start = options.start or 0
+        return range(start, start + options.seeds)
+    start = random.randrange(10**9) if options.start is None else options.start
+    _say(f"first seed: {start}")
+    # These are more seeds than fit into the time.
+    return range(start, start + 1 + int(options.cpu_seconds * _MOST_SEEDS_A_SECOND / kinds))
+
+
+def _parser(kinds: Kinds, command: str) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog=command, description="Simulate clusters and clients under faults.")
     parser.add_argument(
-        "--kind", choices=[*KINDS, "all", _OVERLOAD], default="all", help="what to simulate (default: all)"
+        "--kind", choices=[*kinds, "all", _OVERLOAD], default="all", help="what to simulate (default: all)"
     )
     parser.add_argument("--seeds", type=int, default=_SEEDS, help=f"number of seeds of each kind (default: {_SEEDS})")
-    parser.add_argument("--start", type=int, default=0, help="first seed (default: 0)")
+    parser.add_argument("--start", type=int, help="first seed (default: 0, or a random one with --cpu-seconds)")
+    parser.add_argument("--cpu-seconds", type=float, help="instead of --seeds: run seeds for so much CPU time in all")
+    parser.add_argument("--fail-fast", action="store_true", help="stop at the first seed that fails")
     parser.add_argument("--seed", type=int, help="run only this seed and print what happened")
     parser.add_argument("--history", action="store_true", help="with --seed: print the history as JSON lines")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="number of processes")
@@ -105,9 +133,10 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _all(jobs: list[Job], processes: int) -> Iterator[Result]:
+def _all(kinds: Kinds, jobs: list[Job], processes: int) -> Generator[_Result, None, None]:
+    run = functools.partial(_one, kinds)
     if processes == 1 or len(jobs) == 1:
-        yield from map(_one, jobs)
+        yield from map(run, jobs)
         return
     # The child processes inherit this, so that only the parent handles Ctrl-C.
     handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -116,21 +145,22 @@ def _all(jobs: list[Job], processes: int) -> Iterator[Result]:
     finally:
         signal.signal(signal.SIGINT, handler)
     with pool:
-        yield from pool.imap_unordered(_one, jobs, chunksize=4)
+        yield from pool.imap_unordered(run, jobs, chunksize=4)
 
 
-def _one(job: Job) -> Result:
+def _one(kinds: Kinds, job: Job) -> _Result:
     kind, seed = job
-    outcome = KINDS[kind](seed)
+    began = time.process_time()
+    outcome = kinds[kind](seed)
     # Each run leaves reference cycles.
     if not seed % _COLLECTED_TOGETHER:
         gc.collect()
     figures = outcome.counts() | {f"fault: {name}": count for name, count in outcome.faults.items()}
-    return job, outcome.ok, outcome.describe(), {f"{kind} {name}": count for name, count in figures.items()}
+    counts = {f"{kind} {name}": count for name, count in figures.items()}
+    return _Result(job, outcome.ok, outcome.describe(), counts, time.process_time() - began)
 
 
-def _replay(kind: str, seed: int, *, history: bool) -> int:
-    outcome = KINDS[kind](seed)
+def _show(kind: str, outcome: Outcome, *, history: bool) -> int:
     _say(f"{kind} {outcome.describe()}")
     _say(f"{outcome.options}, faults {outcome.faults}, digest {outcome.digest}")
     if outcome.error is not None:
@@ -144,7 +174,10 @@ def _replay(kind: str, seed: int, *, history: bool) -> int:
 class _Report:
     """The results so far. Shows the progress on the terminal if `is_live`, otherwise as a line every minute."""
 
-    def __init__(self, jobs: list[Job], *, is_live: bool) -> None:
+    def __init__(self, jobs: list[Job], command: str, most_cpu_s: float | None, *, is_live: bool) -> None:
+        self._command = command
+        self._most_cpu_s = most_cpu_s
+        self._cpu_s = 0.0
         self.failed: list[Job] = []
         self._left = dict.fromkeys(jobs)
         self._total = len(jobs)
@@ -152,14 +185,22 @@ class _Report:
         self._is_live = is_live
         self._started = self._logged = time.perf_counter()
 
-    def add(self, job: Job, ok: bool, text: str, counts: dict[str, int]) -> None:
+    @property
+    def share_done(self) -> float:
+        if self._most_cpu_s:
+            return min(1.0, self._cpu_s / self._most_cpu_s)
+        return 1 - len(self._left) / self._total
+
+    def add(self, result: _Result) -> None:
         """Count a result. Print a failure and how to repeat it."""
+        job, ok, text, counts, cpu_s = result
+        self._cpu_s += cpu_s
         del self._left[job]
         self._totals.update(counts)
         if not ok:
             self.failed.append(job)
             _say(("\r" if self._is_live else "") + f"{job[0]} {text}")
-            _say(f"replay: python -m pytikv.tools.simulation.simulate --kind {job[0]} --seed {job[1]}")
+            _say(f"replay: {self._command} --kind {job[0]} --seed {job[1]}")
         if self._is_live:
             self._draw()
         elif (now := time.perf_counter()) - self._logged >= _LOG_EVERY_S:
@@ -167,13 +208,14 @@ class _Report:
             _say(self._state())
 
     def _draw(self) -> None:
-        bar = "#" * (_BAR * (self._total - len(self._left)) // self._total)
-        sys.stderr.write(f"\r[{bar:<{_BAR}}] {self._state()}" + ("" if self._left else "\n"))
+        bar = "#" * int(_BAR * self.share_done)
+        sys.stderr.write(f"\r[{bar:<{_BAR}}] {self._state()}" + ("" if self.share_done < 1 else "\n"))
         sys.stderr.flush()
 
     def _state(self) -> str:
         done, seconds = self._progress()
-        return f"{done} of {self._total}, {len(self.failed)} failed, {done / seconds:.1f} seeds a second"
+        extent = f"in {self._cpu_s:.0f} s of CPU" if self._most_cpu_s else f"of {self._total}"
+        return f"{done} {extent}, {len(self.failed)} failed, {done / seconds:.1f} seeds a second"
 
     def _progress(self) -> tuple[int, float]:
         """Return the number of finished runs and the time in seconds."""
@@ -190,6 +232,7 @@ class _Report:
                 "next_seed": next_seed,
                 "totals": dict(sorted(self._totals.items())),
                 "seconds": seconds,
+                "cpu_seconds": self._cpu_s,
                 "seeds_per_second": done / seconds,
             }
             sys.stdout.write(json.dumps(record) + "\n")
@@ -200,7 +243,7 @@ class _Report:
         verdict = f"{len(failed)} FAILED: seeds {shown}" if failed else "all right"
         sys.stdout.write(f"{done} seeds in {seconds:.1f} s, {done / seconds:.1f} a second: {verdict}; {counts}\n")
         if next_seed is not None:
-            sys.stdout.write(f"interrupted; continue with --start {next_seed}\n")
+            sys.stdout.write(f"stopped after {self._cpu_s:.0f} s of CPU; continue with --start {next_seed}\n")
 
 
 def _say(text: str) -> None:

@@ -1,0 +1,105 @@
+"""The application of one seed, wherever it runs: its first rows, its clients, and the verdict."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+
+from pytikv import AsyncTransactionClient
+from pytikv.model.storage.tuples import encode
+from tests.application import limits
+from tests.application.client import Client
+from tests.application.program import RECORD_CLASSES, Program
+from tests.application.truth.database import time_at
+from tests.application.truth.query import Query
+from tests.application.truth.replay import Event, Replay
+from tests.application.witness import Witness
+from tests.application.workload.draw import Draw
+from tests.application.workload.jobs import Job, index_builds
+from tests.application.workload.reads import all_of
+from tests.application.workload.tables import declaration, draw_schema
+from tests.application.workload.writes import first_rows
+
+_PIECES_OF_WORK = 60
+
+
+class Application:
+    def __init__(self, seed: int, prefix: bytes, expected_errors: tuple[type[Exception], ...]) -> None:
+        draw = Draw(seed, "application")
+        self.seed = seed
+        self.schema = draw.schema = draw_schema(draw)
+        self.clients = draw.choice([1, 2, 2, 3, 5])
+        self.limits = limits.draw_limits(seed)
+        self.counts: collections.Counter[str] = collections.Counter()
+        self.history: list[Event] = []
+        self._prefix = prefix
+        self._expected_errors = expected_errors
+        self._record_class = draw.choice(RECORD_CLASSES)
+        self._builds = index_builds(draw)
+        self._work_left = _PIECES_OF_WORK
+
+    def __str__(self) -> str:
+        return f"limits: {self.limits}\n{self._declarations(with_new_indexes=True)}"
+
+    def _declarations(self, *, with_new_indexes: bool) -> str:
+        tables = [declaration(table, with_new_indexes=with_new_indexes) for table in self.schema.tables.values()]
+        return "\n".join([f"Row = {self._record_class}", *tables])
+
+    @contextlib.contextmanager
+    def deployed(self) -> Iterator[None]:
+        """Set the limits and declare the tables. Clients work only inside this block."""
+        with limits.applied(self.limits):
+            self._program = self._old_program = Program(self._declarations(with_new_indexes=False), self._prefix)
+            if self._builds:
+                self._program = Program(self._declarations(with_new_indexes=True), self._prefix)
+            self.witness = Witness(self.schema, [self._program.names[name] for name in self.schema.tables])
+            with self.witness.installed():
+                yield
+
+    def client(self, name: str, db: AsyncTransactionClient, sleep: Callable[[float], Awaitable[None]]) -> Client:
+        draw = Draw(self.seed, name)
+        draw.schema, draw.now = self.schema, lambda: time_at(self.witness.latest_ts)
+        return Client(
+            name, db, draw, self._program, self._old_program, self.witness, sleep, self._expected_errors, self.counts
+        )
+
+    def borders(self) -> list[bytes]:
+        """Return keys between and inside the rows and the indexes of each table."""
+        parts = [(0,), (0, 1), (0, 4), (1,), (2, "i0", 2), (2, "i1"), (2, "u0"), (3,), (6,)]
+        return [self._prefix + encode((name, *part)) for name in self.schema.tables for part in parts]
+
+    async def fill(self, client: Client) -> None:
+        """Write the first rows with the release that lacks the new indexes, and split some regions."""
+        self.witness.latest_ts = await client.db.current_timestamp()
+        old_client = dataclasses.replace(client, program=self._old_program)
+        for call in first_rows(client.draw):
+            await old_client.single(call)
+        if client.draw.has("regions", 0.6):
+            await client.db.split(client.draw.some(self.borders(), 1, 6))
+
+    async def work(self, client: Client) -> None:
+        """Take pieces of work until none is left."""
+        while self._work_left > 0:
+            self._work_left -= 1
+            if self._builds and client.draw.chance(0.06):
+                with client.surviving():
+                    await client.job(self._builds.pop())
+            await client.work()
+            # A build waits for seconds, and should meet writers afterwards.
+            await client.sleep(client.draw.expovariate(5 if self._program is not self._old_program else 100))
+
+    async def read_everything(self, client: Client) -> None:
+        # The scan resolves all locks, so that the store has decided each commit.
+        async for _ in client.db.snapshot().scan_prefix(self._prefix):
+            pass
+        for table in self.schema.tables.values():
+            await client.single(all_of(Query(table)))
+            await client.job(Job(table, f"check({table.name}, txn)"))
+
+    def judge(self, stored_commits: Mapping[int, int]) -> None:
+        """Raise `Disagreement` if the history differs from the truth."""
+        self.history = self.witness.history(stored_commits)
+        self.counts["commits"] = sum(event.commit_ts is not None for event in self.history)
+        Replay(self.schema).check(self.history)

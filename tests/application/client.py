@@ -1,0 +1,274 @@
+"""One strict client of an application. A new way to run calls is a method with a weight in `Client.work`."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, NamedTuple
+
+from pytikv import AsyncTransaction, AsyncTransactionClient, errors
+from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
+from tests.application.program import Program
+from tests.application.truth.answers import UNKNOWN, Call, Refusal
+from tests.application.truth.database import Database
+from tests.application.truth.schema import Table
+from tests.application.witness import Activity, Witness
+from tests.application.workload.aiming import fruitful_read, write_against
+from tests.application.workload.draw import Draw
+from tests.application.workload.jobs import Job, draw_job
+from tests.application.workload.reads import draw_read
+from tests.application.workload.writes import draw_write, draw_write_in_transaction
+
+CONFLICTS = (errors.WriteConflict, errors.Deadlock, errors.KeyLocked, errors.LockTimeout, errors.TransactionAborted)
+"""The errors that other clients can cause."""
+OUTAGES = (
+    errors.ConnectionFailed,
+    errors.DeadlineExceeded,
+    errors.RegionUnavailable,
+    errors.CommitUndetermined,
+    errors.SnapshotTooOld,
+)
+"""The errors that only faults can cause."""
+_REFUSALS = (RowError, RowExists, UniqueViolation)
+
+_SAVEPOINT = Call("savepoint", Database.begin_savepoint)
+_RELEASE = Call("release savepoint", Database.release_savepoint)
+_ROLLBACK = Call("rollback to savepoint", Database.roll_back_savepoint)
+
+
+class _Savepoint(NamedTuple):
+    steps: list[Call | _Savepoint]
+    is_undone: bool
+
+
+@dataclasses.dataclass
+class Client:
+    name: str
+    db: AsyncTransactionClient
+    draw: Draw
+    program: Program
+    old_program: Program
+    """The release before the new indexes were declared."""
+    witness: Witness
+    sleep: Callable[[float], Awaitable[None]]
+    expected_errors: tuple[type[Exception], ...]
+    counts: collections.Counter[str]
+
+    async def work(self) -> None:
+        """Do one drawn piece of work."""
+        kinds = {
+            self.overtaken_transaction: 10,
+            self.explicit_transaction: 3,
+            self.retried_transaction: 3,
+            self.snapshot: 2,
+            self.single_read: 3,
+            self.single_write: 3,
+            self.any_job: 0.7,
+        }
+        with self.surviving():
+            await self.draw.kind(kinds)(self.draw.table())
+
+    @contextlib.contextmanager
+    def surviving(self) -> Iterator[None]:
+        """Count and suppress the errors that are no failure of the run."""
+        try:
+            yield
+        except errors.TikvError as error:
+            if not isinstance(error, self.expected_errors) and not _is_lost_race(error):
+                raise
+            self.counts[type(error).__name__] += 1
+
+    # --- calls --------------------------------------------------------------------------------------------------------
+
+    async def _call(self, activity: Activity, call: Call, txn: Any) -> Call | None:
+        """Make a call and record its answer. Return the call that follows from it."""
+        try:
+            answer = await self.program.run(call.source, txn)
+        except Exception as error:
+            if await self._lacks_permission(call, txn, error):
+                self.counts["queries without a path"] += 1
+                return None
+            if not isinstance(error, _REFUSALS) or _is_lost_race(error):
+                error.add_note("\n".join([*activity.event.lines(), f"    {call.source}  # raised this"]))
+                raise
+            self.counts["refusals"] += 1
+            activity.event.steps.append((call, Refusal(type(error).__name__, str(error))))
+            return None
+        self.counts["answers"] += 1
+        activity.event.steps.append((call, answer))
+        return call.then(answer)
+
+    async def _lacks_permission(self, call: Call, txn: Any, error: Exception) -> bool:
+        if isinstance(error, SchemaError) and call.lacks:
+            # A query may need an index that is not built only if it did not work before that was declared.
+            try:
+                await self.old_program.run(call.source, txn)
+            except RowError as earlier:
+                error = earlier
+        return isinstance(error, RowError) and any(permission in str(error) for permission in call.lacks)
+
+    async def _steps(self, activity: Activity, steps: list[Call | _Savepoint], txn: Any) -> None:
+        for step in steps:
+            if isinstance(step, _Savepoint):
+                await self._savepoint(activity, step, txn)
+                continue
+            while step is not None:
+                step = await self._call(activity, step, txn)
+
+    async def _savepoint(self, activity: Activity, block: _Savepoint, txn: AsyncTransaction) -> None:
+        activity.event.steps.append((_SAVEPOINT, None))
+        with txn.savepoint() as savepoint:
+            await self._steps(activity, block.steps, txn)
+            if block.is_undone:
+                savepoint.rollback()
+        activity.event.steps.append((_ROLLBACK if block.is_undone else _RELEASE, None))
+
+    # --- without a transaction ----------------------------------------------------------------------------------------
+
+    async def single_read(self, table: Table) -> None:
+        [call] = self._draw_reads(table, 1)
+        while call := await self.single(call):
+            # A cursor must keep its place while the rows change.
+            if self.draw.chance(0.3):
+                await self.single_write(table)
+
+    async def single_write(self, table: Table) -> None:
+        await self.single(draw_write(self.draw, table))
+
+    async def single(self, call: Call) -> Call | None:
+        """Make a call with the client in place of a transaction."""
+        activity = self.witness.begin(f"{self.name}: txn = db")
+        try:
+            with self.witness.following(activity), self._ending([activity]):
+                return await self._call(activity, call, self.db)
+        except BaseException:
+            # The call may have committed all the same.
+            activity.event.steps.append((call, UNKNOWN))
+            raise
+
+    async def snapshot(self, table: Table) -> None:
+        activity = self.witness.begin(f"{self.name}: txn = db.snapshot()")
+        snapshot = await self.db.snapshot()
+        activity.event.start_ts = ts = int(snapshot.ts)
+        activity.event.window = ts, ts
+        await self._steps(activity, self._draw_reads(table, 4), snapshot)
+
+    async def any_job(self, table: Table) -> None:
+        await self.job(draw_job(self.draw, table))
+
+    async def job(self, job: Job) -> None:
+        activity = self.witness.begin(f"{self.name}: {job.source}", job)
+        activity.event.missed = job.missed
+        try:
+            with self.witness.following(activity):
+                await self.program.run(job.source, self.db)
+        except Exception as error:
+            if type(error).__name__ not in job.refusals:
+                error.add_note(activity.event.title)
+                raise
+        else:
+            self.counts["jobs"] += 1
+            self.witness.succeed(activity)
+
+    # --- transactions -------------------------------------------------------------------------------------------------
+
+    async def overtaken_transaction(self, table: Table) -> None:
+        """Let a write commit between the reads and the commit of a transaction. Only its check can notice that."""
+        draw = self.draw
+
+        async def body(activity: Activity, txn: AsyncTransaction) -> None:
+            # The other write would wait for the locks of a pessimistic transaction.
+            if not txn.is_pessimistic and draw.chance(0.3):
+                await self._steps(activity, self._draw_steps(table, 2), txn)
+            reads = self._draw_reads(table, draw.choice([1, 1, 2, 3]))
+            await self._steps(activity, reads, txn)
+            if draw.chance(0.8):
+                await self.single(write_against(draw.choice(reads), draw, self.witness.guess()))
+            else:
+                await self.single_write(draw.table())
+            if draw.chance(0.4):
+                await self._steps(activity, self._draw_steps(table, 2), txn)
+            if draw.chance(0.9):
+                await txn.put(self.program.names["prefix"] + b"report %d" % txn.start_ts, b"done")
+
+        await self._transact(body)
+
+    async def explicit_transaction(self, table: Table) -> None:
+        async def body(activity: Activity, txn: AsyncTransaction) -> None:
+            await self._steps(activity, self._draw_steps(table, 5), txn)
+            await self.sleep(self.draw.choice([0, 0.01, 0.1]))
+
+        await self._transact(body)
+
+    async def retried_transaction(self, table: Table) -> None:
+        options, steps = self._draw_options(), self._draw_steps(table, 3)
+        attempts: list[Activity] = []
+
+        async def attempt(txn: AsyncTransaction) -> None:
+            if attempts:
+                attempts[-1].is_not_applied = True
+            attempts.append(self._begin(f"db.run(..., **{options})", txn))
+            await self._steps(attempts[-1], steps, txn)
+
+        with self._ending(attempts):
+            await self.db.run(attempt, attempts=5, **options)
+
+    async def _transact(self, body: Callable[[Activity, AsyncTransaction], Awaitable[None]]) -> None:
+        options = self._draw_options()
+        txn = await self.db.begin(**options)
+        activity = self._begin(f"txn = db.begin(**{options})", txn)
+        try:
+            await body(activity, txn)
+        except errors.TikvError:
+            with self.surviving():
+                await txn.rollback()
+            raise
+        with self._ending([activity]):
+            await (txn.commit() if self.draw.chance(0.93) else txn.rollback())
+
+    def _begin(self, title: str, txn: AsyncTransaction) -> Activity:
+        activity = self.witness.begin(f"{self.name}: {title}")
+        activity.transactions.append(txn)
+        activity.after_ts = activity.event.start_ts = ts = int(txn.start_ts)
+        # An optimistic transaction sees its snapshot even if it fails. A pessimistic one may see a mix then.
+        if not txn.is_pessimistic:
+            activity.event.window = ts, ts
+        return activity
+
+    @contextlib.contextmanager
+    def _ending(self, attempts: list[Activity]) -> Iterator[None]:
+        """Record what the client is told about the last of some attempts."""
+        try:
+            yield
+        except errors.TikvError as error:
+            if attempts:
+                attempts[-1].is_not_applied = error.outcome is errors.Outcome.NOT_APPLIED
+            raise
+        self.witness.succeed(attempts[-1])
+
+    def _draw_options(self) -> dict[str, bool]:
+        draw = self.draw
+        options = {name: draw.chance(0.5) for name in draw.some(["async_commit", "one_pc", "cache"], 0, 2)}
+        if draw.has("pessimistic", 0.7) and draw.chance(0.4):
+            options |= {"pessimistic": True, "fair_locking": draw.chance(0.3)}
+        return options
+
+    def _draw_reads(self, table: Table, count: int) -> list[Call]:
+        return [fruitful_read(self.draw, table, self.witness.guess()) for _ in range(count)]
+
+    def _draw_steps(self, table: Table, most: int) -> list[Call | _Savepoint]:
+        draw, steps = self.draw, []
+        for _ in range(draw.randint(1, most)):
+            if draw.has("savepoints") and draw.chance(0.15):
+                steps.append(_Savepoint(self._draw_steps(table, 3), is_undone=draw.chance(0.7)))
+            else:
+                kind = draw.choice([draw_read, draw_write_in_transaction])
+                steps.append(kind(draw, table if draw.chance(0.7) else draw.table()))
+        return steps
+
+
+def _is_lost_race(error: Exception) -> bool:
+    """Tell whether a pessimistic transaction has met a row that is newer than its snapshot, and should be retried."""
+    return isinstance(error, errors.KeyExists) and error.retryable

@@ -1,0 +1,167 @@
+"""The inner limits that a seed makes tiny, so that forty rows take the paths of a million.
+
+A limit is a plain constant. It is listed under a package or module, and stands for every constant of its name in there.
+`test_limits.py` fails if a number in `PACKAGES` is in neither `TINY` nor `FIXED`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib
+import random
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from types import ModuleType
+from unittest import mock
+
+import pytikv
+
+PACKAGES = ("client.txn", "model", "jobs")
+
+_DEFINITION = r"\n([A-Z_][A-Z_0-9]*)(?:: \S+)? = "
+_COUNT = (1, 2, 3, 8)
+_BYTES = (1, 200, 2000)
+
+TINY: dict[str, dict[str, tuple[int, ...]]] = {
+    "client.txn.admin": dict.fromkeys(["REGIONS_AHEAD", "KEYS_A_REQUEST", "PAGE"], _COUNT),
+    "client.txn.backend": {"BATCH_BYTES": (200, 2000), "MAX_JOBS": _COUNT, "COMMITTER_CONCURRENCY": _COUNT},
+    "client.txn.batches": {"STEP_BYTES": (2000, 20_000), "_KNOWN": (1, 2)},
+    "client.txn.locks": dict.fromkeys(["TOGETHER", "LITE_BELOW_KEYS", "MAX_STATUSES"], _COUNT),
+    "client.txn.reads": {"_OWN_CHUNK": _COUNT, "CACHE_BYTES": _BYTES, "KEYS_PER_REQUEST": _COUNT, "_MAX_IDS": (8,)},
+    "client.txn.retries": {
+        "_FETCHED_AHEAD_BYTES": _BYTES,
+        **dict.fromkeys(["MAX_ROWS", "MAX_RANGES", "MAX_LOCKS", "COHORT", "MAX_WARM", "_QUICK_RETRIES"], _COUNT),
+        **dict.fromkeys(["MAX_TICKETS", "MAX_ROW_QUEUES", "MAX_RANGE_QUEUES"], _COUNT),
+    },
+    "client.txn.serializable": {
+        "KEPT_BYTES": (0, 200, 2000),
+        "WAVE_BYTES": _BYTES,
+        **dict.fromkeys(["_JOINED_PAIRS", "_OWN_CHUNK", "_QUICK_RANGES", "_QUICK_KEYS"], _COUNT),
+        "_SHARED_CONNECTION_REQUESTS": _COUNT,
+    },
+    "client.txn.state": dict.fromkeys(
+        ["MAX_KEYS", "_INSERTED_ONE_BY_ONE", "_MAX_IN_A_ROW", "MAX_ENTRIES", "_MAX_CREATORS"], _COUNT
+    ),
+    "client.txn.writes": {
+        **dict.fromkeys(["PREWRITE_BYTES", "BULK_PREWRITE_BYTES", "HEARTBEAT_BYTES", "BASE_TTL_BYTES"], (500, 2000)),
+        **dict.fromkeys(["_MOST_POSTED", "SPLIT_KEYS_MAX"], _COUNT),
+        "PRESPLIT_BYTES": (8000,),
+    },
+    "jobs": dict.fromkeys(["_ATTACHMENTS_IN_PAGE", "MAX_PARTS", "ENOUGH_PARTS"], _COUNT) | {"_FINE_PARTS": (32,)},
+    "model.catalog": {"_PAGE": _COUNT, "FIRST_ROWS": _COUNT},
+    "model.queries": {
+        "FIRST_KEYS": _COUNT,
+        "FIRST_PAGE": _COUNT,
+        "MAX_ARMS": _COUNT,
+        "MAX_ENTRIES": _COUNT,
+        "MAX_FETCHED": _COUNT,
+        "MAX_HELD": (1, 4, 20),
+        "MAX_RANGES": _COUNT,
+        "MAX_SHAPES": _COUNT,
+        "MIN_WASTE": _COUNT,
+        "_ASKED_AT_ONCE": _COUNT,
+        "_EARLY_PAIRS": _COUNT,
+        "_EARLY_PAIRS_OF_RANGE": _COUNT,
+        "_FIRST_KEYS": _COUNT,
+        "_FIRST_REQUESTS": _COUNT,
+        "_FIRST_SCANS_OF_ROWS": _COUNT,
+        "_GAP_ENTRIES": _COUNT,
+        "_GROWTH": (1, 2),
+        "_LONG_RUN": _COUNT,
+        "_MANY_TERMS": _COUNT,
+        "_MAX_ASKED_LEVELS": (1, 2),
+        "_MAX_DEPTH": (1, 2),
+        "_MAX_FIRSTS": _COUNT,
+        "_MAX_FORMS": _COUNT,
+        "_MAX_KEYS": _COUNT,
+        "_MAX_LEADING": (1, 2),
+        "_MAX_SCANS": _COUNT,
+        "_PARENTS_AT_ONCE": _COUNT,
+        "_TRIAL_GROWTH": (1, 2),
+        "_RATIO": _COUNT,
+    },
+    "model.records": {"_WORTH_COMPRESSING": _BYTES, "_MAX_PARTS": _COUNT},
+    "model.references": dict.fromkeys(
+        ["FEW", "_REMEMBERED", "_PAGE", "_FIRST_PAGE_TO_REFUSE", "_SCANS_AT_ONCE", "_OWN_CHUNK", "_WORTH_A_SORT"],
+        _COUNT,
+    )
+    | {"MANY": (9,)},
+    "model.rows": {"_MAX_KEYS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
+    "model.storage": {"_FEW_ROWS": _COUNT, "_MANY_ROWS": (2, 3)},
+    "model.upkeep": dict.fromkeys(["_NOTES", "_KNOWN_ENTRIES", "_BUCKETS"], _COUNT) | {"_LIST_BYTES": _BYTES},
+}
+"""The values that each limit may get."""
+
+
+def draw_limits(seed: int) -> dict[str, int]:
+    """Return tiny values for none, some or most limits. A new limit does not change those of the others."""
+    share = random.Random(f"{seed} limits").choice([0, 0.2, 0.5, 0.5, 0.9])
+    drawn = {}
+    for package, limits in TINY.items():
+        for name, values in limits.items():
+            rng = random.Random(f"{seed} {package} {name}")
+            if rng.random() < share:
+                drawn[f"{package}.{name}"] = rng.choice(values)
+    return drawn
+
+
+@contextlib.contextmanager
+def applied(limits: dict[str, int]) -> Iterator[None]:
+    # A module that was first imported inside the block would keep a tiny value, so all are imported now.
+    modules = {f"{package}.{name}": users_of(package, name) for package in TINY for name in TINY[package]}
+    with contextlib.ExitStack() as stack:
+        for limit, value in limits.items():
+            name = limit.rpartition(".")[2]
+            for module in modules[limit]:
+                stack.enter_context(mock.patch.object(module, name, value))
+                for derived, formula in _derived_from(module, name):
+                    stack.enter_context(mock.patch.object(module, derived, eval(formula, vars(module))))
+        yield
+
+
+@functools.cache
+def _derived_from(module: ModuleType, name: str) -> list[tuple[str, str]]:
+    """Return the constants that a module computes from a limit, with their formulas."""
+    return re.findall(rf"{_DEFINITION}(.*\b{name}\b.*)", _sources()[module.__name__.removeprefix("pytikv.")])
+
+
+@functools.cache
+def users_of(package: str, name: str) -> list[ModuleType]:
+    """Return the modules of a package that define a constant, and the modules that import it from these."""
+    found = [module for module, constant in constants() if constant == name and is_within(module, package)]
+    if not found:
+        raise LookupError(f"pytikv.{package} has no constant {name} any more: correct the list in {__file__}")
+    # The list grows during the loop, because a module may pass the name on.
+    for origin in found:
+        found += [module for module in _importers().get((origin, name), ()) if module not in found]
+    return [importlib.import_module(f"pytikv.{module}") for module in found]
+
+
+def is_within(module: str, package: str) -> bool:
+    return f"{module}.".startswith(f"{package}.")
+
+
+@functools.cache
+def constants() -> list[tuple[str, str]]:
+    """Return the module and the name of each constant in `PACKAGES` whose value begins with a number."""
+    pattern = re.compile(_DEFINITION + r"\(?\d")
+    return [(module, name) for module, source in _sources().items() for name in pattern.findall(source)]
+
+
+@functools.cache
+def _importers() -> dict[tuple[str, str], list[str]]:
+    importers: dict[tuple[str, str], list[str]] = {}
+    for module, source in _sources().items():
+        for origin, names in re.findall(r"\nfrom pytikv\.(\S+) import (\([^)]*|.*)", source):
+            for name in re.findall(r"\w+", names):
+                importers.setdefault((origin, name), []).append(module)
+    return importers
+
+
+@functools.cache
+def _sources() -> dict[str, str]:
+    root = Path(pytikv.__file__).parent
+    paths = sorted(path for package in PACKAGES for path in root.joinpath(*package.split(".")).rglob("*.py"))
+    return {".".join(path.relative_to(root).with_suffix("").parts): path.read_text() for path in paths}

@@ -1,0 +1,124 @@
+"""The names that drawn source can use: the record classes, the tables, and a few functions."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+
+from pytikv import model
+from tests.application.workload.draw import FIELDS
+
+
+class Properties:
+    __slots__ = ()
+
+    @property
+    def is_open(self) -> bool:
+        return self.status == "open"
+
+    @property
+    def bucket(self) -> int:
+        return (self.size or 0) % 3
+
+    @property
+    def share(self) -> int:
+        return 12 // self.size
+
+
+@dataclasses.dataclass
+class PlainRow(Properties):
+    tenant: int
+    id: int
+    parent: int | None
+    owner: int | None
+    status: str
+    size: int | None
+    price: Decimal
+    score: float | None
+    code: str | None
+    tags: list[str]
+    note: str
+    meta: dict[str, int]
+    until: datetime.datetime | None
+    revision: int
+
+
+@dataclasses.dataclass
+class ValidatedRow(PlainRow):
+    """No index alone can answer for a class with a validator."""
+
+    def __post_init__(self) -> None:
+        if self.id < 0:
+            raise ValueError("an id cannot be negative")
+
+
+class StructRow(msgspec.Struct, Properties):
+    __annotations__ = PlainRow.__annotations__
+
+
+RECORD_CLASSES = ("PlainRow", "PlainRow", "StructRow", "ValidatedRow")
+
+
+def is_open(row: PlainRow) -> bool:
+    return row.status == "open"
+
+
+def raise_price(row: PlainRow) -> dict[str, Any]:
+    return {"price": row.price + 1}
+
+
+async def take(rows: AsyncIterator[Any], most: int | None) -> list[Any]:
+    taken = []
+    async for row in rows:
+        taken.append(row)
+        if len(taken) == most:
+            break
+    return taken
+
+
+async def write_in_loop(rows: AsyncIterator[Any], write: Callable[[], Awaitable[Any]]) -> tuple[list[Any], Any]:
+    first = await take(rows, 1)
+    answer = await write()
+    return first + await take(rows, None), answer
+
+
+async def explain(query: Any, txn: Any) -> list[str]:
+    return [str(query.explain()), str(await query.explain(txn))]
+
+
+async def check(table: model.Table[Any], db: Any, **options: Any) -> None:
+    report = await table.check(db, **options)
+    assert not report.problems, report
+
+
+class Program:
+    """One release of an application."""
+
+    def __init__(self, declarations: str, prefix: bytes) -> None:
+        self.declarations = declarations
+        self.names = globals() | {name: getattr(model, name) for name in model.__all__}
+        self.names |= {"prefix": prefix, "nan": math.nan, "inf": math.inf}
+        exec(declarations, self.names)
+
+    async def run(self, source: str, txn: Any) -> Any:
+        """Await an expression, and return its result in the terms of the truth."""
+        return _plain(await eval(source, self.names | {"txn": txn}))
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, Properties):
+        return {field: _plain(getattr(value, field)) for field in FIELDS}
+    if isinstance(value, dict):
+        return {_plain(key): _plain(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return list(map(_plain, value))
+    if isinstance(value, tuple):
+        return tuple(map(_plain, value))
+    # Containers take a NaN as equal only to the same object.
+    return value if value == value else math.nan

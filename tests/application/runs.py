@@ -1,0 +1,131 @@
+"""Runs the application of a seed: in virtual time with the faults of the other simulations, or against a URL."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import json
+import random
+import traceback
+import uuid
+from collections.abc import Iterator
+from typing import Any
+
+from pytikv import AsyncTransactionClient
+from pytikv.testing.sim import SimRuntime
+from pytikv.tools.simulation.late_requests import LateRequests
+from pytikv.tools.simulation.simulated import Outcome, attempt
+from pytikv.tools.simulation.store_records import commit_records
+from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_simulation import TxnRun
+from tests.application.application import Application
+from tests.application.client import CONFLICTS, OUTAGES
+from tests.application.truth.replay import Disagreement, Event
+from tests.application.workload.draw import Draw
+
+_PATIENT_S = 120.0
+_SHOWN_FRAMES = 6
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class AppOutcome(Outcome):
+    application: str
+    history: list[Event]
+    figures: dict[str, int]
+
+    def counts(self) -> dict[str, int]:
+        return self.figures
+
+    def history_lines(self) -> Iterator[str]:
+        return (json.dumps(list(event.lines())) for event in self.history)
+
+    def describe(self) -> str:
+        if self.error is None:
+            return Outcome.describe(self)
+        frames = 0 if isinstance(self.error, Disagreement) else -_SHOWN_FRAMES
+        error = "".join(traceback.format_exception(self.error, limit=frames, chain=False))
+        return f"seed {self.seed}, faults {self.faults}\n{self.application}\n{error}"
+
+
+def run_app(seed: int) -> AppOutcome:
+    """Run one simulation. Its failure is in the outcome."""
+    run = _AppRun(seed)
+    app, world = run.app, run.world
+    with app.deployed():
+        error = run.play()
+    figures = dict(app.counts)
+    return AppOutcome(
+        seed, run.options, world.digest, world.now, run.nemesis.faults, error, str(app), app.history, figures
+    )
+
+
+class _AppRun(TxnRun):
+    def __init__(self, seed: int) -> None:
+        draw = Draw(seed, "world")
+        # Faults excuse many errors, so most seeds have none.
+        self._has_faults = draw.has("faults", 0.35)
+        self.app = Application(seed, b"app%d/" % seed, CONFLICTS + OUTAGES if self._has_faults else CONFLICTS)
+        # With tiny pages a query takes hundreds of round trips, which must fit into its timeout.
+        fixed = {"max_delay_seconds": draw.choice([0.002, 0.01]), "disk_seconds": draw.choice([0.001, 0.01])}
+        if not self._has_faults:
+            fixed |= {"late_share": 0.0}
+        super().__init__(seed, TxnRunOptions.draw(seed, clients=self.app.clients, break_chance=0.0, **fixed))
+
+    def client_options(self) -> dict[str, Any]:
+        options = super().client_options()
+        if not self._has_faults:
+            options = {"api_version": options["api_version"], "timeout": _PATIENT_S}
+        return options | {"strict": True}
+
+    async def _main(self) -> None:
+        try:
+            await super()._main()
+        finally:
+            self.app.witness.forget()
+
+    async def _storm(self, here: SimRuntime) -> None:
+        if self._has_faults:
+            await super()._storm(here)
+
+    def borders(self) -> list[bytes]:
+        return [self.codec.region_key(self.codec.encode_key(key)) for key in self.app.borders()]
+
+    async def prepare(self, here: SimRuntime) -> None:
+        async with await self.connect(here, timeout=_PATIENT_S) as db:
+            await self.app.fill(self.app.client("first", db, here.sleep))
+        if self._has_faults:
+            self.start_background("gc", self._collect_garbage)
+
+    async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
+        late = LateRequests(rt, self.world.rng.child(f"late {number}"), self.options.late_share)
+        db = await self.connect(rt, interceptors=(late.intercept,) if self.options.late_share else ())
+        await self.app.work(self.app.client(f"client {number}", db, rt.sleep))
+        await attempt(db.close())
+
+    async def finish(self, here: SimRuntime) -> None:
+        async with await self.connect(here, timeout=_PATIENT_S) as db:
+            await self.app.read_everything(self.app.client("last", db, here.sleep))
+        records = commit_records(self.engines(), self.codec.decode_key)
+        self.app.judge({start_ts: max(by_key.values()) for start_ts, by_key in records.items()})
+
+
+async def run_at(url: str, seed: int, **options: Any) -> Application:
+    """Run the application of a seed in real time and without faults, under a new prefix. Raises its failure."""
+    app = Application(seed, f"app-{uuid.uuid4().hex}/".encode(), CONFLICTS)
+
+    async def as_client(name: str, work: Any) -> None:
+        async with await AsyncTransactionClient.connect(url, strict=True, timeout=_PATIENT_S, **options) as db:
+            await work(app.client(name, db, lambda seconds: asyncio.sleep(0)))
+
+    try:
+        with app.deployed():
+            await as_client("first", app.fill)
+            async with asyncio.TaskGroup() as group:
+                for number in range(app.clients):
+                    group.create_task(as_client(f"client {number + 1}", app.work))
+            await as_client("last", app.read_everything)
+            app.judge({})
+    except Exception as error:
+        error.add_note(f"seed {seed}\n{app}")
+        raise
+    return app

@@ -1,0 +1,134 @@
+"""Tables in dicts, with the rules of writes: unique values, references, revisions and expiry."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable, Iterable, Iterator
+
+from tests.application.truth.answers import Refused
+from tests.application.truth.schema import Index, Key, Reference, Row, Schema, Table, in_order, values_of
+
+Stored = dict[str, dict[Key, Row]]
+"""The rows of each table, also the expired ones. Nothing in it is ever changed in place, so it is a snapshot."""
+
+_EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+_MS = datetime.timedelta(milliseconds=1)
+_LOGICAL_BITS = 18
+
+
+def time_at(ts: int) -> datetime.datetime:
+    return _EPOCH + (ts >> _LOGICAL_BITS) * _MS
+
+
+def ts_at(time: datetime.datetime) -> int:
+    return (time - _EPOCH) // _MS << _LOGICAL_BITS
+
+
+class Database:
+    """What one transaction sees if it runs alone. After `Refused`, the caller must restore `stored`."""
+
+    def __init__(self, schema: Schema, stored: Stored, start_ts: int) -> None:
+        self.schema = schema
+        self.stored = stored
+        self.now = time_at(start_ts)
+        self.tolerated: set[str] = set()
+        """The errors that the present call may raise, but need not."""
+        self._savepoints: list[Stored] = []
+
+    # --- reading ------------------------------------------------------------------------------------------------------
+
+    def is_live(self, table: Table, row: Row) -> bool:
+        return "expires" not in table.options or row["until"] is None or row["until"] > self.now
+
+    def rows(self, table: Table) -> list[Row]:
+        """Return the live rows in the order of the key."""
+        return in_order([row for row in self.stored[table.name].values() if self.is_live(table, row)], table.key)
+
+    def get(self, table: Table, key: Key) -> Row | None:
+        row = self.stored[table.name].get(key)
+        return row if row is not None and self.is_live(table, row) else None
+
+    def by(self, table: Table, index: Index, values: Key) -> Row | None:
+        return next((row for row in self.rows(table) if values in index.entries(row)), None)
+
+    def parent(self, reference: Reference, row: Row) -> Row | None:
+        return self.stored[reference.parent].get(values_of(row, reference.fields))
+
+    # --- writing ------------------------------------------------------------------------------------------------------
+
+    def insert(self, table: Table, rows: list[Row]) -> list[Row]:
+        taken = ["RowExists" for row in rows if self.get(table, table.key_of(row))]
+        return self._store(table, rows, taken)
+
+    def put(self, table: Table, rows: list[Row]) -> list[Row]:
+        stale = ["StaleRow" for row in rows if self._is_stale(table, row)]
+        return self._store(table, rows, stale)
+
+    def update(self, table: Table, rows: list[Row], changes: Callable[[Row], Row]) -> list[Row]:
+        return self._store(table, [row | changes(row) for row in rows], [])
+
+    def delete(self, table: Table, rows: list[Row]) -> list[Row]:
+        self._cascade(table, rows)
+        for child in self.schema.tables.values():
+            for reference in child.references:
+                orphans = self._orphans(reference, self.rows(child))
+                if orphans and reference.on_delete == "restrict":
+                    raise Refused("ReferenceViolation")
+                self._replace(child, [row | {reference.fields[-1]: None} for row in orphans])
+        return rows
+
+    def remove(self, table: Table, keys: Iterable[Key]) -> None:
+        """Take rows away without any rule."""
+        gone = set(keys)
+        kept = {key: row for key, row in self.stored[table.name].items() if key not in gone}
+        self.stored = self.stored | {table.name: kept}
+
+    def _cascade(self, table: Table, rows: list[Row]) -> None:
+        self.remove(table, map(table.key_of, rows))
+        for reference in self.schema.references_to(table):
+            child = self.schema.tables[reference.child]
+            if reference.on_delete == "cascade" and (orphans := self._orphans(reference, self.rows(child))):
+                self._cascade(child, orphans)
+
+    def _orphans(self, reference: Reference, rows: list[Row]) -> list[Row]:
+        return [row for row in rows if row[reference.fields[-1]] is not None and not self.parent(reference, row)]
+
+    def _is_stale(self, table: Table, row: Row) -> bool:
+        old = self.get(table, table.key_of(row)) or {"revision": 0}
+        return "revision" in table.options and row["revision"] != old["revision"]
+
+    def _store(self, table: Table, rows: list[Row], errors: list[str]) -> list[Row]:
+        rows = self._replace(table, rows)
+        if errors := [*errors, *self._violations(table, rows)]:
+            raise Refused(*errors)
+        return rows
+
+    def _replace(self, table: Table, rows: list[Row]) -> list[Row]:
+        if "revision" in table.options:
+            rows = [row | {"revision": row["revision"] + 1} for row in rows]
+        self.stored = self.stored | {table.name: self.stored[table.name] | {table.key_of(row): row for row in rows}}
+        return rows
+
+    def _violations(self, table: Table, written: list[Row]) -> Iterator[str]:
+        for index in table.unique:
+            entries = [entry for row in self.rows(table) for entry in index.entries(row) if None not in entry]
+            if len(set(entries)) < len(entries):
+                yield "UniqueViolation"
+        for reference in table.references:
+            for orphan in self._orphans(reference, written):
+                if self.is_live(table, orphan):
+                    yield "ReferenceViolation"
+                else:
+                    # An expired row is not stored if its unique value is taken, and then needs no parent.
+                    self.tolerated.add("ReferenceViolation")
+
+    # --- savepoints ---------------------------------------------------------------------------------------------------
+
+    def begin_savepoint(self) -> None:
+        self._savepoints.append(self.stored)
+
+    def release_savepoint(self) -> None:
+        self._savepoints.pop()
+
+    def roll_back_savepoint(self) -> None:
+        self.stored = self._savepoints.pop()

@@ -1,0 +1,90 @@
+"""A query as a filter, a sort and a slice of a list."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from tests.application.truth.answers import AnyOrder
+from tests.application.truth.database import Database
+from tests.application.truth.schema import Index, Row, Table, in_order
+
+PERMISSIONS = ("allow_scan", "allow_sort")
+
+
+def order_source(order: Iterable[str]) -> str:
+    return ", ".join(f"Desc({part[1:]!r})" if part.startswith("-") else repr(part) for part in order)
+
+
+@dataclasses.dataclass(frozen=True)
+class RowFunction:
+    """A condition, or the form in which a query returns its rows."""
+
+    source: str
+    bind: Callable[[Database], Callable[[Row], Any]]
+    """Reads the other tables that it needs, and returns the function."""
+
+    @classmethod
+    def of(cls, source: str, function: Callable[[Row], Any]) -> RowFunction:
+        """Make one that needs only the row."""
+        return cls(source, lambda db: function)
+
+
+RECORDS = RowFunction.of("", lambda row: row)
+
+
+@dataclasses.dataclass(frozen=True)
+class Query:
+    table: Table
+    conditions: tuple[RowFunction, ...] = ()
+    order: tuple[str, ...] = ()
+    offset: int = 0
+    limit: int | None = None
+    using: Index | None = None
+    form: RowFunction = RECORDS
+    lacks: tuple[str, ...] = ()
+    """The `PERMISSIONS` that it does not have."""
+
+    def __str__(self) -> str:
+        source = f"{self.table.name}.select({', '.join(one.source for one in self.conditions)})"
+        if self.using:
+            source += f".using({self.using.name!r})"
+        if self.order:
+            source += f".order_by({order_source(self.order)})"
+        if self.offset:
+            source += f".offset({self.offset})"
+        if self.limit is not None:
+            source += f".limit({self.limit})"
+        source += "".join(f".{name}()" for name in PERMISSIONS if name not in self.lacks)
+        return source + self.form.source
+
+    def but(self, **changes: Any) -> Query:
+        return dataclasses.replace(self, **changes)
+
+    @property
+    def is_ordered(self) -> bool:
+        return bool(self.order or self.offset or self.limit is not None)
+
+    def matching(self, db: Database) -> list[Row]:
+        """Return the rows in order, before the offset and the limit."""
+        rows = db.rows(self.table)
+        if self.using:
+            rows = [row for row in rows if self.using.entries(row)]
+        for condition in self.conditions:
+            rows = list(filter(condition.bind(db), rows))
+        return in_order(rows, self.order)
+
+    def sliced(self, rows: list[Row]) -> list[Row]:
+        return rows[self.offset :][: self.limit]
+
+    def rows(self, db: Database) -> list[Row]:
+        return self.sliced(self.matching(db))
+
+    def formed(self, db: Database, rows: list[Row]) -> list[Any]:
+        return list(map(self.form.bind(db), rows))
+
+    def answer(self, db: Database, rows: list[Row], most: int | None = None) -> list[Any] | AnyOrder:
+        """Return what a caller gets of these rows, who stops after `most` of them."""
+        results = self.formed(db, rows)
+        return results[:most] if self.is_ordered else AnyOrder(results, most)

@@ -1,0 +1,177 @@
+"""Replay the commits of a history in the order of their timestamps, and compare every answer with the truth."""
+
+from __future__ import annotations
+
+import bisect
+import dataclasses
+import itertools
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
+
+from tests.application.truth.answers import AnyOrder, Call, Refusal, Refused
+from tests.application.truth.database import Database, Stored, ts_at
+from tests.application.truth.schema import Key, Schema
+
+_SHOWN_COMMITS = 4
+_SHOWN_CHARS = 700
+
+
+@dataclasses.dataclass(eq=False)
+class Event:
+    """A transaction, a snapshot, or a call that was given the client."""
+
+    title: str
+    steps: list[tuple[Call, Any]] = dataclasses.field(default_factory=list)
+    """The calls with their answers."""
+    start_ts: int | None = None
+    """Decides which rows have expired. If it is not known, the timestamp of the state decides."""
+    commit_ts: int | None = None
+    window: tuple[int, int] | None = None
+    """Without a commit, the answers must fit one state between these timestamps. None: they need not."""
+    written: dict[str, dict[Key, bool]] = dataclasses.field(default_factory=dict)
+    """The rows that its commit has stored (True) or deleted (False)."""
+    missed: Callable[[list[Database]], list[Key]] | None = None
+    """For a job that has finished: takes all states of the window, and returns the rows that it has wrongly left."""
+
+    def lines(self, steps: int | None = None) -> Iterator[str]:
+        end = f"commit_ts {self.commit_ts}" if self.commit_ts else "no commit"
+        yield f"{self.title}, start_ts {self.start_ts}, {end}"
+        for call, answer in self.steps[:steps]:
+            yield f"    {_cut(call.source, 2 * _SHOWN_CHARS)}  # {_cut(repr(answer), 80)}"
+
+
+class Disagreement(Exception):
+    """The history is not what the truth allows. The message has the part of it that matters."""
+
+
+class _Mismatch(NamedTuple):
+    step: int
+    expected: Any
+
+
+class _Version(NamedTuple):
+    ts: int
+    stored: Stored
+    commits: tuple[Event, ...]
+
+
+class Replay:
+    def __init__(self, schema: Schema) -> None:
+        self._schema = schema
+        self._versions = [_Version(0, {name: {} for name in schema.tables}, ())]
+
+    def check(self, history: list[Event]) -> None:
+        """Raise `Disagreement` for the first wrong commit, or else for the first other event that is wrong."""
+        commits = sorted((event for event in history if event.commit_ts), key=lambda event: event.commit_ts)
+        for ts, tied in itertools.groupby(commits, lambda event: event.commit_ts):
+            self._commit(ts, tuple(tied))
+        for event in history:
+            if event.window and not event.commit_ts:
+                self._check_in_window(event)
+
+    def _commit(self, ts: int, tied: tuple[Event, ...]) -> None:
+        # Stores can give several commits one timestamp. Any order of these is a serial one.
+        for events in itertools.permutations(tied):
+            stored = self._versions[-1].stored
+            for event in events:
+                db = Database(self._schema, stored, event.start_ts)
+                if mismatch := _play(event, db):
+                    break
+                _drop_expired(db, stored, event)
+                stored = db.stored
+            else:
+                self._versions.append(_Version(ts, stored, events))
+                return
+        raise Disagreement(self._shortened(event, mismatch, ts))
+
+    def _check_in_window(self, event: Event) -> None:
+        if event.missed and (keys := event.missed(list(self._states(event)))):
+            raise Disagreement(f"{event.title} has left the rows {keys}, although nobody changed them meanwhile")
+        mismatches = []
+        for db in self._states(event):
+            mismatches.append(_play(event, db))
+            if mismatches[-1] is None:
+                return
+        nearest = max(mismatches, key=lambda mismatch: mismatch.step)
+        raise Disagreement(self._shortened(event, nearest, event.window[1]))
+
+    def _states(self, event: Event) -> Iterator[Database]:
+        """Yield each state in the window of an event. Commits make new states, and so does the expiry of a row."""
+        low, high = event.window
+        versions = self._versions[self._position(low) : self._position(high) + 1]
+        moments = {max(low, version.ts) for version in versions}
+        if event.start_ts is None:
+            times = {row["until"] for one in versions for rows in one.stored.values() for row in rows.values()}
+            moments |= {ts for ts in map(ts_at, times - {None}) if low < ts <= high}
+        for ts in sorted(moments):
+            yield Database(self._schema, self._versions[self._position(ts)].stored, event.start_ts or ts)
+
+    def _position(self, ts: int) -> int:
+        return bisect.bisect_right(self._versions, ts, key=lambda version: version.ts) - 1
+
+    def _shortened(self, event: Event, mismatch: _Mismatch, ts: int) -> str:
+        """Describe a wrong answer, after the last commits that have changed what the answer should be."""
+        causes, before = [], None
+        for version in self._versions[: self._position(ts) + 1]:
+            db = Database(self._schema, version.stored, event.start_ts or ts)
+            expected = [_expected(db, call, answer) for call, answer in event.steps[: mismatch.step + 1]]
+            if repr(expected[-1]) != before:
+                causes += version.commits
+            before = repr(expected[-1])
+        lines = [line for cause in causes[-_SHOWN_COMMITS:] for line in cause.lines()]
+        lines += event.lines(mismatch.step + 1)
+        lines += _difference(event.steps[mismatch.step][1], mismatch.expected)
+        return "\n".join(["the last answer of this history is wrong:", *lines])
+
+
+def after(event: Event, db: Database) -> Stored:
+    """Return the rows after an event, whether or not its answers are right."""
+    for call, answer in event.steps:
+        _expected(db, call, answer)
+    return db.stored
+
+
+def _play(event: Event, db: Database) -> _Mismatch | None:
+    for step, (call, answer) in enumerate(event.steps):
+        expected = _expected(db, call, answer)
+        # In a list, NaN equals itself.
+        if isinstance(expected, Refused) or [answer] != [expected]:
+            return _Mismatch(step, expected)
+    return None
+
+
+def _expected(db: Database, call: Call, answer: Any) -> Any:
+    """Do a call, and return its true answer. That is `answer` if this is one of the refusals that are right."""
+    before, db.tolerated = db.stored, set()
+    try:
+        expected = call.expect(db)
+    except Refused as refused:
+        db.stored, expected = before, refused
+        db.tolerated.update(refused.args)
+    if isinstance(answer, Refusal) and answer.name in db.tolerated:
+        db.stored = before
+        return answer
+    return expected
+
+
+def _drop_expired(db: Database, before: Stored, event: Event) -> None:
+    """Any commit may remove expired rows. That matters to older transactions, for which they have not expired."""
+    for name, table in db.schema.tables.items():
+        written = event.written.get(name, {})
+        for key, row in db.stored[name].items():
+            is_stored = written.get(key, row == before[name].get(key))
+            if not is_stored and not db.is_live(table, row):
+                db.remove(table, [key])
+
+
+def _difference(found: Any, expected: Any) -> Iterator[str]:
+    yield f"found:    {_cut(repr(found))}"
+    yield f"expected: {_cut(repr(expected))}"
+    items = expected.items if isinstance(expected, AnyOrder) else expected
+    if isinstance(found, list) and isinstance(items, list):
+        yield f"surplus:  {_cut(repr([item for item in found if item not in items]))}"
+        yield f"missing:  {_cut(repr([item for item in items if item not in found]))}"
+
+
+def _cut(text: str, most: int = _SHOWN_CHARS) -> str:
+    return text if len(text) <= most else text[:most] + "..."

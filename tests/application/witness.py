@@ -1,0 +1,146 @@
+"""Gives the events of a history their timestamps. Only this module looks inside the client, and it changes nothing.
+
+A job, or a call that is given the client, does not show its transactions. So the witness notes each transaction that is
+made, with the `Activity` in whose context that happens.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Any
+from unittest import mock
+
+from pytikv import AsyncTransaction, Outcome
+from pytikv.client.txn.for_tables.access import OwnTransaction
+from pytikv.client.txn.state.buffer import DELETED, UNCHANGED
+from pytikv.model import Table
+from tests.application.truth.answers import Call
+from tests.application.truth.database import Database, Stored
+from tests.application.truth.replay import Disagreement, Event, after
+from tests.application.truth.schema import Key, Schema
+from tests.application.workload.jobs import Job
+
+_NEVER = 1 << 62
+_current: contextvars.ContextVar[Activity | None] = contextvars.ContextVar("activity", default=None)
+
+
+@dataclasses.dataclass(eq=False)
+class Activity:
+    """What a client knows of an event."""
+
+    event: Event
+    after_ts: int
+    """PD had issued this timestamp before it began."""
+    job: Job | None = None
+    transactions: list[AsyncTransaction] = dataclasses.field(default_factory=list)
+    ended_at: int | None = None
+    """How many transactions had been made when it succeeded. None if it did not."""
+    is_not_applied: bool = False
+    """Whether an error has said that nothing was written."""
+
+
+class Witness:
+    def __init__(self, schema: Schema, tables: list[Table[Any]]) -> None:
+        self.latest_ts = 0
+        """Every call that begins now must see the commits up to this timestamp."""
+        self._schema = schema
+        self._guessed: Stored = {name: {} for name in schema.tables}
+        self._layouts = {table.name: table.rows.layout for table in tables}
+        self._activities: list[Activity] = []
+        self._made: list[AsyncTransaction] = []
+
+    def installed(self) -> contextlib.AbstractContextManager[Any]:
+        initialize = AsyncTransaction.__init__
+
+        def noting(txn: AsyncTransaction, *arguments: Any) -> None:
+            initialize(txn, *arguments)
+            self._made.append(txn)
+            if activity := _current.get():
+                activity.transactions.append(txn)
+
+        return mock.patch.object(AsyncTransaction, "__init__", noting)
+
+    def begin(self, title: str, job: Job | None = None) -> Activity:
+        self._activities.append(Activity(Event(title), self.latest_ts, job))
+        return self._activities[-1]
+
+    @contextlib.contextmanager
+    def following(self, activity: Activity) -> Iterator[None]:
+        """Add the transactions of this block to an activity."""
+        _current.set(activity)
+        try:
+            yield
+        finally:
+            # The task of a killed client ends in the context of another.
+            if _current.get() is activity:
+                _current.set(None)
+
+    def succeed(self, activity: Activity) -> None:
+        activity.ended_at = len(self._made)
+        for txn in activity.transactions:
+            self.latest_ts = max(self.latest_ts, txn.commit_ts or txn._start_ts or 0)
+        committed = [txn for txn in activity.transactions if txn.commit_ts and _is_of_program(txn)]
+        for txn in committed:
+            event = self._step(activity, txn, txn.commit_ts) if activity.job else activity.event
+            self._guessed = after(event, self.guess())
+
+    def guess(self) -> Database:
+        """Return roughly the present rows, from the commits that clients were told of. No verdict depends on them."""
+        return Database(self._schema, self._guessed, self.latest_ts)
+
+    def history(self, stored_commits: Mapping[int, int]) -> list[Event]:
+        """Return all events. `stored_commits` maps the ids of transactions to the commit_ts in the store's records."""
+        return [event for activity in self._activities for event in self._events(activity, stored_commits)]
+
+    def forget(self) -> None:
+        """Drop the transactions. Those of killed clients warn then."""
+        self._made.clear()
+        for activity in self._activities:
+            activity.transactions.clear()
+
+    def _events(self, activity: Activity, stored_commits: Mapping[int, int]) -> Iterator[Event]:
+        event = activity.event
+        if activity.ended_at is not None and event.window is None:
+            later = (txn._start_ts for txn in self._made[activity.ended_at :] if txn._start_ts)
+            event.window = activity.after_ts, next(later, _NEVER)
+        for txn in filter(_is_of_program, activity.transactions):
+            commit_ts = txn.commit_ts if txn.outcome is Outcome.APPLIED else stored_commits.get(txn._id)
+            if activity.job is None:
+                self._note_attempt(activity, txn, commit_ts)
+            elif commit_ts:
+                yield self._step(activity, txn, commit_ts)
+        yield event
+
+    def _note_attempt(self, activity: Activity, txn: AsyncTransaction, commit_ts: int | None) -> None:
+        event = activity.event
+        if event.commit_ts or (commit_ts and activity.is_not_applied):
+            raise Disagreement("\n".join(["this has committed, but was repeated or said to fail:", *event.lines()]))
+        event.start_ts = int(txn.start_ts)
+        if commit_ts:
+            event.commit_ts, event.written = int(commit_ts), self._written(txn)
+
+    def _step(self, activity: Activity, txn: AsyncTransaction, commit_ts: int) -> Event:
+        job, written = activity.job, self._written(txn)
+        own = written[job.table.name]
+        call = Call(f"wrongly_changed(among={list(own)})", lambda db: job.step(db, own))
+        title = f"{activity.event.title}, one step"
+        return Event(title, [(call, [])], int(txn.start_ts), int(commit_ts), written=written)
+
+    def _written(self, txn: AsyncTransaction) -> dict[str, dict[Key, bool]]:
+        entries = {key: txn._buffer.written(key) for key in txn._buffer.sorted_keys()}
+        flags = {key: entry.flags for key, entry in entries.items() if entry and not entry.flags & UNCHANGED}
+        written = {}
+        for name, layout in self._layouts.items():
+            keys = [key for start, end in layout.ranges(None) for key in flags if start <= key < end]
+            written[name] = {layout.key_of_row(key): not flags[key] & DELETED for key in keys}
+        return written
+
+
+def _is_of_program(txn: AsyncTransaction) -> bool:
+    """Tell whether a transaction has begun, and is not one that the library runs for its catalog."""
+    retry = txn._writes.retry
+    is_own = isinstance(txn, OwnTransaction) or (retry is not None and retry.is_own)
+    return txn._start_ts is not None and not is_own

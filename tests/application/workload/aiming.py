@@ -1,0 +1,43 @@
+"""Prefers the calls that can show a fault. Most drawn writes would not change the answer of a drawn query."""
+
+from __future__ import annotations
+
+import copy
+from typing import Any
+
+from tests.application.truth.answers import AnyOrder, Call, Refused
+from tests.application.truth.database import Database
+from tests.application.truth.schema import Table
+from tests.application.workload import writes
+from tests.application.workload.draw import Draw
+from tests.application.workload.reads import draw_read
+
+_TRIES = 15
+
+
+def fruitful_read(draw: Draw, table: Table, db: Database) -> Call:
+    """Draw a read, and mostly draw again if it would find nothing."""
+    while True:
+        call = draw_read(draw, table)
+        if _answer(call, db) or draw.chance(0.3):
+            return call
+
+
+def write_against(read: Call, draw: Draw, db: Database) -> Call:
+    """Draw a write of one row, if possible one that changes the answer of a read."""
+    before = repr(_answer(read, db))
+    tables = [table for name, table in draw.schema.tables.items() if f"{name}." in read.source]
+    for _ in range(_TRIES):
+        write = draw.choice([writes.update, writes.update, writes.put, writes.delete])(draw, draw.choice(tables))
+        changed = copy.copy(db)
+        if _answer(write, changed) and repr(_answer(read, changed)) != before:
+            break
+    return write
+
+
+def _answer(call: Call, db: Database) -> Any:
+    try:
+        answer = call.expect(db)
+    except Refused:
+        return None
+    return answer.items[: answer.most] if isinstance(answer, AnyOrder) else answer

@@ -1,0 +1,188 @@
+"""Draws conditions. Most are on indexed fields, so that a query has several paths."""
+
+from __future__ import annotations
+
+import dataclasses
+import operator
+
+from tests.application.truth.query import PERMISSIONS, Query, RowFunction
+from tests.application.truth.schema import Table, names_in, value_of, values_of
+from tests.application.workload.draw import SCALARS, SORTABLE, Draw
+
+_MAX_DEPTH = 3
+_COMPARISONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_TEXT_SEARCHES = {
+    "startswith": str.startswith,
+    "endswith": str.endswith,
+    "contains": operator.contains,
+    "istartswith": lambda text, part: text.lower().startswith(part.lower()),
+    "icontains": lambda text, part: part.lower() in text.lower(),
+}
+_INTS = ("id", "parent", "owner", "size", "tenant")
+
+
+@dataclasses.dataclass(frozen=True)
+class Conditions:
+    """Draws the conditions for one place in a query."""
+
+    draw: Draw
+    table: Table
+    depth: int = 0
+    is_negated: bool = False
+    with_subqueries: bool = True
+
+    def some(self, least: int, most: int) -> tuple[RowFunction, ...]:
+        return tuple(self.one() for _ in range(self.draw.randint(least, most)))
+
+    def one(self) -> RowFunction:
+        kinds = {self.on_any_field: 10, self.several_tags: 0.7}
+        if self.depth < _MAX_DEPTH:
+            kinds |= {self.either: 2, self.both: 0.5, self.negation: 1, self.ranges_of_one_field: 1}
+        if self.depth < _MAX_DEPTH and self.with_subqueries:
+            kinds |= {self.has: 3, self.has_not: 1, self.in_subquery: 1.5}
+        return self.draw.kind(kinds)()
+
+    def _inner(self, **changes: object) -> Conditions:
+        return dataclasses.replace(self, depth=self.depth + 1, **changes)
+
+    def _field(self) -> str:
+        if self.draw.chance(0.25):
+            return self.draw.choice([*SORTABLE, "tags", "note", "meta['level']"])
+        paths = [self.table.key, *(index.parts for index in self.table.indexes)]
+        return self.draw.skewed(names_in(self.draw.choice(paths)))
+
+    # --- one field ----------------------------------------------------------------------------------------------------
+
+    def on_any_field(self) -> RowFunction:
+        return self.on(self._field())
+
+    def on(self, field: str) -> RowFunction:
+        if field == "tags":
+            return self.equal(field)
+        kinds = {self.equal: 4, self.unequal: 1, self.in_list: 2, self.comparison: 3, self.between: 1}
+        if field in ("status", "code", "note"):
+            kinds |= {self.prefix: 2, self.text_search: 1}
+        return self.draw.kind(kinds)(field)
+
+    def _test(self, field: str, source: str, test) -> RowFunction:
+        return RowFunction.of(f"{self.table.name}.c.{field}{source}", lambda row: test(value_of(row, field)))
+
+    def equal(self, field: str) -> RowFunction:
+        if field == "tags":
+            tag = self.draw.value(self.table, "tag")
+            return self._test(field, f".contains({tag!r})", lambda tags: tag in tags)
+        given = self.draw.value(self.table, field)
+        return self._test(field, f" == {given!r}", lambda value: value == given)
+
+    def unequal(self, field: str) -> RowFunction:
+        given = self.draw.value(self.table, field)
+        return self._test(field, f" != {given!r}", lambda value: value != given)
+
+    def in_list(self, field: str) -> RowFunction:
+        if field == "tags":
+            return _joined("|", [self.equal(field), self.equal(field)])
+        given = [self.draw.value(self.table, field) for _ in range(self.draw.choice([0, 1, 2, 2, 3, 3, 6, 12]))]
+        return self._test(field, f".in_({given})", lambda value: any(value == one for one in given))
+
+    def comparison(self, field: str) -> RowFunction:
+        sign, compare = self.draw.choice(list(_COMPARISONS.items()))
+        given = self.draw.present(self.table, field)
+        return self._test(field, f" {sign} {given!r}", lambda value: value is not None and compare(value, given))
+
+    def between(self, field: str) -> RowFunction:
+        low, high = sorted(self.draw.present(self.table, field) for _ in range(2))
+        return self._test(field, f".between{low, high}", lambda value: value is not None and low <= value <= high)
+
+    def prefix(self, field: str) -> RowFunction:
+        return self.text_search(field, "startswith")
+
+    def text_search(self, field: str, method: str = "") -> RowFunction:
+        method = method or self.draw.choice(list(_TEXT_SEARCHES))
+        part, search = self.draw.present(self.table, field)[: self.draw.randrange(5)], _TEXT_SEARCHES[method]
+        return self._test(field, f".{method}({part!r})", lambda text: text is not None and search(text, part))
+
+    # --- combinations -------------------------------------------------------------------------------------------------
+
+    def several_tags(self) -> RowFunction:
+        return _joined(self.draw.choice("&&|"), [self.equal("tags") for _ in range(self.draw.randint(2, 3))])
+
+    def ranges_of_one_field(self) -> RowFunction:
+        field = self._field()
+        return _joined(self.draw.choice("&||"), [self.on(field) for _ in range(self.draw.randint(2, 3))])
+
+    def either(self) -> RowFunction:
+        return _joined("|", self._inner().some(2, 3))
+
+    def both(self) -> RowFunction:
+        return _joined("&", self._inner().some(2, 2))
+
+    def negation(self) -> RowFunction:
+        return _negated(self._inner(is_negated=not self.is_negated).one())
+
+    def guarded_property(self) -> RowFunction:
+        """Return a condition that raises unless it is evaluated from left to right."""
+        guard = self._test("size", " > 0", lambda size: size is not None and size > 0)
+        return _joined("&", [guard, self._test("share", " < 7", lambda share: share < 7)])
+
+    def function(self) -> RowFunction:
+        divisor = self.draw.randint(2, 4)
+        return RowFunction.of(f"lambda row: row.id % {divisor} > 0", lambda row: row["id"] % divisor > 0)
+
+    # --- other tables -------------------------------------------------------------------------------------------------
+
+    def has(self) -> RowFunction:
+        ways = [(one, True) for one in self.table.references]
+        ways += [(one, False) for one in self.draw.schema.references_to(self.table)]
+        if not ways:
+            return self.on_any_field()
+        reference, is_parent = self.draw.choice(ways)
+        other = self.draw.schema.tables[reference.parent if is_parent else reference.child]
+        query = Query(other, self._inner(table=other).some(0, 2), lacks=PERMISSIONS)
+        own, theirs = (reference.fields, other.key_fields) if is_parent else (self.table.key_fields, reference.fields)
+
+        def bind(db):
+            found = {values_of(row, theirs) for row in query.rows(db)}
+            return lambda row: values_of(row, own) in found
+
+        return RowFunction(f"Has({query}, via={reference.fields}, is_parent={is_parent})", bind)
+
+    def has_not(self) -> RowFunction:
+        return _negated(dataclasses.replace(self, is_negated=not self.is_negated).has())
+
+    def in_subquery(self) -> RowFunction:
+        draw, other = self.draw, self.draw.table()
+        field = draw.choice([name for name in SCALARS if name != "score"])
+        returned = draw.choice(_INTS) if field in _INTS else field
+        query = Query(other, self._inner(table=other).some(0, 2))
+        distinct = ""
+        if draw.chance(0.2):
+            query = query.but(order=draw.directed(draw.some(SORTABLE, 0, 1)), limit=draw.randint(1, 6))
+        elif draw.chance(0.1):
+            distinct = ".distinct()"
+
+        def bind(db):
+            found = {row[returned] for row in query.rows(db)}
+            # A None in the result never adds a row to the outermost query.
+            if not self.is_negated:
+                found.discard(None)
+            return lambda row: row[field] in found
+
+        return RowFunction(f"{self.table.name}.c.{field}.in_({query}.values({returned!r}){distinct})", bind)
+
+
+def _joined(sign: str, parts) -> RowFunction:
+    combine = all if sign == "&" else any
+
+    def bind(db):
+        tests = [part.bind(db) for part in parts]
+        return lambda row: combine(test(row) for test in tests)
+
+    return RowFunction(f" {sign} ".join(f"({part.source})" for part in parts), bind)
+
+
+def _negated(part: RowFunction) -> RowFunction:
+    def bind(db):
+        test = part.bind(db)
+        return lambda row: not test(row)
+
+    return RowFunction(f"~({part.source})", bind)

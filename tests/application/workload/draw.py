@@ -1,0 +1,122 @@
+"""The source of all choices: the features of a seed, and skewed values."""
+
+from __future__ import annotations
+
+import datetime
+import math
+import random
+from collections.abc import Callable, Mapping, Sequence
+from decimal import Decimal
+from typing import Any, TypeVar
+
+from tests.application.truth.schema import Key, Row, Schema, Table
+
+T = TypeVar("T")
+
+VALUES: dict[str, Sequence[Any]] = {
+    "tenant": [0, 1, 2],
+    "status": ["open", "paid", "opened", "Lost", ""],
+    "size": [1, None, 2, 3, 0, 4, -1, 7, 300],
+    "price": [Decimal(text) for text in ("5", "0.1", "19.95", "-2.5", "0", "1000")],
+    "score": [0.5, None, 0.1, -1.25, 2.0, 1e18],
+    "note": ["", "a note", "long " * 60],
+    "tag": ["red", "green", "blue", "grey", "pink"],
+    "is_open": [True, False],
+    "bucket": [0, 1, 2],
+    "meta['level']": [1, None, 2, 3],
+    "revision": [0, 1, 2],
+}
+"""The first values of a field are the most common."""
+
+SCALARS = ("tenant", "id", "parent", "owner", "status", "size", "price", "score", "code")
+FIELDS = (*SCALARS, "tags", "note", "meta", "until", "revision")
+SORTABLE = (*SCALARS, "bucket", "is_open")
+_LIVES_MS = (None, 3_600_000, -5000, 20, 100, 400, 1500, 5000)
+
+
+class Draw(random.Random):
+    """Random choices for one part of a run. All parts of a seed agree on its features."""
+
+    schema: Schema
+    now: Callable[[], datetime.datetime]
+
+    def __init__(self, seed: int, part: str) -> None:
+        super().__init__(f"{seed} {part}")
+        self._seed = seed
+        self._features: dict[str, float] = {}
+
+    def has(self, feature: str, share: float = 0.5) -> bool:
+        """Tell whether this seed is among the share of seeds that have a feature.
+
+        Without some features, the others meet more often (Groce et al., "Swarm Testing", 2012).
+        """
+        if feature not in self._features:
+            self._features[feature] = random.Random(f"{self._seed} has {feature}").random()
+        return self._features[feature] < share
+
+    def kind(self, weights: Mapping[T, float]) -> T:
+        """Choose one of some functions. Each but the first is a feature."""
+        first, *others = weights
+        kinds = [first, *(kind for kind in others if self.has(kind.__name__, 0.7))]
+        return self.choices(kinds, [weights[kind] for kind in kinds])[0]
+
+    def chance(self, share: float) -> bool:
+        return self.random() < share
+
+    def some(self, items: Sequence[T], least: int, most: int) -> tuple[T, ...]:
+        return tuple(self.sample(items, min(len(items), self.randint(least, most))))
+
+    def skewed(self, items: Sequence[T]) -> T:
+        power = 3 if self.has("steep skew") else 1.3
+        return items[int(len(items) * self.random() ** power)]
+
+    def directed(self, fields: Sequence[str]) -> tuple[str, ...]:
+        return tuple(f"-{field}" if self.chance(0.25) else field for field in fields)
+
+    def table(self) -> Table:
+        return self.skewed(sorted(self.schema.tables.values(), key=lambda table: -table.ids))
+
+    def value(self, table: Table, field: str) -> Any:
+        match field:
+            case "id":
+                return self.randrange(table.ids)
+            case "parent" | "owner":
+                return self._parent_id(table, field)
+            case "code":
+                return None if self.chance(0.2) else f"c{self.randrange(3 * table.ids)}"
+            case "tags":
+                return [self.skewed(VALUES["tag"]) for _ in range(self.randrange(4))]
+            case "meta":
+                return self.choice([{}, {"level": 1}, {"level": 2, "floor": 1}])
+            case "until":
+                life_ms = self.choice(_LIVES_MS) if "expires" in table.options else None
+                return life_ms and self.now() + datetime.timedelta(milliseconds=life_ms)
+            case "score" if self.has("NaN", 0.2) and self.chance(0.15):
+                # A key cannot contain NaN.
+                is_indexed = any(field in index.fields for index in table.indexes)
+                return self.choice([math.inf, -math.inf, -0.0 if is_indexed else math.nan])
+        return self.skewed(VALUES[field])
+
+    def present(self, table: Table, field: str) -> Any:
+        """Draw a value that is neither None nor NaN."""
+        while True:
+            value = self.value(table, field)
+            if value is not None and value == value:
+                return value
+
+    def _parent_id(self, table: Table, field: str) -> int | None:
+        if field not in table.key_fields and self.chance(0.2):
+            return None
+        parent = next((one.parent for one in table.references if field in one.fields), table.name)
+        return self.skewed(range(self.schema.tables[parent].ids))
+
+    def key(self, table: Table) -> Key:
+        return tuple(self.value(table, field) for field in table.key_fields)
+
+    def row(self, table: Table) -> Row:
+        return {field: self.value(table, field) for field in FIELDS} | {"revision": 0}
+
+    def rows(self, table: Table, most: int) -> list[Row]:
+        """Draw rows with different keys."""
+        rows = [self.row(table) for _ in range(self.randint(1, most))]
+        return list({table.key_of(row): row for row in rows}.values())

@@ -1,0 +1,155 @@
+"""Draws queries, and the forms in which they return rows."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tests.application.truth.query import PERMISSIONS, RECORDS, Query, RowFunction
+from tests.application.truth.schema import Reference, Table, names_in, values_of
+from tests.application.workload.conditions import Conditions
+from tests.application.workload.draw import FIELDS, SORTABLE, Draw
+
+
+def draw_query(draw: Draw, table: Table) -> Query:
+    conditions = Conditions(draw, table)
+    query = draw.kind({_any_conditions: 4, _along_a_path: 4, _several_paths: 3, _named_index: 1})(draw, conditions)
+    if draw.chance(0.08):
+        last = draw.choice([conditions.function, conditions.guarded_property])()
+        query = query.but(conditions=(*query.conditions, last))
+    if not query.order and draw.chance(0.25):
+        query = query.but(order=_order(draw, table))
+    if draw.chance(0.35):
+        query = _sliced(draw, query)
+    if draw.chance(0.2):
+        query = query.but(lacks=draw.some(PERMISSIONS, 1, 2))
+    return query
+
+
+def _path(draw: Draw, table: Table) -> tuple[str, ...]:
+    return draw.choice([table.key, *(index.parts for index in table.indexes)])
+
+
+def _any_conditions(draw: Draw, conditions: Conditions) -> Query:
+    return Query(conditions.table, conditions.some(0, 2))
+
+
+def _several_paths(draw: Draw, conditions: Conditions) -> Query:
+    fields = dict.fromkeys(names_in(_path(draw, conditions.table))[0] for _ in range(draw.randint(2, 3)))
+    return Query(conditions.table, tuple(map(conditions.on, fields)))
+
+
+def _along_a_path(draw: Draw, conditions: Conditions, parts: Sequence[str] = ()) -> Query:
+    """Fix the first fields of the key or of an index. Perhaps search the next field, and sort by the rest."""
+    parts = parts or _path(draw, conditions.table)
+    fields, fixed = names_in(parts), draw.randint(0, len(parts))
+    searched = [draw.choice([conditions.equal, conditions.in_list])(field) for field in fields[:fixed]]
+    if fixed < len(fields) and draw.chance(0.6):
+        searched.append(conditions.on(fields[fixed]))
+    order = _either_direction(draw, parts[draw.choice([0, fixed, fixed]) :]) if draw.chance(0.6) else ()
+    return Query(conditions.table, (*searched, *conditions.some(0, 1)), order)
+
+
+def _named_index(draw: Draw, conditions: Conditions) -> Query:
+    table = conditions.table
+    index = draw.choice(table.indexes)
+    query = _along_a_path(draw, conditions, index.parts)
+    if index.is_new:
+        return query
+    return query.but(using=index, order=query.order or table.key)
+
+
+def _order(draw: Draw, table: Table) -> tuple[str, ...]:
+    if draw.chance(0.6):
+        return _either_direction(draw, _path(draw, table))
+    return draw.directed(draw.some(SORTABLE, 1, 2))
+
+
+def _either_direction(draw: Draw, parts: Sequence[str]) -> tuple[str, ...]:
+    parts = [part for part in parts if "tags" not in part][: draw.choice([1, 3, 3])]
+    if draw.chance(0.5):
+        return tuple(parts)
+    return tuple(part[1:] if part.startswith("-") else f"-{part}" for part in parts)
+
+
+def _sliced(draw: Draw, query: Query) -> Query:
+    return query.but(offset=draw.choice([0, 0, 0, 1, 4]), limit=draw.choice([None, 0, 1, 1, 2, 2, 3, 5, 12]))
+
+
+# --- forms ------------------------------------------------------------------------------------------------------------
+
+
+def draw_form(draw: Draw, table: Table) -> RowFunction:
+    return draw.kind({draw_projection: 3, with_relatives: 1})(draw, table)
+
+
+def draw_projection(draw: Draw, table: Table) -> RowFunction:
+    fields = draw_fields(draw, table, FIELDS)
+    return draw.choice([RECORDS, RECORDS, only(fields), values(fields[0])])
+
+
+def draw_fields(draw: Draw, table: Table, allowed: Sequence[str]) -> tuple[str, ...]:
+    """Draw some fields, often such that an index has them all."""
+    index = draw.choice(table.indexes)
+    stored = [field for field in allowed if field in (*table.key_fields, *index.fields, *index.covering)]
+    return draw.some(stored if stored and draw.chance(0.6) else allowed, 1, 3)
+
+
+def only(fields: tuple[str, ...]) -> RowFunction:
+    return RowFunction.of(f".only{fields}", lambda row: {field: row[field] for field in fields})
+
+
+def values(field: str) -> RowFunction:
+    return RowFunction.of(f".values({field!r})", lambda row: row[field])
+
+
+def with_relatives(draw: Draw, table: Table) -> RowFunction:
+    ways = [(_parent, one) for one in table.references]
+    ways += [(_children, one) for one in draw.schema.references_to(table)]
+    relatives = [make(draw, reference) for make, reference in draw.some(ways, 1, 2)]
+    if not relatives:
+        return RECORDS
+
+    def bind(db):
+        finders = [relative.bind(db) for relative in relatives]
+        return lambda row: (row, *(find(row) for find in finders))
+
+    return RowFunction("".join(relative.source for relative in relatives), bind)
+
+
+def _form_of_relative(draw: Draw, table: Table, needed: tuple[str, ...]) -> RowFunction:
+    if draw.chance(0.12):
+        return with_relatives(draw, table)
+    fields = tuple(dict.fromkeys(needed + draw_fields(draw, table, FIELDS)))
+    return draw.choice([RECORDS, only(fields)])
+
+
+def _parent(draw: Draw, reference: Reference) -> RowFunction:
+    table = draw.schema.tables[reference.parent]
+    query = Query(table, form=_form_of_relative(draw, table, table.key_fields), lacks=PERMISSIONS)
+
+    def bind(db):
+        form = query.form.bind(db)
+        return lambda row: (parent := db.parent(reference, row)) and form(parent)
+
+    return RowFunction(f".with_related({query}, via={reference.fields})", bind)
+
+
+def _children(draw: Draw, reference: Reference) -> RowFunction:
+    parents, table = draw.schema.tables[reference.parent], draw.schema.tables[reference.child]
+    form = _form_of_relative(draw, table, reference.fields)
+    query = Query(table, Conditions(draw, table).some(0, 1), form=form, lacks=("allow_scan",))
+    if draw.chance(0.4):
+        query = query.but(order=_order(draw, table))
+    if draw.chance(0.4):
+        query = _sliced(draw, query)
+
+    def bind(db):
+        matching = query.matching(db)
+
+        def children_of(parent):
+            own = [row for row in matching if values_of(row, reference.fields) == parents.key_of(parent)]
+            return query.answer(db, query.sliced(own))
+
+        return children_of
+
+    return RowFunction(f".with_children({query}, via={reference.fields})", bind)

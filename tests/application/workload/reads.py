@@ -1,0 +1,150 @@
+"""Draws the calls that read. A new kind is a function of a `Draw` and a table, with a weight in `READS`."""
+
+from __future__ import annotations
+
+from tests.application.truth.answers import UNKNOWN, AnyText, Call, Refused
+from tests.application.truth.query import Query
+from tests.application.truth.schema import Key, Row, Table, in_order
+from tests.application.workload import totals
+from tests.application.workload.draw import FIELDS, Draw
+from tests.application.workload.queries import draw_form, draw_query, with_relatives
+
+
+def draw_read(draw: Draw, table: Table) -> Call:
+    return draw.kind(READS)(draw, table)
+
+
+def given(key: Key) -> object:
+    """Return a key as a program passes it."""
+    return key if len(key) > 1 else key[0]
+
+
+# --- by key -----------------------------------------------------------------------------------------------------------
+
+
+def get(draw: Draw, table: Table) -> Call:
+    key, fields = draw.key(table), draw.some(FIELDS, 0, 2) or None
+    return Call(f"{table.name}.get(txn, {given(key)}, fields={fields})", lambda db: _part(db.get(table, key), fields))
+
+
+def get_many(draw: Draw, table: Table) -> Call:
+    keys, fields = [draw.key(table) for _ in range(draw.randrange(8))], draw.some(FIELDS, 0, 2) or None
+    source = f"{table.name}.get_many(txn, {list(map(given, keys))}, fields={fields})"
+    return Call(source, lambda db: [_part(db.get(table, key), fields) for key in keys])
+
+
+def _part(row: Row | None, fields: tuple[str, ...] | None) -> Row | None:
+    return row and {field: row[field] for field in fields or row}
+
+
+def key_exists(draw: Draw, table: Table) -> Call:
+    key = draw.key(table)
+    return Call(f"{table.name}.exists(txn, {given(key)})", lambda db: db.get(table, key) is not None)
+
+
+def by(draw: Draw, table: Table, method: str = "by") -> Call:
+    if not table.unique:
+        return get(draw, table)
+    index = draw.choice(table.unique)
+    wanted = {field: draw.present(table, "tag" if field == "tags" else field) for field in index.fields}
+    return Call(f"{table.name}.{method}(txn, **{wanted})", lambda db: db.by(table, index, tuple(wanted.values())))
+
+
+# --- queries ----------------------------------------------------------------------------------------------------------
+
+
+def _formed_query(draw: Draw, table: Table) -> Query:
+    return draw_query(draw, table).but(form=draw_form(draw, table))
+
+
+def all_of(query: Query) -> Call:
+    return Call(f"{query}.all(txn)", lambda db: query.answer(db, query.rows(db)), lacks=query.lacks)
+
+
+def all_rows(draw: Draw, table: Table) -> Call:
+    return all_of(_formed_query(draw, table))
+
+
+def loop(draw: Draw, table: Table) -> Call:
+    query, most = _formed_query(draw, table), draw.choice([None, 1, 2, 5])
+    source = f"take({query}.iter(txn), {most})"
+    return Call(source, lambda db: query.answer(db, query.rows(db), most), lacks=query.lacks)
+
+
+def first(draw: Draw, table: Table) -> Call:
+    query = _formed_query(draw, table)
+    return Call(f"{query}.first(txn)", lambda db: next(iter(query.formed(db, query.rows(db))), None), lacks=query.lacks)
+
+
+def one(draw: Draw, table: Table) -> Call:
+    query = _formed_query(draw, table)
+
+    def expect(db):
+        rows = query.rows(db)
+        if len(rows) != 1:
+            raise Refused("RowError" if rows else "RowMissing")
+        return query.formed(db, rows)[0]
+
+    return Call(f"{query}.one(txn)", expect, lacks=query.lacks)
+
+
+def exists(draw: Draw, table: Table) -> Call:
+    query = draw_query(draw, table)
+    return Call(f"{query}.exists(txn)", lambda db: bool(query.rows(db)), lacks=query.lacks)
+
+
+def explain(draw: Draw, table: Table) -> Call:
+    """The truth knows no paths, so this only must not fail."""
+    query = _formed_query(draw, table)
+    return Call(f"explain({query}, txn)", lambda db: UNKNOWN, lacks=query.lacks)
+
+
+def pages(draw: Draw, table: Table) -> Call:
+    query = draw_query(draw, table).but(limit=draw.choice([1, 2, 3, 7]))
+    if draw.chance(0.15):
+        query = query.but(form=with_relatives(draw, table))
+    return _page(query, draw.randint(1, 5), None, None)
+
+
+def _page(query: Query, pages_left: int, cursor: str | None, last: Row | None) -> Call:
+    def expect(db):
+        rows = query.matching(db)
+        rows = rows[query.offset :] if last is None else _behind(query, rows, last)
+        return query.formed(db, rows[: query.limit]), AnyText() if len(rows) > query.limit else None
+
+    def then(answer):
+        results, next_cursor = answer
+        if pages_left == 1 or not results or next_cursor is None:
+            return None
+        row = results[-1][0] if query.form.source else results[-1]
+        return _page(query, pages_left - 1, next_cursor, row)
+
+    return Call(f"{query}.page(txn, {cursor!r})", expect, then, query.lacks)
+
+
+def _behind(query: Query, rows: list[Row], last: Row) -> list[Row]:
+    """Return the rows behind the place that the last row had. That row may have moved or gone since."""
+    merged = in_order([*rows, last], query.order + query.table.key)
+    place = next(at for at, row in enumerate(merged) if row is last)
+    return merged[place + 1 :]
+
+
+READS = {
+    all_rows: 8,
+    loop: 3,
+    first: 2,
+    one: 0.5,
+    exists: 1,
+    explain: 0.7,
+    pages: 3,
+    get: 1.5,
+    get_many: 1,
+    key_exists: 0.5,
+    by: 1,
+    totals.count: 2,
+    totals.count_by: 1,
+    totals.aggregate: 1.5,
+    totals.extremes: 1.5,
+    totals.groups: 1.5,
+    totals.distinct: 1,
+}

@@ -1,0 +1,115 @@
+"""Draws up to three related tables, and writes their declarations as source."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from tests.application.truth.query import order_source
+from tests.application.truth.schema import Index, Reference, Schema, Table, names_in
+from tests.application.workload.draw import SCALARS, SORTABLE, Draw
+
+_NAMES = ("customers", "orders", "items")
+_UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"))
+
+
+def draw_schema(draw: Draw) -> Schema:
+    names = _NAMES[: draw.choice([1, 2, 2, 3, 3])]
+    tables = {}
+    for above, name in zip((None, *names), names, strict=False):
+        references = tuple(_references(draw, name, above))
+        is_parent = name != names[-1] or any(one.parent == name for one in references)
+        key = _key(draw, references, is_parent)
+        indexes = (*_reference_indexes(draw, references, key), *_indexes(draw))
+        ids = draw.choice([5, 10, 20] if is_parent else [8, 20, 45])
+        tables[name] = Table(name, key, ids, indexes, references, _options(draw, is_parent))
+    return Schema(tables)
+
+
+def _scope(draw: Draw) -> tuple[str, ...]:
+    """Return the fields with which all keys and references begin."""
+    return ("tenant",) if draw.has("tenants", 0.35) else ()
+
+
+def _references(draw: Draw, name: str, above: str | None) -> Iterator[Reference]:
+    parents = {"parent": above, "owner": draw.choice([None, None, None, name, _NAMES[0]])}
+    for field, parent in parents.items():
+        if parent is not None:
+            yield Reference(name, (*_scope(draw), field), parent, draw.choice(["restrict", "cascade", "set_null"]))
+
+
+def _key(draw: Draw, references: tuple[Reference, ...], is_parent: bool) -> tuple[str, ...]:
+    if references and references[0].on_delete != "set_null" and not is_parent and draw.chance(0.4):
+        return draw.directed([*references[0].fields, "id"])
+    return draw.directed([*_scope(draw), "id"])
+
+
+def _reference_indexes(draw: Draw, references: tuple[Reference, ...], key: tuple[str, ...]) -> Iterator[Index]:
+    for reference in references:
+        if reference.fields != names_in(key[:-1]):
+            fields = reference.fields + draw.some(["status", "size"], 0, 1)
+            yield Index(f"by_{reference.fields[-1]}", draw.directed(fields))
+
+
+def _indexes(draw: Draw) -> Iterator[Index]:
+    for number, fields in enumerate(draw.some(_UNIQUE, 0, 2)):
+        yield Index(f"u{number}", draw.directed(fields), True, _covering(draw, fields), draw.chance(0.2))
+    wanted = [draw.some(SORTABLE, 1, draw.choice([1, 2, 3])) for _ in range(draw.randint(1, 5))]
+    if draw.has("index of elements"):
+        wanted.append(draw.choice([("tags",), ("tags", "size"), ("status", "tags")]))
+    for number, fields in enumerate(dict.fromkeys(wanted)):
+        is_new = draw.has("new indexes", 0.4) and draw.chance(0.4)
+        yield Index(f"i{number}", draw.directed(fields), False, _covering(draw, fields), draw.chance(0.1), is_new)
+
+
+def _covering(draw: Draw, fields: tuple[str, ...]) -> tuple[str, ...]:
+    if not draw.has("covering") or draw.chance(0.4):
+        return ()
+    return draw.some([field for field in (*SCALARS[2:], "until") if field not in fields], 1, 7)
+
+
+def _options(draw: Draw, is_parent: bool) -> dict[str, Any]:
+    options: dict[str, Any] = {}
+    if draw.chance(0.25):
+        options["shards"] = draw.choice([2, 3])
+    if draw.chance(0.25):
+        options["groups"] = draw.choice([{"text": ["note"]}, {"text": ["note"], "more": ["meta"]}])
+    # JSON has no NaN.
+    if draw.has("NaN", 0.2) or draw.chance(0.2):
+        options["codec"] = "msgpack"
+    if draw.chance(0.1):
+        options["compress"] = True
+    if not is_parent and draw.has("expiry", 0.4):
+        options["expires"] = "until"
+    elif draw.chance(0.2):
+        options["revision"] = "revision"
+    return options
+
+
+def declaration(table: Table, *, with_new_indexes: bool) -> str:
+    indexes = [_index_source(index) for index in table.indexes if with_new_indexes or not index.is_new]
+    arguments = [
+        f"key=({order_source(table.key)},)",
+        f"index=[{', '.join(indexes)}]",
+        f"refs={{{', '.join(map(_reference_source, table.references))}}}",
+        *(f"{name}={value!r}" for name, value in table.options.items()),
+    ]
+    return f"{table.name} = Table({table.name!r}, Row, {', '.join(arguments)}, prefix=prefix)"
+
+
+def _index_source(index: Index) -> str:
+    arguments = [order_source(index.parts), f"name={index.name!r}"]
+    if index.is_unique:
+        arguments.append("unique=True")
+    if index.covering:
+        arguments.append(f"covering={index.covering}")
+    if index.is_partial:
+        arguments.append("where=is_open")
+    if "tags" in index.fields:
+        arguments.append("each='tags'")
+    return f"Index({', '.join(arguments)})"
+
+
+def _reference_source(reference: Reference) -> str:
+    parent = repr(reference.parent) if reference.parent == reference.child else reference.parent
+    return f"{reference.fields}: Ref({parent}, {reference.on_delete!r})"

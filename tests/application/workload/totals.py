@@ -1,0 +1,144 @@
+"""Draws counts, aggregates, groups and distinct values."""
+
+from __future__ import annotations
+
+import collections
+import math
+from collections.abc import Callable, Sequence
+from fractions import Fraction
+from typing import Any, NamedTuple
+
+from tests.application.truth.answers import Call, Refused
+from tests.application.truth.query import Query, order_source
+from tests.application.truth.schema import Row, Table, in_order, names_in, value_of, values_of
+from tests.application.workload.conditions import Conditions
+from tests.application.workload.draw import SCALARS, SORTABLE, Draw
+from tests.application.workload.queries import draw_fields, draw_query, only, values
+
+_NUMBERS = ("id", "size", "price", "score", "bucket", "is_open", "meta['level']")
+
+
+def _sum(numbers: list[Any], divisor: int | None = None) -> Any:
+    if not numbers:
+        return None
+    # Floats are added exactly, and rounded once.
+    if isinstance(numbers[0], float) and all(map(math.isfinite, numbers)):
+        return float(sum(map(Fraction, numbers)) / (divisor or 1))
+    total = sum(numbers)
+    if total != total:
+        return math.nan
+    return total / divisor if divisor else total
+
+
+_FUNCTIONS = {
+    "Count": len,
+    "Sum": _sum,
+    "Avg": lambda found: _sum(found, len(found)),
+    "Min": lambda found: min((value for value in found if value == value), default=None),
+    "Max": lambda found: max((value for value in found if value == value), default=None),
+}
+
+
+class _Total(NamedTuple):
+    function: str
+    operand: str
+    value: Callable[[Row], Any]
+
+
+def _of_field(table: Table, function: str, field: str) -> _Total:
+    return _Total(function, f"{table.name}.c.{field}", lambda row: value_of(row, field))
+
+
+def _total(draw: Draw, table: Table) -> _Total:
+    function, c = draw.choice(list(_FUNCTIONS)), f"{table.name}.c"
+    if draw.chance(0.15):
+        return _Total("Count", "", lambda row: 1)
+    if draw.chance(0.15):
+        return _Total(function, f"{c}.price * {c}.size - 1", _revenue)
+    if draw.chance(0.05):
+        return _Total(function, f"({c}.id + {c}.tenant) / 4", lambda row: (row["id"] + row["tenant"]) / 4)
+    field, *_ = draw_fields(draw, table, _NUMBERS if function in ("Sum", "Avg") else SORTABLE)
+    return _of_field(table, function, field)
+
+
+def _revenue(row: Row) -> Any:
+    return None if row["size"] is None else row["price"] * row["size"] - 1
+
+
+def _ending(totals: Sequence[_Total]) -> str:
+    arguments = [f"t{number}={total.function}({total.operand})" for number, total in enumerate(totals)]
+    return f".aggregate(txn, {', '.join(arguments)})"
+
+
+def _computed(totals: Sequence[_Total], rows: list[Row]) -> Row:
+    return {
+        f"t{number}": _FUNCTIONS[total.function]([value for value in map(total.value, rows) if value is not None])
+        for number, total in enumerate(totals)
+    }
+
+
+def _grouped(rows: list[Row], fields: Sequence[str], totals: Sequence[_Total], most: int) -> list[Row]:
+    members = collections.defaultdict(list)
+    for row in rows:
+        members[values_of(row, fields)].append(row)
+    if len(members) > most:
+        raise Refused("RowError")
+    return [dict(zip(fields, key, strict=True)) | _computed(totals, own) for key, own in members.items()]
+
+
+def count(draw: Draw, table: Table) -> Call:
+    query = draw_query(draw, table)
+    return Call(f"{query}.count(txn)", lambda db: len(query.rows(db)), lacks=query.lacks)
+
+
+def count_by(draw: Draw, table: Table) -> Call:
+    query, field = draw_query(draw, table), draw_fields(draw, table, [*SORTABLE, "tags"])[0]
+
+    def expect(db):
+        found = [value_of(row, field) for row in query.rows(db)]
+        if field == "tags":
+            found = [tag for tags in found for tag in set(tags)]
+        return dict(collections.Counter(found))
+
+    return Call(f"{query}.count_by(txn, {field!r})", expect, lacks=query.lacks)
+
+
+def aggregate(draw: Draw, table: Table) -> Call:
+    query, totals = draw_query(draw, table), [_total(draw, table) for _ in range(draw.randint(1, 3))]
+    return Call(f"{query}{_ending(totals)}", lambda db: _computed(totals, query.rows(db)), lacks=query.lacks)
+
+
+def extremes(draw: Draw, table: Table) -> Call:
+    """Draw a `Min` or `Max` that the end of an index can answer."""
+    fields = draw.choice([table.key_fields, *(index.fields for index in table.indexes if "tags" not in index.fields)])
+    *fixed, field = fields[: draw.randint(1, len(fields))]
+    conditions = Conditions(draw, table)
+    query = Query(table, (*map(conditions.in_list, fixed), *conditions.some(0, 1)))
+    totals = [_of_field(table, function, field) for function in draw.some(["Min", "Max"], 1, 2)]
+    return Call(f"{query}{_ending(totals)}", lambda db: _computed(totals, query.rows(db)))
+
+
+def groups(draw: Draw, table: Table) -> Call:
+    query, totals = draw_query(draw, table), [_total(draw, table) for _ in range(draw.randint(1, 2))]
+    parts, most = draw.directed(draw_fields(draw, table, SORTABLE)), draw.choice([3, 1000, 1000, 1000])
+    if query.limit is None and not query.offset:
+        query = query.but(order=())
+
+    def expect(db):
+        return in_order(_grouped(query.rows(db), names_in(parts), totals, most), parts)
+
+    source = f"{query}.group_by({order_source(parts)}, max_groups={most})"
+    return Call(source + _ending(totals), expect, lacks=query.lacks)
+
+
+def distinct(draw: Draw, table: Table) -> Call:
+    fields, most = draw_fields(draw, table, SCALARS), draw.choice([3, 1000, 1000, 1000])
+    form = only(fields) if len(fields) > 1 else values(fields[0])
+    query = draw_query(draw, table).but(order=draw.directed(draw.some(fields, 0, 2)), form=form)
+    ending, finish = draw.skewed([("all", list), ("count", len), ("exists", bool)])
+
+    def expect(db):
+        rows = in_order(_grouped(query.matching(db), fields, (), most), query.order + fields)
+        return finish(query.formed(db, query.sliced(rows)))
+
+    return Call(f"{query}.distinct({most}).{ending}(txn)", expect, lacks=query.lacks)
