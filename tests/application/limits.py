@@ -65,7 +65,6 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_EARLY_PAIRS": _COUNT,
         "_EARLY_PAIRS_OF_RANGE": _COUNT,
         "_FIRST_KEYS": _COUNT,
-        "_FIRST_REQUESTS": _COUNT,
         "_FIRST_SCANS_OF_ROWS": _COUNT,
         "_GAP_ENTRIES": _COUNT,
         "_GROWTH": (1, 2),
@@ -81,6 +80,9 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_PARENTS_AT_ONCE": _COUNT,
         "_TRIAL_GROWTH": (1, 2),
         "_RATIO": _COUNT,
+        **dict.fromkeys(["FREE_REQUESTS", "MAX_LISTED", "_MANY_GAPS", "_MAX_ELEMENT_SEARCHES", "_SPARE_ROWS"], _COUNT),
+        **dict.fromkeys(["_FULL_TRIAL_EVERY", "_MAX_HISTORIES", "_MAX_VALUES", "_SLOW_FACTOR"], _COUNT),
+        **dict.fromkeys(["HEAD_START_BYTES", "REQUEST_BYTES", "_ROW_BYTES", "_TRIP_BYTES"], _BYTES),
     },
     "model.records": {"_WORTH_COMPRESSING": _BYTES, "_MAX_PARTS": _COUNT},
     "model.references": dict.fromkeys(
