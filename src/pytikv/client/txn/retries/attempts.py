@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from pytikv.calls.blocks import surrounding_transactions
@@ -25,7 +26,7 @@ from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries import wording
-from pytikv.client.txn.retries.policy import Policy, last_start
+from pytikv.client.txn.retries.policy import Policy, has_time_to_queue, last_start
 from pytikv.client.txn.retries.turns.commits import Commit
 from pytikv.client.txn.retries.turns.place import Place, Turns
 from pytikv.client.txn.serializable.stretches import Stretch
@@ -77,9 +78,8 @@ class Attempts:
             self._began = self._backend.rt.now()
         self.made += 1
         txn._writes.retry = self
-        # A call may turn pessimistic between attempts, and would then wait for its own fence.
-        if self._place is not None and txn.is_pessimistic:
-            self._place.drop_fence()
+        if self._place is not None:
+            self._place.begin(txn._life, txn.is_pessimistic)
         if self._inner_applied:
             nest = txn._nest()
             nest.was_applied_before = not self._is_warned
@@ -90,7 +90,7 @@ class Attempts:
         if self._commit is not None:
             self._backend.shared[Turns].commits.end(self._commit)
         if self._place is not None:
-            self._place.leave()
+            self._place.end()
 
     def used_iterators(self) -> UsedIterators:
         """Return the iterators that the attempts have used."""
@@ -110,18 +110,16 @@ class Attempts:
         if stretches:
             turns = turns or shared_service(self._backend, Turns, Turns)
             self._commit = turns.commits.begin(writes.buffer.sorted_keys(), stretches)
-        if turns is not None and (turns.queues.tickets or turns.rivals.until):
+        if turns is not None and (turns.queues.tickets or turns.rivals.until or self._place is not None):
             self._stop_if_busy(writes, stretches, start_ts)
-        if self._place is not None and self._place.fence is not None:
-            return self._place.open_fence()
-        return None
+        return None if self._place is None else self._place.open_fence()
 
     def _stop_if_busy(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
-        if not self._takes_turns(writes):
-            return
         self._place = place = self._place or Place(self._backend)
         turn = place.admit(writes, stretches, self._commit)
-        if turn is None or not self._policy().allows_another(self.made, self._backend.rt.now()):
+        if turn is None or not self._takes_turns(writes):
+            return
+        if not self._policy().allows_another(self.made, self._backend.rt.now()):
             return
         # Stopping would repeat the inner transactions.
         has_effects = writes.nest is not None and writes.nest.applied > 0
@@ -130,6 +128,9 @@ class Attempts:
 
     def _takes_turns(self, writes: TransactionWrites) -> bool:
         if writes.pipeline is not None:
+            return False
+        now, deadline = self._backend.rt.now(), current_deadline()
+        if deadline is not None and not has_time_to_queue(deadline, now, now - (self._attempt_began or self._began)):
             return False
         return all(txn._writes is writes for txn in surrounding_transactions())
 
@@ -179,7 +180,7 @@ class Attempts:
         """Decide which turns the next attempt waits for. Return whether it must pause."""
         if isinstance(error, WriteConflict) and self._takes_turns(writes):
             self._place = self._place or Place(self._backend)
-            return self._place.note_conflict(error, writes)
+            return self._place.note_conflict(error, writes, self._attempt_s)
         if self._place is not None:
             self._place.give_up_turn()
         return True
@@ -215,7 +216,8 @@ class Attempts:
         is_cut_short = until == deadline
         if is_cut_short:
             until = last_start(until, began, self._attempt_s)
-        if await place.wait(until, self._attempt_s):
+        pause_s = partial(policy.pause_s, self.made, began)
+        if await place.wait(until, self._attempt_s, pause_s, is_last=self.made + 1 == self._limit):
             return True
         place.give_up_turn()
         if not is_cut_short and policy.allows_another(self.made, now()):

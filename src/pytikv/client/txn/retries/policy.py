@@ -13,6 +13,8 @@ BASE_S: Final = 0.004
 CAP_S: Final = 0.5
 _MOST_DOUBLINGS: Final = 20
 _RESERVED_ATTEMPTS: Final = 3
+_SPREAD: Final = 1.1
+_COMMIT_S: Final = 0.05
 
 
 class Policy(NamedTuple):
@@ -34,10 +36,17 @@ class Policy(NamedTuple):
         return min(float(chance * longest), (self.until - now) / 2)
 
 
+def has_time_to_queue(deadline: float, now: float, attempt_s: float) -> bool:
+    """Tell whether a deadline leaves enough time to wait for another call's attempt, and then to make one."""
+    return deadline - now >= _RESERVED_ATTEMPTS * attempt_s
+
+
 def last_start(deadline: float, now: float, attempt_s: float) -> float:
     """Return how long a call may wait for a turn if a deadline would interrupt its attempt.
 
     In an overloaded queue each call gets its turn at the last moment, so without a reserve none would commit.
     `attempt_s` is the length of the attempt before, which may have ended without its commit.
     """
-    return deadline - min(_RESERVED_ATTEMPTS * attempt_s, (deadline - now) / 2)
+    # The commit is most of a quick attempt, and little of a slow one.
+    reserve_s = min(_RESERVED_ATTEMPTS * attempt_s, _SPREAD * attempt_s + _COMMIT_S)
+    return deadline - min(reserve_s, (deadline - now) / 2)

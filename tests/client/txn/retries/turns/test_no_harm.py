@@ -9,8 +9,11 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.retries.escalation import ask_for_locks, run_escalating
+from pytikv.client.txn.retries.turns import queues
+from pytikv.client.txn.retries.turns.store_locks import TURN_PREFIX
 from pytikv.model import Table
-from tests.support.crowds import Counted, add_one, in_simulation
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from tests.support.crowds import Counted, add_one, in_simulation, take_seat
 from tests.support.rivals import as_rival
 
 
@@ -137,3 +140,54 @@ async def test_a_pessimistic_transaction_is_not_stopped_at_a_row_that_it_has_loc
 
     await sim.rt.gather(restock(), buy(), buy(), buy())
     assert counted.attempts == 5
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize(("reading_s", "keeps_turn"), [(2.5, True), (20, False)])
+@in_simulation
+async def test_a_holder_that_is_busy_reading_keeps_its_turn_for_some_seconds(sim, reading_s, keeps_turn):
+    db = await sim.connect(timeout=60)
+
+    async def read_much(txn):
+        await add_one(txn)
+        for number in range(int(2 * reading_s)):
+            await sim.after(0.5, txn.get(b"price/%d" % number))
+
+    counted = Counted(read_much)
+    waiter = sim.after(reading_s + 0.2, sim.seconds_of(db.run(add_one)))
+    waited_s, *_ = await sim.rt.gather(waiter, db.run(counted), sim.after(0.1, db.run(add_one)))
+    assert counted.attempts == (2 if keeps_turn else 3)
+    assert waited_s < 6
+
+
+@in_simulation
+async def test_ranges_that_nobody_else_wants_take_no_place_in_the_queues(sim, monkeypatch):
+    monkeypatch.setattr(queues, "MAX_RANGE_QUEUES", 2)
+    db = await sim.connect()
+
+    async def book_once(txn, guest):
+        if not [pair async for pair in txn.scan_prefix(b"guest/%d/" % guest)]:
+            await txn.put(b"guest/%d/ticket" % guest, b"")
+            await take_seat(txn, guest)
+
+    counted = Counted(book_once)
+    assert await sim.seconds_of(*(db.run(counted, guest) for guest in range(12))) < 0.15
+    assert counted.attempts <= 2 * 12
+
+
+@in_simulation
+async def test_an_unavailable_region_with_the_locks_of_turns_delays_one_retry_by_a_second(sim):
+    async def lose_turn_locks(rpc, proceed):
+        if rpc.name == "KvPessimisticLock" and TURN_PREFIX in rpc.request:
+            # The client then finds the region again and again, as it does while the region has no leader.
+            return kvrpcpb.PessimisticLockResponse(region_error={"not_leader": {}}).SerializeToString()
+        return await proceed(rpc)
+
+    db, rival = await sim.connect(interceptors=(lose_turn_locks,)), await sim.connect()
+
+    async def book(txn, guest):
+        await take_seat(txn, guest)
+        await sim.rt.sleep(0.02)
+
+    assert 0.5 < await sim.seconds_of(db.run(book, 1), rival.run(take_seat, 2)) < 1.2
+    assert await sim.seconds_of(db.run(book, 3), rival.run(take_seat, 4)) < 0.1

@@ -120,15 +120,15 @@ async def test_a_call_inside_the_block_of_another_transaction_waits_for_no_turn(
 # --- the end of a wait ------------------------------------------------------------------------------------------------
 
 
+async def slowly(txn, sim, work, guest):
+    count = await work(txn, guest)
+    await sim.rt.sleep(0.1)
+    return count
+
+
 async def slow_queue(sim, db, work, guests):
     """Return calls that have queued, and of which each keeps its turn for 0.1 s."""
-
-    async def slow(txn, guest):
-        count = await work(txn, guest)
-        await sim.rt.sleep(0.1)
-        return count
-
-    calls = [Call(sim.rt, db.run(slow, guest)) for guest in range(guests)]
+    calls = [Call(sim.rt, db.run(slowly, sim, work, guest)) for guest in range(guests)]
     await sim.rt.sleep(0.15)
     return calls
 
@@ -151,10 +151,11 @@ async def test_a_wait_ends_at_the_deadline_with_an_error_that_names_the_turn(sim
     calls = await slow_queue(sim, db, work, 8)
     began = sim.rt.now()
     text = r"waited 0\.\d+ s for its turn at (key b'row'|the range from b'seat/')"
-    with pytest.raises(WriteConflict, match=text) as caught, pytikv.deadline(60 if by_option else 0.4):
-        await db.with_options(timeout=0.4 if by_option else None).run(work, 50)
+    with pytest.raises(WriteConflict, match=text) as caught, pytikv.deadline(60 if by_option else 0.6):
+        await db.with_options(timeout=0.6 if by_option else None).run(slowly, sim, work, 50)
     assert caught.value.outcome is Outcome.NOT_APPLIED
-    assert sim.rt.now() - began == pytest.approx(0.4, abs=AT_ONCE_S)
+    # A deadline would interrupt an attempt, so the wait ends earlier.
+    assert sim.rt.now() - began == pytest.approx(0.6 if by_option else 0.44, abs=AT_ONCE_S)
     await assert_all_are_served(sim, db, work, calls)
 
 

@@ -11,7 +11,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Sequence
 
 from pytikv.client.txn.retries.turns.needs import Needs, Turn
-from pytikv.client.txn.retries.turns.queues import Queues, Ticket
+from pytikv.client.txn.retries.turns.queues import Queues
+from pytikv.client.txn.retries.turns.tickets import Ticket
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.rt.locks import mutex
 
@@ -68,7 +69,8 @@ class Commits:
             if commit.ticket is not None:
                 return
             turn = Turn(commit.stretch.start, commit.stretch.end)
-            commit.ticket = Ticket(Needs(alone=(turn,)), commit.written)
+            commit.ticket = Ticket(Needs(alone=(turn,)))
+            commit.ticket.written = commit.written
             self._queues.claim(commit.ticket, self._now())
         # Another thread may have ended the commit before it had the ticket.
         if commit.is_over:

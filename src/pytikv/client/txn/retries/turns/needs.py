@@ -1,26 +1,25 @@
 """Which turns a transaction needs, by what its last attempt has read and written. Pure.
 
-A transaction needs a turn *alone* at each range that it reads and writes into, and at each busy row that it writes. It
-*shares* the turn at a range that it only reads, and at a row that it only reads and that has made it fail. So readers
-never exclude each other, and neither do transactions that insert into a range without reading it.
+A transaction needs turns only where it has failed, or where others are queuing. It needs such a turn *alone* if it
+changes the row or the range, and *shares* it if it only reads there. So readers never exclude each other, and neither
+do transactions that insert into a range without reading it.
 """
 
 from __future__ import annotations
 
-import itertools
 import operator
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.serializable.conflicts import shown_range
-from pytikv.client.txn.serializable.parts import is_same_part
+from pytikv.client.txn.serializable.parts import Part, is_same_part
 from pytikv.client.txn.serializable.stretches import Kind, Stretch
 from pytikv.errors import format_key
 
-MAX_ROWS: Final = 64
+MAX_TURNS: Final = 64
 MAX_RANGES: Final = 32
-"""A larger transaction takes the turns of some of its rows and ranges, and the one at which it has failed."""
+"""A larger transaction takes only some of its turns, and compares only some of its ranges with those of others."""
 _LAST_BYTE: Final = b"\xff"
 
 
@@ -29,6 +28,8 @@ class Turn(NamedTuple):
 
     start: bytes
     end: bytes | None = None
+    parts: frozenset[Part] | None = None
+    """The fields of a row, if only they matter. Each choice of fields is a turn of its own."""
 
     def __str__(self) -> str:
         if self.end is None:
@@ -49,7 +50,7 @@ class Turn(NamedTuple):
 
     def prefix(self) -> bytes:
         """Return the longest prefix of all keys of this turn. Ranges that differ only in their borders share it."""
-        start, end = self
+        start, end = self.start, self.end
         if end is None:
             return start
         for length in range(len(start), 0, -1):
@@ -64,6 +65,19 @@ class Needs(NamedTuple):
 
     alone: tuple[Turn, ...] = ()
     shared: tuple[Turn, ...] = ()
+
+    def each(self) -> Iterator[tuple[Turn, bool]]:
+        """Yield each turn, and whether it is needed alone."""
+        for turn in self.alone:
+            yield turn, True
+        for turn in self.shared:
+            yield turn, False
+
+    def bounded(self) -> Needs:
+        """Return all rows and the first ranges, because each range is compared with all others."""
+        rows = [turn for turn in self.alone if turn.end is None]
+        ranges = [turn for turn in self.alone if turn.end is not None]
+        return Needs((*rows, *ranges[:MAX_RANGES]), self.shared[:MAX_RANGES])
 
     def covers(self, turn: Turn) -> bool:
         """Tell whether these turns keep others away from a row or from a part of a range."""
@@ -113,25 +127,12 @@ def _is_alike(kind: Kind, old: bytes | None, new: bytes | None) -> bool:
     return kind.keys_only or old == new
 
 
-def cause_of(key: bytes, is_range: bool, ranges: Needs) -> Turn:
-    """Return the turn at which a transaction has failed. `is_range`: it had read `key` as a part of a range."""
-    candidates = ranges.alone + ranges.shared if is_range else ranges.alone
-    return next((turn for turn in candidates if turn.has(key)), Turn(key))
-
-
-def needs_after(cause: Turn, ranges: Needs, written: Sequence[bytes], busy_rows: Iterable[Turn]) -> Needs:
-    """Return the turns for the next attempt. `busy_rows`: those at which this call or others have failed."""
-    alone: dict[Turn, None] = {}
-    shared: dict[Turn, None] = {}
-    rows = itertools.islice(busy_rows, MAX_ROWS)
-    for turn in (cause, *ranges.alone[:MAX_RANGES], *ranges.shared[:MAX_RANGES], *rows):
-        (alone if is_written(turn, ranges, written) else shared)[turn] = None
-    return Needs(tuple(alone), tuple(shared))
-
-
-def is_written(turn: Turn, ranges: Needs, written: Sequence[bytes]) -> bool:
-    """Tell whether a transaction needs a turn alone."""
-    if turn.end is not None:
-        return turn in ranges.alone
-    at = bisect_left(written, turn.start)
-    return at < len(written) and written[at] == turn.start
+def needs_after(failures: Sequence[Turn], footprint: Needs, contested: Collection[Turn]) -> Needs:
+    """Return the turns for the next attempt. `failures`: where the call has failed, the latest first."""
+    failed = Needs(tuple(failures))
+    # The borders of a range may differ between attempts, so an earlier failure counts with the present borders.
+    turns = [failures[0], *(turn for turn in failures if turn.end is None)]
+    turns += [turn for turn, _ in footprint.bounded().each() if turn in contested or failed.covers(turn)]
+    turns = list(dict.fromkeys(turns))[:MAX_TURNS]
+    changed = set(footprint.alone)
+    return Needs(tuple(filter(changed.__contains__, turns)), tuple([turn for turn in turns if turn not in changed]))

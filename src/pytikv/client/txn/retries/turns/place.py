@@ -1,42 +1,42 @@
-"""One call in the queues for turns: when it stops before a commit, what it waits for, and when it leaves.
+"""What one call does about turns: when it stops before a commit, where it queues, and when it does without them.
 
-1. An attempt that fails with a conflict joins the queues of what it has used (`needs`), and begins again in its turn.
+1. An attempt that fails with a conflict joins the queue of that row or range (`needs`), and begins again in its turn.
 2. A newcomer whose commit would make the holder of a turn fail stops before it locks anything, and joins too.
-3. A holder that fails anyway has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
-4. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
+3. A holder that ends without a change at its turn dismisses the waiters, because their conflict may be over too.
+4. A holder that fails has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
+5. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
    then *fences* the row: it locks the row itself in the same way, until just before its commit.
+6. If none of this helps, the call retries after pauses, and holds up nobody.
 """
 
 from __future__ import annotations
 
 import operator
-from collections.abc import Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final
 
-from pytikv._interrupts import ignore_timeout
 from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries.turns.commits import Commit, Commits
-from pytikv.client.txn.retries.turns.needs import (
-    MAX_RANGES,
-    Needs,
-    Turn,
-    cause_of,
-    needs_after,
-    needs_of_ranges,
-)
-from pytikv.client.txn.retries.turns.queues import Queues, Ticket
-from pytikv.client.txn.retries.turns.store_locks import Rivals, StoreLocks
+from pytikv.client.txn.retries.turns.footprint import cause_of, footprint_of
+from pytikv.client.txn.retries.turns.needs import MAX_TURNS, Needs, Turn, needs_after
+from pytikv.client.txn.retries.turns.queues import Queues
+from pytikv.client.txn.retries.turns.store_locks import TTL_MS, Rivals, StoreLocks
+from pytikv.client.txn.retries.turns.tickets import Ticket
+from pytikv.client.txn.retries.turns.waiting import Wait
 from pytikv.client.txn.serializable.conflicts import must_wait, owner_of, shown_owner
 from pytikv.client.txn.serializable.stretches import Stretch
+from pytikv.client.txn.state.lifecycle import Lifecycle
 from pytikv.errors import ReadConflict, WriteConflict
 from pytikv.observe.telemetry import as_step
 
 PATIENCE_S: Final = 1.0
-"""A holder loses its turn after this time, or after `_PATIENCE_ATTEMPTS` times the length of the waiter's attempt."""
+"""A silent holder loses its turn after this time, or after `_PATIENCE_ATTEMPTS` times the waiter's own attempt."""
 _PATIENCE_ATTEMPTS: Final = 4
 _QUICK_RETRIES: Final = 3
 """So often a call retries at once if it has failed in its turn. After that, the turn evidently does not help."""
+_MORE_EVIDENCE: Final = 8
+"""A call that was dismissed in vain waits for so many times more unused turns the next time."""
 
 
 class Turns:
@@ -49,7 +49,7 @@ class Turns:
 
 
 class Place:
-    """The turns of one call. Belongs to one task or thread, which must `leave` in the end."""
+    """The turns of one call. Belongs to one task or thread, which must call `end`."""
 
     def __init__(self, backend: TxnBackend) -> None:
         self._backend = backend
@@ -57,221 +57,209 @@ class Place:
         self._queues, self._rivals = turns.queues, turns.rivals
         self._ticket: Ticket | None = None
         self._needs = Needs()
-        self._failed_rows: dict[Turn, None] = {}
+        self._rank = 0
+        self._failures: list[Turn] = []
+        """The turns at which attempts have failed or stopped, the latest first."""
         self._stopped_at: Turn | None = None
-        self._fenced_row: Turn | None = None
-        self.fence: StoreLocks | None = None
-        """The lock on that row. The commit must wait for its release."""
+        self._unused: Sequence[Turn] = ()
+        """The turns that the running attempt has alone, and at which it has not tried to commit a change."""
+        self._unused_limit = 1
+        self._lacks_lock = False
         self._quick_retries = _QUICK_RETRIES
-        self.cause: Turn | None = None
-        """The turn at which the last attempt has failed or stopped."""
+        self._fenced_row: Turn | None = None
+        self._fence: StoreLocks | None = None
+        self._fence_left_s = TTL_MS / 1000
+        """A fence stops all writers of its row, so the fences of a call together last no longer than one lock."""
         self.has_queued = False
         """Whether the last wait was behind other calls."""
 
-    # --- before a commit ----------------------------------------------------------------------------------------------
+    # --- during an attempt --------------------------------------------------------------------------------------------
+
+    def begin(self, life: Lifecycle, is_pessimistic: bool) -> None:
+        """Note that an attempt begins."""
+        # A call may turn pessimistic between attempts, and would then wait for its own fence.
+        if is_pessimistic:
+            self._drop_fence()
+        if self._ticket is not None:
+            self._unused = self._needs.alone
+            life.on_operation = self._note_progress
+
+    def _note_progress(self) -> None:
+        if self._ticket is not None:
+            self._ticket.active_at = self._backend.rt.now()
 
     def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], commit: Commit | None) -> Turn | None:
         """Return the turn that a commit should wait for, or None if it may go on."""
+        footprint = footprint_of(writes, stretches)
         if self._ticket is not None:
-            return None
-        now, written = self._backend.rt.now(), writes.buffer.sorted_keys()
-        ranges = _ranges_of(writes, stretches)
-        rows = _rows_to_stop_at(writes, written)
-        busy = self._queues.busy_row(rows)
-        if busy is None and self._rivals.until:
-            busy = next(iter(self._rivals.among([*ranges.alone, *map(Turn, rows)], now)), None)
-        if busy is None and ranges.alone:
-            needs = Needs(ranges.alone[:MAX_RANGES], ranges.shared[:MAX_RANGES])
-            busy = self._queues.busy_range(needs, None if commit is None else commit.ticket)
-        return busy
+            self._note_changes(footprint)
+            return next(filter(self._needs.covers, footprint.alone), None) if self._lacks_lock else None
+
+        footprint, own = footprint.bounded(), None if commit is None else commit.ticket
+        # A commit that changes none of its ranges puts no lock in the way of a check like its own.
+        if all(turn.end is None for turn in footprint.alone):
+            footprint = Needs(footprint.alone)
+        busy = self._queues.busy_turn(footprint, writes.buffer.sorted_keys(), own)
+        return busy or next(iter(self._rivals.among(footprint.alone, self._backend.rt.now())), None)
+
+    def _note_changes(self, footprint: Needs) -> None:
+        changes = Needs(footprint.alone)
+        self._unused = [turn for turn in self._unused if not changes.covers(turn)]
 
     def stop_at(self, turn: Turn, start_ts: int) -> WriteConflict:
         """Return the error that ends an attempt which must wait for a turn."""
         self._stopped_at = turn
         return must_wait(turn.start, turn.end, start_ts)
 
+    def open_fence(self) -> Awaitable[None] | None:
+        """Return the release of the fenced row, which the commit must await, or None if there is no fence."""
+        return None if self._fence is None else self._release_fence()
+
     # --- after a conflict ---------------------------------------------------------------------------------------------
 
-    def note_conflict(self, error: WriteConflict, writes: TransactionWrites) -> bool:
+    def note_conflict(self, error: WriteConflict, writes: TransactionWrites, attempt_s: float) -> bool:
         """Choose the turns for the next attempt. Return whether it must pause first, because they will not help."""
         stopped_at, self._stopped_at = self._stopped_at, None
-        written = writes.buffer.sorted_keys()
-        ranges = _ranges_of(writes, () if writes.log is None else writes.log.used()[1])
-        cause = stopped_at or _cause_of(error, ranges)
+        reads, stretches = ([], []) if writes.log is None else writes.log.used()
+        footprint = footprint_of(writes, stretches)
+        self._note_changes(footprint)
+        self._fenced_row = None
+        cause = stopped_at or cause_of(error, footprint, reads)
         if cause is None:
             self.give_up_turn()
             return True
-        self.cause = cause
-        if cause.end is None:
-            self._failed_rows[cause] = None
-        rows = [*_first_lock(writes), *self._failed_rows, *self._busy_rows(written)]
-        needs = needs_after(cause, ranges, written, rows)
+        is_changed = cause in footprint.alone
+        # The turn of some fields does not stop those who write the whole row.
+        if cause.parts is not None and not is_changed and cause in self._failures:
+            cause = Turn(cause.start)
+        self._failures = list(dict.fromkeys([cause, *self._failures]))[:MAX_TURNS]
 
-        # A rival in this client would usually have stopped the commit. A conflict of rows is too cheap to tell.
-        has_turn = self._ticket is not None
-        is_unexplained = stopped_at is None and isinstance(error, ReadConflict) and not has_turn
-        has_failed_in_turn = has_turn and self._needs.covers(cause)
-        if has_failed_in_turn or is_unexplained:
-            self._rivals.note(self._turn_of_rivals(cause, needs, writes), self._backend.rt.now())
-        had_locks = self._ticket is not None and self._ticket.locks is not None
-        # A pessimistic transaction needs no fence, because it can lock the row itself.
-        if has_failed_in_turn and had_locks and cause.end is None and cause in needs.alone and writes.locks is None:
-            self._fenced_row = cause
-
-        # A holder keeps its place, unless others queue at a further turn that it needs.
-        may_keep = has_failed_in_turn or (has_turn and not self._queues.is_wanted(cause))
-        if may_keep and self._quick_retries:
-            self._quick_retries -= 1
+        if stopped_at is not None:
+            if self._ticket is None:
+                self._queue_again(footprint)
             return False
-        self.leave()
-        # The turns of a reader that cannot win would only hold up the writers.
-        is_hopeless = cause in needs.shared and not self._quick_retries
-        self._needs = Needs() if is_hopeless else needs
-        return is_hopeless or has_failed_in_turn
+        if self._ticket is not None and self._needs.covers(cause):
+            if is_changed:
+                self._plan_locks(self._ticket, cause, writes, attempt_s)
+            return self._retry_in_turn(self._ticket)
+        if not self._quick_retries:
+            self.give_up_turn()
+            return True
+        if self._ticket is not None:
+            self._quick_retries -= 1
+        elif is_changed and isinstance(error, ReadConflict):
+            # A rival in this client would usually have stopped the commit. A conflict of rows is too cheap to tell.
+            self._rivals.note([cause], self._backend.rt.now())
+        self._queue_again(footprint)
+        return False
 
-    def _busy_rows(self, written: Sequence[bytes]) -> list[Turn]:
-        return self._queues.queued_rows(written) + self._rivals.among(map(Turn, written), self._backend.rt.now())
+    def _plan_locks(self, ticket: Ticket, cause: Turn, writes: TransactionWrites, attempt_s: float) -> None:
+        """Let the next attempt lock out the rivals that have overtaken this one in its turn."""
+        # A lock that expires during the attempt only does harm.
+        if ticket.was_too_slow or attempt_s >= self._fence_left_s:
+            return
+        self._rivals.note([cause], self._backend.rt.now())
+        # A pessimistic transaction needs no fence, because it can lock the row itself.
+        if ticket.locks is not None and cause.end is None and writes.locks is None:
+            self._fenced_row = cause
+            self._fence_left_s -= attempt_s
 
-    def _turn_of_rivals(self, cause: Turn, needs: Needs, writes: TransactionWrites) -> list[Turn]:
-        """Return the turn that the rivals at `cause` need alone too, if there is one."""
-        if cause in needs.alone:
-            return [cause]
-        return [] if writes.locks is None and cause.end is None else list(needs.alone[:1])
+    def _retry_in_turn(self, ticket: Ticket) -> bool:
+        """Keep the turn after a failure in it, unless that is hopeless. Return whether the call must pause."""
+        if ticket.was_too_slow:
+            self._quick_retries = 0
+        if self._quick_retries:
+            self._quick_retries -= 1
+        elif self._fenced_row is None:
+            self.give_up_turn()
+            return True
+        return False
+
+    def _queue_again(self, footprint: Needs) -> None:
+        # A holder that has failed at a further turn has waited its time already.
+        self._rank = 0 if self._ticket is None else self._ticket.rank
+        self.end()
+        bounded = footprint.bounded()
+        contested = self._queues.contested(bounded).union(self._rivals.among(bounded.alone, self._backend.rt.now()))
+        self._needs = needs_after(self._failures, footprint, contested)
 
     # --- between attempts ---------------------------------------------------------------------------------------------
 
     def __str__(self) -> str:
-        return "" if self.cause is None else f"{self.cause}{shown_owner(owner_of(self.cause.start))}"
+        cause = self._failures[0]
+        return f"{cause}{shown_owner(owner_of(cause.start))}"
 
-    async def wait(self, until: float, attempt_s: float) -> bool:
-        """Wait for the turns while their queues move. Return False if they have not come at `until`."""
+    async def wait(self, until: float, attempt_s: float, pause_s: Callable[[float], float], *, is_last: bool) -> bool:
+        """Wait for the turns while their queues move. Return False if they have not come at `until`.
+
+        `pause_s` makes a pause of a random number, for full queues. `is_last`: only one attempt is left.
+        """
         backend, now = self._backend, self._backend.rt.now
         self.has_queued = False
-        if self.cause is None or not any(self._needs):
+        if not any(self._needs):
             return True
-        if self._ticket is None:
-            self._ticket = Ticket(self._needs)
-            if not self._queues.join(self._ticket, now()):
-                self._ticket = None
-                # Without a turn, only chance keeps this call from meeting its rival again.
-                await backend.rt.sleep(min(backend.rt.rng.random() * PATIENCE_S, (until - now()) / 2))
-                return True
+        if is_last:
+            self._unused_limit = max(self._unused_limit, _MORE_EVIDENCE)
+        ticket = self._ticket or self._join(attempt_s)
+        if ticket is None:
+            await backend.rt.sleep(pause_s(backend.rt.rng.random()))
+            return True
         # Behind a call that is stuck, half of the time must remain for the own work.
         patience_s = min(max(PATIENCE_S, _PATIENCE_ATTEMPTS * attempt_s), (until - now()) / 2)
-        waiting = self._wait(self._ticket, until, patience_s)
-        return await recorded_work(backend, "txn_turn", self._as_step(waiting, self.cause))
+        waiting = self._wait(ticket, Wait(backend, ticket, until, patience_s))
+        return await recorded_work(backend, "txn_turn", self._as_step(waiting))
 
-    async def _as_step(self, waiting: Coroutine[Any, Any, bool], cause: Turn) -> bool:
-        return await as_step(self._backend.rt.now, "turn", str(self), waiting, "", owner_of(cause.start))
+    def _join(self, attempt_s: float) -> Ticket | None:
+        self._ticket = ticket = Ticket(self._needs, attempt_s)
+        ticket.rank, ticket.unused_limit = self._rank, self._unused_limit
+        if not self._queues.join(ticket, self._backend.rt.now()):
+            self._ticket = None
+        return self._ticket
 
-    async def _wait(self, ticket: Ticket, until: float, patience_s: float) -> bool:
-        rt = self._backend.rt
-        if ticket.near is not None:
-            with ignore_timeout():
-                await rt.wait(ticket.near, until)
-        while ticket.come is not None and not ticket.come.done():
-            if rt.now() >= until:
-                return False
-            with ignore_timeout():
-                await rt.wait(ticket.come, min(rt.now() + patience_s / 2, until))
-            self._queues.pass_stalled(ticket, rt.now(), patience_s)
-        await self._lock(ticket, until, patience_s)
-        if self._fenced_row is not None:
-            await self._take_fence(self._fenced_row, until, patience_s)
+    async def _as_step(self, waiting: Coroutine[Any, Any, bool]) -> bool:
+        return await as_step(self._backend.rt.now, "turn", str(self), waiting, "", owner_of(self._failures[0].start))
+
+    async def _wait(self, ticket: Ticket, wait: Wait) -> bool:
+        if not await wait.in_client(self._queues):
+            return False
+        if not ticket.is_running:
+            # The call was dismissed, and makes its next attempt as a newcomer.
+            self._unused_limit *= _MORE_EVIDENCE
+            self.give_up_turn()
+            return True
+        await wait.at_stores(self._rivals, may_interrupt=self._unused_limit == 1)
+        self._lacks_lock = wait.is_interrupted
+        await self._release_fence()
+        if self._lacks_lock:
+            self._unused_limit *= _MORE_EVIDENCE
+        elif self._fenced_row is not None:
+            self._fence = StoreLocks(self._backend, [self._fenced_row], operator.attrgetter("start"))
+            await self._fence.take(wait.until, wait.patience_s, lambda: True)
         self.has_queued = ticket.come is not None or ticket.locks is not None
-        ticket.since = rt.now()
+        ticket.began = ticket.active_at = self._backend.rt.now()
         return True
 
-    async def _lock(self, ticket: Ticket, until: float, patience_s: float) -> None:
-        """Take or inherit the locks of those turns that other clients want too."""
-        now, alone = self._backend.rt.now, ticket.needs.alone
-        earlier = ticket.locks
-        wanted = self._rivals.among(alone, now())
-        if earlier is not None and earlier.serves(alone, now()):
-            earlier.uses_left -= 1
-            return
-        if earlier is not None:
-            wanted = wanted or [turn for turn in earlier.turns if turn in alone]
-            await earlier.release()
-            ticket.locks = None
-        if not wanted:
-            return
+    async def _release_fence(self) -> None:
+        if self._fence is not None:
+            await self._fence.release()
+            self._fence = None
 
-        def on_progress() -> None:
-            ticket.since = now()
-            self._rivals.note(wanted, now())
-
-        ticket.locks = locks = StoreLocks(self._backend, wanted)
-        await locks.take(until, patience_s, on_progress)
-        locks.uses_left -= 1
-        if locks.has_met_rival:
-            on_progress()
-            return
-        self._rivals.forget(wanted)
-        if earlier is not None:
-            # Nobody else has asked for the locks during a whole cohort.
-            locks.turns, locks.uses_left = [], 0
-
-    async def _take_fence(self, row: Turn, until: float, patience_s: float) -> None:
-        await self.open_fence()
-        self.fence = StoreLocks(self._backend, [row], operator.attrgetter("start"))
-        await self.fence.take(until, patience_s, lambda: None)
-
-    async def open_fence(self) -> None:
-        """Release the lock on the fenced row now."""
-        if self.fence is not None:
-            await self.fence.release()
-            self.fence = None
-
-    def drop_fence(self) -> None:
-        """Release the lock on the fenced row in the background."""
-        if self.fence is not None:
-            self.fence.release_later()
-            self.fence = None
+    def _drop_fence(self) -> None:
+        if self._fence is not None:
+            self._fence.release_later()
+            self._fence = None
 
     def give_up_turn(self) -> None:
-        """Leave the queues after a failure that has nothing to do with turns, and wait for none before the retry."""
-        self._needs = Needs()
-        self.leave()
+        """Leave the queues, and wait for no turn before the retry."""
+        self._needs, self._unused = Needs(), ()
+        self.end()
 
-    def leave(self) -> None:
+    def end(self) -> None:
         """Leave the queues, and pass the locks on to the next call or release them. May be called again."""
-        self.drop_fence()
+        self._drop_fence()
         if self._ticket is None:
             return
-        locks = self._queues.leave(self._ticket, self._backend.rt.now())
-        self._ticket = None
+        locks = self._queues.leave(self._ticket, self._backend.rt.now(), self._unused)
+        self._ticket, self._unused = None, ()
         if locks is not None:
             locks.release_later()
-
-
-def _ranges_of(writes: TransactionWrites, stretches: Sequence[Stretch]) -> Needs:
-    if not stretches:
-        return Needs()
-    buffer = writes.buffer
-    written = [key for key in buffer.sorted_keys() if buffer.written(key) is not None]
-    return needs_of_ranges(stretches, written, lambda key: buffer.get(key).found)
-
-
-def _rows_to_stop_at(writes: TransactionWrites, written: Sequence[bytes]) -> Sequence[bytes]:
-    """Return the keys of a commit, without those for which a pessimistic transaction has already waited at a store."""
-    if writes.locks is None:
-        return written
-    # A plain read before the lock may be outdated, so the lock has not settled the order.
-    return [] if writes.log is None else list(filter(writes.log.has_key, written))
-
-
-def _first_lock(writes: TransactionWrites) -> list[Turn]:
-    """Return the turn of a pessimistic transaction's first lock. Those who share it run one after another anyway."""
-    if writes.locks is None or writes.locks.primary is None:
-        return []
-    return [Turn(writes.backend.codec.decode_key(writes.locks.primary))]
-
-
-def _cause_of(error: WriteConflict, ranges: Needs) -> Turn | None:
-    if not isinstance(error, ReadConflict):
-        return None if error.key is None else cause_of(error.key, False, ranges)
-    key = error.key if error.key_range is None else error.key_range[0]
-    # A check that gives way to another commit names only the key, also if it has read a range.
-    is_range = error.key_range is not None or bool(error.conflict_start_ts)
-    return None if key is None else cause_of(key, is_range, ranges)

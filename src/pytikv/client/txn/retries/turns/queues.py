@@ -1,74 +1,42 @@
 """The queues for turns within one client. Any number of threads and tasks may share them. No I/O and no clock.
 
-A call joins the queues of all its turns at once, with a `Ticket`. It then waits only for earlier tickets, so no two
-calls can wait for each other. A ticket knows only the last ones before it in each queue, so a long queue does not
-make joining or leaving slower.
+A call asks for all its turns at once, with a `Ticket`, which goes through up to three states:
 
-Ranges exclude each other only if they overlap. So the small transactions that had to wait for a large one run side by
-side afterwards.
+    in line   It waits at one turn, behind a ticket that is next there. At its other turns it holds up nobody.
+    next      It waits only for running tickets. Later ones line up behind it, so that it cannot starve.
+    running   It holds its turns.
+
+A ticket waits only for running tickets and for lower ranks, so no two calls can wait for each other. Only the head of
+a line is ever examined, so a long line does not make a step slower.
 """
 
 from __future__ import annotations
 
+import heapq
 import itertools
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Final
+import operator
+from bisect import bisect_left, insort
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 from pytikv.client.txn.retries.turns.needs import Needs, Turn
 from pytikv.client.txn.retries.turns.store_locks import StoreLocks
+from pytikv.client.txn.retries.turns.tickets import Claims, Ticket, TurnMap
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
 MAX_TICKETS: Final = 100_000
 MAX_ROW_QUEUES: Final = 100_000
 MAX_RANGE_QUEUES: Final = 512
-"""Each commit that writes into a range that it has read looks at all of these."""
+"""Each commit that writes into a range that it has read may look at all of these."""
 ABANDONED_S: Final = 60.0
-
-
-class Ticket:
-    """A call's place in the queues of its turns."""
-
-    __slots__ = ("after", "before", "come", "locks", "near", "needs", "number", "since", "written")
-
-    def __init__(self, needs: Needs, written: Sequence[bytes] | None = None) -> None:
-        self.needs = needs
-        self.written = written
-        """The sorted keys of a running commit that has got a free turn (`commits`). None for any other ticket."""
-        self.number = 0
-        self.before: dict[Ticket, None] = {}
-        self.after: dict[Ticket, None] = {}
-        self.come: SharedFuture[None] | None = None
-        """Set if the call has to wait."""
-        self.near: SharedFuture[None] | None = None
-        """Comes earlier, when a ticket directly before this one runs. Until then, a waiter has nobody to watch."""
-        self.since: float | None = None
-        """When the turn came, or its holder last showed progress. None while the call waits."""
-        self.locks: StoreLocks | None = None
-        """The locks at the stores that the call has taken, or that the call before has passed on with the turn."""
-
-
-class _Queue:
-    """The tickets for one turn, each kind in the order of arrival."""
-
-    __slots__ = ("alone", "shared")
-
-    def __init__(self) -> None:
-        self.alone: dict[Ticket, None] = {}
-        self.shared: dict[Ticket, None] = {}
-
-    def last_in_the_way(self, is_alone: bool) -> Iterator[Ticket]:
-        """Yield the tickets that a new one must wait for. These in turn wait for all earlier ones."""
-        last = next(reversed(self.alone), None)
-        if last is not None:
-            yield last
-        if is_alone:
-            yield from itertools.takewhile(lambda one: last is None or one.number > last.number, reversed(self.shared))
-
-    def is_in_use(self) -> bool:
-        """Tell whether the first in the queue is running, and not waiting for another turn."""
-        firsts = (next(iter(self.alone), None), next(iter(self.shared), None))
-        return any(first is not None and first.since is not None for first in firsts)
+BUSY_PATIENCE: Final = 5
+"""A holder that shows progress may keep its turn so many times longer than a silent one."""
+UNUSED_S: Final = 0.05
+"""Unused turns that take less time than this cost less than another attempt of all waiters."""
+_NOISE_S: Final = 0.01
+_HEAD_START: Final = 1 << 60
+_rank_of: Final = operator.attrgetter("rank")
 
 
 class Queues:
@@ -76,174 +44,211 @@ class Queues:
 
     def __init__(self) -> None:
         self._mutex = mutex()
-        self._numbers = itertools.count(1)
-        self._rows: dict[bytes, _Queue] = {}
-        self._ranges: dict[Turn, _Queue] = {}
+        self._ranks = itertools.count(1)
+        self._running = Claims()
+        self._next = Claims()
+        self._lines: TurnMap[list[Ticket]] = TurnMap()
+        self._lengths: TurnMap[int] = TurnMap()
         self.tickets: dict[Ticket, None] = {}
 
     def join(self, ticket: Ticket, now: float) -> bool:
-        """Put a ticket at the end of its queues. Return False, without effect, if there is no room."""
-        self._make_room(now)
+        """Put a ticket into its queues, at the end unless it has a rank. Return False if there is no room."""
         with self._mutex:
-            if self._is_full():
+            if not self._has_room(ticket):
+                self._drop_abandoned(now)
+            if not self._has_room(ticket):
                 return False
-            before = [other for _, other in self._in_the_way(ticket.needs)]
-            self._add(ticket, before, now)
+            self._add(ticket, now)
         return True
-
-    def queued_rows(self, keys: Iterable[bytes]) -> list[Turn]:
-        """Return the turns of those keys that have a queue."""
-        return [Turn(key) for key in keys if key in self._rows]
-
-    def is_wanted(self, turn: Turn) -> bool:
-        """Tell whether any ticket is at a turn, or at a range that overlaps it."""
-        with self._mutex:
-            return any(self._in_the_way(Needs(alone=(turn,))))
-
-    def busy_row(self, written: Iterable[bytes]) -> Turn | None:
-        """Return the turn of a row whose holder a commit of these keys would make fail, or None."""
-        with self._mutex:
-            for key in filter(self._rows.__contains__, written):
-                if self._rows[key].is_in_use():
-                    return Turn(key)
-        return None
-
-    def busy_range(self, needs: Needs, own: Ticket | None = None) -> Turn | None:
-        """Return the turn of a range at which a commit should wait for other tickets than its `own`, or None."""
-        with self._mutex:
-            for turn, other in self._in_the_way(needs):
-                if other is not own and _would_conflict(turn, needs, other):
-                    return turn
-        return None
 
     def claim(self, ticket: Ticket, now: float) -> None:
         """Give a running commit its turns if they are free."""
         with self._mutex:
-            if not self._is_full() and not any(self._in_the_way(ticket.needs)):
-                self._add(ticket, (), now)
+            if self._has_room(ticket) and not any(self._contested(ticket.needs)):
+                self._add(ticket, now)
 
-    def leave(self, ticket: Ticket, now: float) -> StoreLocks | None:
+    def contested(self, needs: Needs) -> set[Turn]:
+        """Return those of some turns at which a new ticket would wait."""
+        with self._mutex:
+            return set(self._contested(needs))
+
+    def busy_turn(self, needs: Needs, written: Sequence[bytes], own: Ticket | None) -> Turn | None:
+        """Return a turn at which a commit of these sorted keys conflicts with a running ticket, or None."""
+        with self._mutex:
+            for turn, holder in self._running.excluding(needs):
+                if holder is not own and _would_conflict(turn, needs, written, holder):
+                    return turn
+        return None
+
+    def leave(self, ticket: Ticket, now: float, unused: Sequence[Turn] = ()) -> StoreLocks | None:
         """Take a ticket out, even one that still waits. Return its locks, unless the next call has inherited them.
 
-        May be called again.
+        `unused`: the turns that the holder had alone, and at which it has changed nothing. May be called again.
         """
         with self._mutex:
-            due = self._remove(ticket, now)
+            count, seconds = 0, 0.0
+            if unused and ticket in self.tickets:
+                count, seconds = ticket.unused[0] + 1, ticket.unused[1] + now - ticket.began
+            if seconds >= UNUSED_S:
+                self._dismiss(Needs(alone=tuple(unused)), count, now)
+
+            # The heir may wake in another thread, so it gets the locks before the turn.
+            self._forget(ticket)
             locks, ticket.locks = ticket.locks, None
-            if due:
-                due[0].locks, locks = locks, None
-        _wake(due)
+            heir = next(filter(self._may_run, self._next.tickets_excluding(ticket.needs)), None)
+            if heir is not None:
+                heir.locks, locks = locks, None
+                heir.unused = count, seconds
+            self._advance(ticket, now)
         return locks
 
     def pass_stalled(self, ticket: Ticket, now: float, patience_s: float) -> None:
-        """End the turns directly before a ticket whose holders have shown no progress for `patience_s`."""
+        """End the turns in a waiter's way whose holders have shown no progress for `patience_s`, or never end."""
         with self._mutex:
-            stalled = [other for other in ticket.before if _is_older(other, now - patience_s)]
-            due = [later for other in stalled for later in self._remove(other, now)]
-        _wake(due)
+            for holder in self._holders_before(ticket):
+                if now - holder.active_at >= patience_s or now - holder.began >= BUSY_PATIENCE * patience_s:
+                    self._remove(holder, now)
 
-    def _make_room(self, now: float) -> None:
-        """Drop the oldest ticket of a full table if its call was abandoned. Nobody may ever wait behind that one."""
+    def pass_slower(self, ticket: Ticket, now: float, left_s: float) -> None:
+        """Move a waiter to the front if a much slower call has its turn. Without turns it would win against that one.
+
+        The holder loses its turn if it takes longer than the waiter has left.
+        """
         with self._mutex:
-            oldest = next(iter(self.tickets)) if self._is_full() else None
-            due = self._remove(oldest, now) if oldest is not None and _is_older(oldest, now - ABANDONED_S) else []
-        _wake(due)
+            for holder in self._holders_before(ticket):
+                takes_s = max(holder.attempt_s, now - holder.began)
+                if takes_s <= 2 * ticket.attempt_s + _NOISE_S:
+                    continue
+                if ticket.rank > 0:
+                    self._unplace(ticket)
+                    ticket.rank -= _HEAD_START
+                    self._place(ticket, now)
+                    self._advance(ticket, now)
+                if takes_s >= left_s:
+                    holder.was_too_slow = True
+                    self._remove(holder, now)
 
     # --- with the mutex -----------------------------------------------------------------------------------------------
 
-    def _is_full(self) -> bool:
-        if len(self.tickets) >= MAX_TICKETS:
-            return True
-        return len(self._rows) >= MAX_ROW_QUEUES or len(self._ranges) >= MAX_RANGE_QUEUES
+    def _has_room(self, ticket: Ticket) -> bool:
+        for turn, _ in ticket.needs.each():
+            lengths = self._lengths.table_of(turn)
+            limit = MAX_ROW_QUEUES if turn.end is None else MAX_RANGE_QUEUES
+            if turn not in lengths and len(lengths) >= limit:
+                return False
+        return len(self.tickets) < MAX_TICKETS
 
-    def _in_the_way(self, needs: Needs) -> Iterator[tuple[Turn, Ticket]]:
-        for turn, is_alone in _each(needs):
-            if turn.end is not None:
-                queues = [queue for other, queue in self._ranges.items() if other.overlaps(turn)]
-            else:
-                queues = [self._rows[turn.start]] if turn.start in self._rows else []
-            for queue in queues:
-                for ticket in queue.last_in_the_way(is_alone):
-                    yield turn, ticket
+    def _drop_abandoned(self, now: float) -> None:
+        """Drop the oldest ticket if its call was abandoned. Nobody may ever wait behind that one and pass it."""
+        oldest = next(iter(self.tickets), None)
+        if oldest is not None and oldest.is_running and now - oldest.active_at >= ABANDONED_S:
+            self._remove(oldest, now)
 
-    def _add(self, ticket: Ticket, before: Sequence[Ticket], now: float) -> None:
-        self.tickets[ticket] = None
-        ticket.number = next(self._numbers)
-        _link(before, ticket)
-        if before:
-            ticket.come, ticket.near = SharedFuture(), SharedFuture()
-            _tell_near([ticket])
-        else:
-            ticket.since = now
-        for turn, is_alone in _each(ticket.needs):
-            table, name = self._place_of(turn)
-            queue = table.get(name) or table.setdefault(name, _Queue())
-            (queue.alone if is_alone else queue.shared)[ticket] = None
+    def _contested(self, needs: Needs) -> Iterable[Turn]:
+        return (turn for claims in (self._running, self._next) for turn, _ in claims.excluding(needs))
 
-    def _remove(self, ticket: Ticket, now: float) -> list[Ticket]:
-        """Take a ticket out, and return those whose turn has come."""
-        if ticket not in self.tickets:
+    def _holders_before(self, ticket: Ticket) -> list[Ticket]:
+        if ticket.is_running or ticket not in self.tickets:
             return []
-        for turn, _ in _each(ticket.needs):
-            table, name = self._place_of(turn)
-            queue = table.get(name) or _Queue()
-            queue.alone.pop(ticket, None)
-            queue.shared.pop(ticket, None)
-            if not queue.alone and not queue.shared:
-                table.pop(name, None)
-        for earlier in ticket.before:
-            earlier.after.pop(ticket, None)
-        for later in ticket.after:
-            later.before.pop(ticket, None)
-            _link(ticket.before, later)
-        due = [later for later in ticket.after if not later.before]
-        for later in due:
-            later.since = now
-        for later in due:
-            _tell_near(later.after)
-        _tell_near(ticket.after)
-        ticket.before, ticket.after = {}, {}
-        del self.tickets[ticket]
-        return due
+        return self._running.tickets_excluding(ticket.needs)
 
-    def _place_of(self, turn: Turn) -> tuple[dict[Any, _Queue], object]:
-        return (self._rows, turn.start) if turn.end is None else (self._ranges, turn)
+    def _dismiss(self, unused: Needs, count: int, now: float) -> None:
+        """Let the waiters go without a turn. Like the last `count` holders, they may no longer write there."""
+        while waiters := [one for one in self._next.tickets_excluding(unused) if one.unused_limit <= count]:
+            for waiter in waiters:
+                self._remove(waiter, now)
+                waiter.wake()
 
+    def _add(self, ticket: Ticket, now: float) -> None:
+        ticket.rank = ticket.rank or next(self._ranks)
+        if not self._may_run(ticket):
+            ticket.come, ticket.near = SharedFuture(), SharedFuture()
+        self.tickets[ticket] = None
+        self._count(ticket, 1)
+        self._place(ticket, now)
 
-def _each(needs: Needs) -> Iterator[tuple[Turn, bool]]:
-    for turn in needs.alone:
-        yield turn, True
-    for turn in needs.shared:
-        yield turn, False
+    def _remove(self, ticket: Ticket, now: float) -> None:
+        self._forget(ticket)
+        self._advance(ticket, now)
 
+    def _forget(self, ticket: Ticket) -> None:
+        if ticket in self.tickets:
+            self._unplace(ticket)
+            del self.tickets[ticket]
+            self._count(ticket, -1)
 
-def _link(before: Iterable[Ticket], later: Ticket) -> None:
-    for earlier in before:
-        earlier.after[later] = None
-        later.before[earlier] = None
+    def _count(self, ticket: Ticket, change: int) -> None:
+        for turn, _ in ticket.needs.each():
+            lengths = self._lengths.table_of(turn)
+            lengths[turn] = lengths.get(turn, 0) + change
+            if lengths[turn] <= 0:
+                del lengths[turn]
 
+    def _lines_for(self, ticket: Ticket) -> Iterable[Turn]:
+        """Return the turns at which an earlier ticket is next."""
+        return (turn for turn, other in self._next.excluding(ticket.needs) if other.rank < ticket.rank)
 
-def _tell_near(tickets: Iterable[Ticket]) -> None:
-    for ticket in tickets:
-        is_near = not ticket.before or any(earlier.since is not None for earlier in ticket.before)
-        if is_near and ticket.near is not None:
+    def _may_run(self, ticket: Ticket) -> bool:
+        return not any(self._running.excluding(ticket.needs)) and not any(self._lines_for(ticket))
+
+    def _place(self, ticket: Ticket, now: float) -> None:
+        """Give a ticket the state that the others allow."""
+        turn = next(iter(self._lines_for(ticket)), None)
+        if turn is not None:
+            insort(self._lines.table_of(turn).setdefault(turn, []), ticket, key=_rank_of)
+            ticket.line = turn
+        elif any(self._running.excluding(ticket.needs)):
+            self._next.add(ticket)
+            assert ticket.near is not None
             ticket.near.set_result(None)
+        else:
+            self._running.add(ticket)
+            ticket.began = ticket.active_at = now
+            ticket.is_running = True
+            ticket.wake()
+
+    def _unplace(self, ticket: Ticket) -> None:
+        turn, ticket.line = ticket.line, None
+        if turn is None:
+            self._running.discard(ticket)
+            self._next.discard(ticket)
+            return
+        lines = self._lines.table_of(turn)
+        del lines[turn][bisect_left(lines[turn], ticket.rank, key=_rank_of)]
+        if not lines[turn]:
+            del lines[turn]
+
+    def _advance(self, gone: Ticket, now: float) -> None:
+        """Move up the tickets that have waited for one that has left its place."""
+        due = list(filter(self._may_run, self._next.tickets_excluding(gone.needs)))
+        for ticket in due:
+            self._unplace(ticket)
+            self._place(ticket, now)
+        turns = dict.fromkeys(turn for ticket in (gone, *due) for turn, _ in ticket.needs.each())
+        self._advance_lines(dict(entry for turn in turns for entry in self._lines.meeting(turn)), now)
+
+    def _advance_lines(self, lines: dict[Turn, list[Ticket]], now: float) -> None:
+        """Place the heads of some lines again, lowest rank first, until each line is held up at its own turn."""
+        heads = [(line[0].rank, number, line) for number, line in enumerate(lines.values())]
+        heapq.heapify(heads)
+        while heads:
+            _, number, line = heapq.heappop(heads)
+            head = line[0]
+            if head.line in self._lines_for(head):
+                continue
+            self._unplace(head)
+            self._place(head, now)
+            if line:
+                heapq.heappush(heads, (line[0].rank, number, line))
 
 
-def _wake(due: Iterable[Ticket]) -> None:
-    for ticket in due:
-        if ticket.come is not None:
-            ticket.come.set_result(None)
-
-
-def _is_older(ticket: Ticket, time: float) -> bool:
-    return ticket.since is not None and ticket.since <= time
-
-
-def _would_conflict(turn: Turn, needs: Needs, other: Ticket) -> bool:
-    """Tell whether a commit that has read the range `turn` should wait for another ticket at an overlapping range."""
-    if other.written is not None:
-        # The other one is committing too, so its keys are known.
-        return bool(turn.keys_in(other.written))
-    # A commit that only reads the range cannot make the calls in its queue fail.
-    return turn in needs.alone
+def _would_conflict(turn: Turn, needs: Needs, written: Sequence[bytes], holder: Ticket) -> bool:
+    """Tell whether a commit and a holder that meet at a turn cannot both succeed."""
+    if turn.end is None:
+        return True
+    if holder.written is not None:
+        # The holder is committing too, so its keys are known.
+        return bool(turn.keys_in(holder.written))
+    if turn not in needs.alone:
+        return False
+    return any(held.end is not None and held.keys_in(written) for held, _ in holder.needs.each())

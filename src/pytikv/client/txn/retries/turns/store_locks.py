@@ -5,22 +5,27 @@ the lock on to the next few calls of its client, which saves round trips. The st
 
 The lock belongs to no real transaction, and is always rolled back. So it leaves no data, and no read waits for it. It
 has no heartbeat: the lock of a client that is dead or stuck expires after `TTL_MS`.
+
+All releases must agree on the keys, which lie in the last region. That region may be down while the transaction's own
+are healthy. So a request gets little time, and after a failure the client does without these locks for a while.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import zlib
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from pytikv.calls.current import deadline
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.turns.needs import Turn
 from pytikv.client.txn.state.buffer import WriteBuffer
-from pytikv.errors import ClientClosed, KeyLocked, LockTimeout, TikvError
+from pytikv.errors import ClientClosed, KeyLocked, LockTimeout, TikvError, TransactionError
 from pytikv.rt.locks import mutex
 
 logger: Final = logging.getLogger("pytikv")
@@ -33,7 +38,11 @@ COHORT_S: Final = 0.5
 """A client gives the locks up after so many calls, or after this time."""
 WARM_S: Final = 1.0
 MAX_WARM: Final = 256
+ANSWER_S: Final = 1.0
+"""The time for a request, apart from its wait in the store's queue."""
+OUTAGE_S: Final = 5.0
 _LOOK_S: Final = 0.5
+_SHORTEST_WAIT_S: Final = 0.05
 
 
 def lock_key(turn: Turn) -> bytes:
@@ -49,15 +58,24 @@ class Rivals:
         self._mutex = mutex()
         self.until: dict[Turn, float] = {}
         """The oldest entry comes first."""
+        self._outage_ends = -math.inf
 
     def note(self, turns: Iterable[Turn], now: float) -> None:
         """Expect rivals at these turns for the next `WARM_S`."""
         with self._mutex:
+            if now < self._outage_ends:
+                return
             for turn in turns:
                 self.until.pop(turn, None)
                 self.until[turn] = now + WARM_S
             while len(self.until) > MAX_WARM:
                 del self.until[next(iter(self.until))]
+
+    def note_outage(self, now: float) -> None:
+        """Ignore all rivals for the next `OUTAGE_S`, because the locks cannot be reached."""
+        with self._mutex:
+            self._outage_ends = now + OUTAGE_S
+            self.until.clear()
 
     def forget(self, turns: Iterable[Turn]) -> None:
         """Expect no rivals at these turns."""
@@ -88,23 +106,30 @@ class StoreLocks:
         self.turns = list(turns)[:MAX_LOCKS]
         # All clients lock in this order, so that none waits for another in a circle.
         self.keys = sorted(set(map(key_of, self.turns)))
-        self.has_met_rival = False
+        self.rivals_met = 0
+        """How many holders in a row `take` has waited for."""
+        self.is_unreachable = False
         self._taken_at = 0.0
         self.uses_left = 0
 
-    async def take(self, until: float, patience_s: float, on_progress: Callable[[], None]) -> None:
-        """Wait for the locks while their queues move, at most until `until`. Raises no TikvError."""
+    async def take(self, until: float, patience_s: float, keeps_waiting: Callable[[], bool]) -> None:
+        """Wait for the locks while their queues move, at most until `until`. Raises no TikvError.
+
+        `keeps_waiting` is asked after each refusal.
+        """
         backend = self._backend
         options = TxnOptions(pessimistic=True, fair_locking=True, lock_ttl_ms=TTL_MS)
+        begun_s = backend.rt.now()
         try:
-            begun_s = backend.rt.now()
             start_ts = await backend.timestamp(until)
             buffer = WriteBuffer(options.max_entry_bytes, None)
             self._locks = locks = engine.PessimisticLocks(backend, options, start_ts, begun_s, buffer)
             for key in self.keys:
-                await self._take_one(locks, key, until, patience_s, on_progress)
+                await self._take_one(locks, key, until, patience_s, keeps_waiting)
                 locks.end_beat()
         except TikvError as error:
+            # A call that had hardly any time says nothing about the store.
+            self.is_unreachable = not isinstance(error, TransactionError) and until - begun_s >= _LOOK_S / 2
             logger.debug("a transaction goes on without the lock of its turn: %s", error)
             return
         self._taken_at = backend.rt.now()
@@ -116,23 +141,23 @@ class StoreLocks:
         key: bytes,
         until: float,
         patience_s: float,
-        on_progress: Callable[[], None],
+        keeps_waiting: Callable[[], bool],
     ) -> None:
         now = self._backend.rt.now
         # The first request does not wait, because only a refusal shows that there is a rival.
         wait_s, holder, held_since = 0.0, 0, now()
         while True:
+            call = self._backend.call(min(now() + wait_s + ANSWER_S, until))
             try:
-                await locks.lock([key], engine.LockWish(wait_s=wait_s), self._backend.call(until))
+                await locks.lock([key], engine.LockWish(wait_s=wait_s), call)
                 return
             except (KeyLocked, LockTimeout) as refusal:
-                self.has_met_rival = True
                 if refusal.lock_ts != holder:
                     holder, held_since = refusal.lock_ts, now()
-                wait_s = min(_LOOK_S, held_since + COHORT_S + patience_s - now(), until - now() - _LOOK_S / 2)
-                if wait_s <= 0:
+                    self.rivals_met += 1
+                wait_s = min(_LOOK_S, held_since + COHORT_S + patience_s - now(), (until - now()) / 2)
+                if wait_s < _SHORTEST_WAIT_S or not keeps_waiting():
                     raise
-            on_progress()
 
     def serves(self, turns: Iterable[Turn], now: float) -> bool:
         """Return whether a call that needs these turns exclusively may reuse the inherited locks."""
@@ -140,9 +165,9 @@ class StoreLocks:
         return is_fresh and not set(self.keys).isdisjoint(map(lock_key, turns))
 
     async def release(self) -> None:
-        """Give the locks up now."""
+        """Give the locks up now, or in the background if the store does not answer."""
         if self._locks is not None:
-            with contextlib.suppress(ClientClosed):
+            with contextlib.suppress(ClientClosed), deadline(ANSWER_S):
                 await self._locks.roll_back(waits=True)
 
     def release_later(self) -> None:

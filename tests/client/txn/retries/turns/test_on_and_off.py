@@ -1,0 +1,95 @@
+"""A call waits only where it has a real conflict, and no workload is much worse with turns. Time is virtual."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.client.txn.retries.turns.mixes import Request, failures, generated, mean_s, play, slowest_bystander_s
+from tests.support.crowds import TRIP_S
+
+ALONE_S = 10 * TRIP_S
+
+
+def of_kind(results, kind):
+    return [result for result in results if result.request.kind == kind]
+
+
+@pytest.mark.long
+def test_generated_workloads():
+    more_failures = 0
+    for seed in range(24):
+        requests = generated(seed)
+        on, off = play(requests), play(requests, turns=False)
+        # Where calls fail in any case, chance decides whether one more attempt fits in before the time is over.
+        assert failures(on) <= failures(off) + bool(failures(off)), seed
+        more_failures += failures(on) - failures(off)
+        assert mean_s(on) <= 1.5 * mean_s(off) + 0.1, seed
+        # A report reads what the bystanders write, so they may wait for one run of it.
+        reports_s = sum(request.think_s + 2 * ALONE_S for request in requests if request.kind == "report")
+        assert slowest_bystander_s(on) <= slowest_bystander_s(off) + 2 * TRIP_S + reports_s, seed
+    assert more_failures <= 0
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("clients", [1, 3, 24])
+@pytest.mark.parametrize(("kind", "pessimistic"), [("create", False), ("create", True), ("book_last", False)])
+def test_retries_that_no_longer_write_run_side_by_side(kind, pessimistic, clients):
+    results = play([Request(kind, 0, 0.3, client=at % clients, pessimistic=pessimistic) for at in range(24)])
+    assert failures(results) == 0
+    # One after another, they would take 7.2 s.
+    assert max(result.seconds for result in results) < (1.1 if clients == 1 else 3.0)
+
+
+def test_a_deadline_with_room_for_two_attempts_is_not_spent_in_a_queue():
+    assert failures(play([Request("create", 0, 0.3, deadline_s=0.75)] * 6)) == 0
+
+
+@pytest.mark.long
+def test_a_crowd_in_which_every_other_turn_is_unused_is_dismissed_only_once():
+    results = play([Request(kind, 0, 0.1) for kind in ("book", "book_last") * 20])
+    assert failures(results) == 0
+    assert max(result.attempts for result in results) == 3
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("clients", [1, 3])
+def test_orders_that_only_read_the_tax_recover_from_its_change(clients):
+    orders = [Request("order", at / 10, 0.3, client=at % clients, pessimistic=True) for at in range(24)]
+    results = play([Request("set_tax", 0.55, pessimistic=True), *orders])
+    assert failures(results) == 0
+    assert {result.attempts for result in results[7:]} == {1}
+
+
+@pytest.mark.long
+def test_a_crowd_at_one_field_does_not_stop_pessimistic_writers_of_another():
+    orders = [Request("order", at / 10, 0.3, pessimistic=True) for at in range(10)]
+    results = play([Request("visit", 0, 0.1, pessimistic=True)] * 12 + orders)
+    assert {result.attempts for result in of_kind(results, "order")} == {1}
+    assert max(result.attempts for result in results) == 2
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize(("kind", "wide"), [("add", "transfer"), ("book", "report")])
+def test_a_call_that_waits_behind_a_crowd_holds_up_nobody_at_its_other_turns(kind, wide):
+    # These conflict with each other, so they queue too.
+    others = [Request(kind, at_s, 0.1, topic=1, is_bystander=True) for at_s in (0.25, 0.25, 0.25, 1.0, 1.0)]
+    results = play([Request(kind, 0, 0.1)] * 20 + [Request(wide, 0.3, 0.15), *others])
+    assert failures(results) == 0
+    assert of_kind(results, wide)[0].seconds > 1.5
+    assert slowest_bystander_s(results) < 0.4
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("client", [0, 1])
+@pytest.mark.parametrize("pessimistic", [False, True])
+def test_a_retry_that_cannot_win_lets_quick_writers_commit(client, pessimistic):
+    quick = [Request("add", at / 2, client=client, pessimistic=pessimistic, deadline_s=2) for at in range(1, 50)]
+    assert failures(play([Request("add", 0, 4.5, deadline_s=40), *quick])[1:]) == 0
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("deadline_s", [None, 0.2])
+def test_a_quick_call_does_not_wait_for_a_whole_crowd_of_slow_ones(deadline_s):
+    results = play([Request("add", 0, 0.3)] * 12 + [Request("add", 0.7, deadline_s=deadline_s)])
+    assert failures(results) == 0
+    assert results[-1].seconds < 0.3
