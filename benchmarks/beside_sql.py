@@ -4,7 +4,7 @@
     python benchmarks/beside_sql.py ~/.tiup          # a folder with pd-server and tikv-server; about two minutes
 
 It starts PD, one store and PostgreSQL with their default durability. Each server is behind a proxy, which in the second
-half delays every response by 1 ms.
+half delays every response by 1 ms. Without a folder it starts pytikv's own servers, and only the CPU times compare.
 """
 
 from __future__ import annotations
@@ -85,15 +85,15 @@ def postgres(*settings: str) -> Iterator[int]:
             run("pg_ctl", "stop", "-m", "immediate")
 
 
-def _measured(workers: Sequence[Worker], turns: int) -> dict[str, list[Entry]]:
-    found = {case: [Entry(worker.name, worker, case, _PROBE) for worker in workers] for case in CALLS}
+def _measured(workers: Sequence[Worker], calls: Sequence[str], turns: int) -> dict[str, list[Entry]]:
+    found = {case: [Entry(worker.name, worker, case, _PROBE) for worker in workers] for case in calls}
     # The calls take turns too. One after the other, a burst of load would make a single call look expensive.
     everything = [entry for entries in found.values() for entry in entries]
     harness.interleave(everything, rounds=turns, round_seconds=_TURN_SECONDS)
     return found
 
 
-def compare(binaries: str, turns: int) -> Iterator[list[str]]:
+def compare(binaries: str | None, calls: Sequence[str], turns: int) -> Iterator[list[str]]:
     """Yield the cells of each call. Raises Unavailable."""
     with contextlib.ExitStack() as stack:
         proxy = stack.enter_context(FaultProxy("127.0.0.1", stack.enter_context(postgres())))
@@ -104,15 +104,15 @@ def compare(binaries: str, turns: int) -> Iterator[list[str]]:
             for name, script, url in (("ours", "table_calls.py", cluster.url), ("orm", "orm_calls.py", sql_url))
         ]
         print(about({"SQLAlchemy": workers[1].about["version"], "PostgreSQL": _postgres_programs()}))
-        near = _measured(workers, turns)
+        near = _measured(workers, calls, turns)
         proxy.delay(_DELAY_S, "down")
         for server in (*cluster.stores, cluster.pd):
             server.delay(_DELAY_S)
-        far = _measured(workers, turns)
-    for case, title in CALLS.items():
+        far = _measured(workers, calls, turns)
+    for case in calls:
         times = [_pair([entry.seconds for entry in entries[case]]) for entries in (near, far)]
         cpu = [_pair([entry.cpu_seconds for entry in entries[case]]) for entries in (near, far)]
-        yield [title, *times, *cpu]
+        yield [CALLS[case], *times, *cpu]
 
 
 def _pair(rounds: Sequence[Sequence[float]]) -> str:
@@ -121,13 +121,14 @@ def _pair(rounds: Sequence[Sequence[float]]) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binaries", help="a folder with pd-server and tikv-server")
+    parser.add_argument("binaries", nargs="?", help="a folder with pd-server and tikv-server")
+    parser.add_argument("--calls", nargs="+", choices=CALLS, default=list(CALLS), help="measure only these calls")
     parser.add_argument("--turns", type=int, default=11, help="turns of each client for each call")
     given = parser.parse_args()
-    if not given.binaries or given.turns < 1:
+    if given.binaries == "" or given.turns < 1:
         parser.error("give a folder, and at least one turn")
     print(about({"commit": harness.commit(), **harness.machine(), "load": harness.load()}))
-    rows = list(compare(given.binaries, given.turns))
+    rows = list(compare(given.binaries, given.calls, given.turns))
     print_head("time, pytikv / ORM", "with 1 ms on each link", "client CPU, pytikv / ORM", "with 1 ms on each link")
     for cells in rows:
         print_row(cells)
