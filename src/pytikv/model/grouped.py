@@ -16,8 +16,7 @@ from pytikv.model.queries.language.aggregates import (
     order_of_groups,
 )
 from pytikv.model.queries.language.columns import Column
-from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.spelling import spelled_part
+from pytikv.model.queries.language.query import Query, spelled_part
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.running.accumulation import Totals
 from pytikv.model.storage.dispatch import AsyncReadable, Readable, reading_long

@@ -32,8 +32,7 @@ from pytikv.model.queries.language.arguments import (
 )
 from pytikv.model.queries.language.columns import Column, name_of
 from pytikv.model.queries.language.conditions import Condition, spelled
-from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.spelling import pieces_of_query
+from pytikv.model.queries.language.query import Query, pieces_of_query
 from pytikv.model.queries.language.subqueries import Row, Subquery
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.related import (

@@ -29,7 +29,7 @@ from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.projection import may_drop_rows
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.loading import keys_of_rows
-from pytikv.model.queries.writing.judging import Judge, entries_in
+from pytikv.model.queries.writing.recheck import Judge, entries_in
 from pytikv.model.rows.by_key import NewRow, Rows
 from pytikv.model.storage.job_ledgers import fence_of
 from pytikv.model.storage.walk import OnProgress, Progress, Steps

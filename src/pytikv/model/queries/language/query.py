@@ -2,28 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
-from pytikv.model.queries.language.conditions import Condition
+from pytikv.model.queries.language.conditions import Condition, separated
 from pytikv.model.storage.table_schema import Part, TableSchema
 
 
 class QueryWarning(UserWarning):
     """A condition of a query may not mean what its author thinks. The message says what to write instead."""
-
-
-class Rules(NamedTuple):
-    """How the queries of `Select` differ from those of the earlier calls, such as `Table.query`."""
-
-    tries_paths: bool
-    """Whether several paths may be tried on the data. Otherwise the query's form fixes the path and the row order."""
-    is_strict: bool
-    """Whether a doubtful query is refused for every client, and a scan of the table must be allowed explicitly."""
-
-
-_SELECT: Final = Rules(tries_paths=True, is_strict=True)
-_EARLIER: Final = Rules(tries_paths=False, is_strict=False)
 
 
 class Query(NamedTuple):
@@ -46,7 +33,10 @@ class Query(NamedTuple):
     max_sorted: int | None = None
     """The most rows that may be sorted in memory. None: the key or an index must give the order."""
     is_select: bool = False
-    """Whether the rules of `Select` apply, and not those of the earlier calls."""
+    """Whether the rules of `Select` apply, and not those of the earlier calls, such as `Table.query`.
+
+    A `Select` tries several paths, refuses a doubtful query for every client, and scans only if that is allowed.
+    """
     takes_any_rows: bool = False
     """Whether it does not matter which rows `limit` and `offset` leave, as in a count."""
     anchor: tuple[str, ...] = ()
@@ -63,11 +53,6 @@ class Query(NamedTuple):
     """Whether the results of subqueries have been put into its conditions."""
     asks_subqueries: bool = False
     """Whether each subquery that can be asked about rows is asked, and not read whole."""
-
-    @property
-    def rules(self) -> Rules:
-        """The rules of `Select` or those of the earlier calls."""
-        return _SELECT if self.is_select else _EARLIER
 
     @property
     def is_distinct(self) -> bool:
@@ -122,3 +107,35 @@ class Query(NamedTuple):
         if not self.is_distinct:
             return self
         return self._replace(order=(), offset=0, limit=None, max_distinct=None, takes_any_rows=True)
+
+
+def spelled_part(part: Part) -> str:
+    """Return a part of an order or an index as it is written."""
+    return f"Desc({part.field!r})" if part.is_descending else repr(part.field)
+
+
+def pieces_of_query(
+    query: Query, functions: Sequence[Callable[..., object]], *, gives_values: bool
+) -> list[str | Condition]:
+    """Return the calls from `select` on. They are the same in every process, because cursors depend on them."""
+    names = [getattr(function, "__name__", type(function).__name__) for function in functions]
+    arguments = separated(", ", [*query.conditions, *names])
+    calls = []
+    if query.named is not None:
+        calls.append(f"using({query.named!r})")
+    if query.order:
+        calls.append(f"order_by({', '.join(map(spelled_part, query.order))})")
+    if query.offset:
+        calls.append(f"offset({query.offset})")
+    if query.limit is not None:
+        calls.append(f"limit({query.limit})")
+    if query.scan:
+        calls.append("allow_scan()")
+    if query.max_sorted is not None:
+        calls.append(f"allow_sort(max_rows={query.max_sorted})")
+    if query.fields is not None:
+        method = "values" if gives_values else "only"
+        calls.append(f"{method}({', '.join(map(repr, query.fields))})")
+    if query.max_distinct is not None:
+        calls.append("distinct()")
+    return ["select(", *arguments, ")", *(f".{call}" for call in calls)]

@@ -14,7 +14,6 @@ import dataclasses
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from pytikv.model.queries.language.query import Query, Rules
 from pytikv.model.queries.planning.density import Density
 from pytikv.model.queries.planning.searches import SINGLE, Kind
 from pytikv.model.storage.layout import Layout
@@ -31,7 +30,7 @@ class Shape(NamedTuple):
     left_out: frozenset[str] = frozenset()
     may_be_none: frozenset[str] = frozenset()
     """With text keys: the fields in which a row of the result may have None. Such a row has no entry."""
-    rules: Rules = Query().rules
+    is_select: bool = False
     breaks_ties: bool = False
     may_sort: bool = False
     has_function: bool = False
@@ -138,7 +137,7 @@ class Ordering:
 
     def may_replace(self, path: AccessPath, other: AccessPath) -> bool:
         """Tell whether a path that finds single keys may replace another one, whose order earlier calls keep."""
-        if self._shape.rules.tries_paths or self._has_one_row(path):
+        if self._shape.is_select or self._has_one_row(path):
             return True
         own, others = self.deciding_parts(path), self.deciding_parts(other)
         return bool(own) and path.is_backward == other.is_backward and own == others[: len(own)]

@@ -123,7 +123,7 @@ class PlanBuilder(Generic[R]):
         # With a subquery, a cursor may stand in another range even if only one is left.
         if len(ranges) == 1 and not plan.has_subqueries:
             return
-        is_limited = not request.is_wide and not request.query.rules.tries_paths
+        is_limited = not request.is_wide and not request.query.is_select
         if is_limited and len(plan.points) < len(ranges) and sum(map(len, plan.spans)) > MAX_SHARDS:
             raise self._too_many(path, f"would merge more than {MAX_SHARDS} ranges of shards for order_by")
         plan.spans = [list(itertools.chain(*plan.spans))]
@@ -198,7 +198,7 @@ class PlanBuilder(Generic[R]):
         # The range has no entries of other classes, so no row would show that a bound has the wrong class.
         if loose is not None and loose.subject.is_untyped and search.kind == "range":
             text = "is a property without a return type: add one, so that the bounds of a range can be checked"
-            strict = query.rules.is_strict or query.is_strict
+            strict = query.is_select or query.is_strict
             report(Hazard.UNTYPED_RANGE, loose.subject.error(text), strict=strict, category=QueryWarning)
         return PartRanges(self._layout, path.index, before, loose).of(search.within)
 
@@ -217,7 +217,7 @@ def _combinations(lists: _Lists, places: Sequence[int], rows: Sequence[Row]) -> 
 def _most_ranges(request: Request, longest: int) -> int:
     if request.is_wide:
         return max(MAX_COMBINATIONS, longest)
-    if request.query.rules.tries_paths:
+    if request.query.is_select:
         return max(MAX_RANGES, longest)
     # The earlier calls prefer a filter even for one long list, which keeps their order and their cursors.
     return MAX_RANGES

@@ -17,6 +17,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.binding import with_lists_joined, with_results
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, NoneOf
+from pytikv.model.queries.language.leaves import Between, OneOf
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Use, readable_in, subqueries_of
 from pytikv.model.queries.planning.planner import Planner
@@ -40,6 +41,8 @@ _MAX_DEPTH: Final = 16
 """A condition in which `&` and `|` are nested more deeply is also only a filter."""
 _MAX_LEADING: Final = 4
 """With more subqueries, they are either all read or all asked."""
+_PLAIN: Final = frozenset({OneOf, Between})
+"""The conditions that can be searched in only one way."""
 _NOTHING: Final = frozenset[str]()
 
 
@@ -59,7 +62,7 @@ class Optimizer(Generic[R]):
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> Plan:
         """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
-        if not query.rules.tries_paths or query.anchor:
+        if not query.is_select or query.anchor:
             return self._planner.plan(query)
         if query.named is not None:
             return self._with_named_index(query)
@@ -105,9 +108,11 @@ class Optimizer(Generic[R]):
             return False
         if query.has_results and with_lists_joined(query).conditions != query.conditions:
             return True
-        if plan.has_alternatives or self._planner.further_searches(query):
+        if plan.has_alternatives:
             return True
-        return any(map(_may_divide, query.conditions))
+        if _PLAIN.issuperset(map(type, query.conditions)):
+            return False
+        return any(map(_may_divide, query.conditions)) or bool(self._planner.further_searches(query))
 
     # --- trees --------------------------------------------------------------------------------------------------------
 

@@ -26,7 +26,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.queries.language.spelling import spelled_part
+from pytikv.model.queries.language.query import spelled_part
 from pytikv.model.queries.planning.access_paths import AccessPath, Ordering, Shape
 from pytikv.model.queries.planning.plans import IndexFacts
 from pytikv.model.queries.planning.searches import EQUAL, Kind
@@ -75,7 +75,7 @@ class PathChoice(Generic[R]):
         self._kinds: Mapping[str, Kind] = dict(shape.kinds)
         self._elements = {one.each for one in layout.schema.indexes.values() if one.each is not None}
         self.ordering = Ordering(layout, shape, self._elements)
-        self._words = _SELECT_WORDS if shape.rules.is_strict else _EARLIER_WORDS
+        self._words = _SELECT_WORDS if shape.is_select else _EARLIER_WORDS
 
     def best(self, *, prefers_keys: bool) -> AccessPath:
         """Return the best path. Raises RowError if there is none, and says what would help."""
@@ -124,7 +124,7 @@ class PathChoice(Generic[R]):
         shape = self._shape
         if shape.scan or shape.named is not None:
             return True
-        if shape.rules.is_strict or not shape.kinds:
+        if shape.is_select or not shape.kinds:
             return not shape.kinds and not shape.has_function
         # Programs have always run these queries without scan=True, so they get all their rows instead of an error.
         passed_over = [one for one in self._schema.indexes.values() if shape.may_be_none.intersection(one.fields)]
@@ -227,7 +227,7 @@ class PathChoice(Generic[R]):
             if path is not None and (path.served or not self._shape.kinds):
                 text = f"has only a partial index with the order {order}, which lacks rows"
                 return error(f"{text}: {words.with_index.format(one.name)} if you want only its rows. {words.sort}")
-        if self._shape.rules.tries_paths and self._path(None).finds_single_keys:
+        if self._shape.is_select and self._path(None).finds_single_keys:
             scan = f", or {words.scan} to read the whole table in this order" if has_order else ""
             return error(f"finds these rows by their keys, which do not give the order {order}. {words.sort}{scan}")
         index = self._wanted_index()

@@ -153,7 +153,7 @@ class Planner(Generic[R]):
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
         yield from _with_fewer_indexes(best)
-        if query.rules.tries_paths:
+        if query.is_select:
             yield from self._narrowed_plans(best)
             return
         if best.has_subqueries:
@@ -183,12 +183,12 @@ class Planner(Generic[R]):
                     yield self._builder.along(Request(query, plan.searches), path)
 
     def _shape(self, request: Request) -> Shape:
-        query, searches, rules = request.query, request.searches, request.query.rules
+        query, searches = request.query, request.searches
         kinds: list[tuple[str, Kind]] = []
         long_lists = _NOTHING
         for field, search in searches.items():
             kinds.append((field, search.kind))
-            if len(search.values) > FIRST_KEYS and rules.tries_paths:
+            if len(search.values) > FIRST_KEYS and query.is_select:
                 long_lists |= {field}
         return Shape(
             tuple(kinds),
@@ -197,13 +197,13 @@ class Planner(Generic[R]):
             query.scan,
             request.left_out,
             self._may_be_none(searches) if self._is_text else _NOTHING,
-            rules,
+            query.is_select,
             query.breaks_ties,
             query.max_sorted is not None,
-            rules.is_strict and query.where is not None,
+            query.is_select and query.where is not None,
             query.anchor,
-            query.fields if rules.tries_paths else None,
-            rules.tries_paths and query.limit is not None,
+            query.fields if query.is_select else None,
+            query.is_select and query.limit is not None,
             long_lists,
         )
 
@@ -228,7 +228,7 @@ class Planner(Generic[R]):
             self._paths.clear()
         choice = PathChoice(self._layout, self._records, shape)
         path = choice.best(prefers_keys=self._has_points)
-        if shape.rules.tries_paths and candidate_paths(choice, shape, self._builder.facts, path) != [path]:
+        if shape.is_select and candidate_paths(choice, shape, self._builder.facts, path) != [path]:
             path = dataclasses.replace(path, has_alternatives=True)
         self._paths[shape] = path
         return path

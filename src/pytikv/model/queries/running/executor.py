@@ -251,7 +251,7 @@ class RowPages(Generic[R]):
 
     def _report_waste(self) -> None:
         """Log a finished query if it has read far too many rows. The reads of a trial's losers do not count."""
-        if self._query.rules.tries_paths and self.rows_read >= MIN_WASTE:
+        if self._query.is_select and self.rows_read >= MIN_WASTE:
             read = sum([run.rows_read for run in self.runs if run.is_used])
             report_waste(self._rows, self.plan, read, self.rows_returned + self._query.offset)
 

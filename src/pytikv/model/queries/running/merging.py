@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import bisect
 import heapq
+import operator
 from collections.abc import Sequence
 
 from pytikv.client.pages import Pages, Pair
@@ -148,11 +149,12 @@ class CoalescedScan:
     async def next_page(self) -> Sequence[Pair]:
         """See `Pages`."""
         page = list(await self._pages.next_page())
+        keys = list(map(operator.itemgetter(0), page))
         found: list[Pair] = []
         high = 0
         for head, start, end in self._run:
-            low = bisect.bisect_left(page, (head + start,), high)
-            high = bisect.bisect_left(page, (head + end,), low)
+            low = bisect.bisect_left(keys, head + start, high)
+            high = bisect.bisect_left(keys, head + end, low)
             found += page[low:high]
 
         self.entries = len(page) / values_in(self._run)

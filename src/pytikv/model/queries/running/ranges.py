@@ -148,8 +148,12 @@ class StoredPages:
 
     def _next_wave(self) -> list[list[Span]]:
         """Remove and return the next groups of ranges, at least one."""
-        wave = []
+        wave: list[list[Span]] = []
         keys, scans, points = self._most_keys, self._most_scans, self._points
+        if sum(map(len, self._waiting[:scans])) < min(keys, scans):
+            # Most queries have a single wave.
+            wave, self._waiting = self._waiting[::-1], []
+            return wave
         for group in reversed(self._waiting):
             wave.append(group)
             if points and self._is_key(group):

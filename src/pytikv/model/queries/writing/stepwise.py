@@ -36,7 +36,7 @@ from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.running.preparing import prepared
 from pytikv.model.queries.running.ranges import StoredPages
 from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.writing.judging import Judge
+from pytikv.model.queries.writing.recheck import Judge
 from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, fewer_candidates
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
