@@ -19,6 +19,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import sys
+from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Literal, TextIO
 
@@ -32,6 +33,7 @@ from pytikv.observe.telemetry import CallRecord, Sink, current_record
 from pytikv.rt.clock import ambient_clock
 
 MAX_ERRORS_PER_SECOND: Final = 10
+_ERRORS_KEPT: Final = 16
 Calls = Literal["none", "errors", "all"]
 logger: Final = logging.getLogger("pytikv")
 
@@ -69,14 +71,18 @@ class CallLog(Sink):
     def __init__(self, calls: Calls) -> None:
         self._every = calls == "all"
         self._limit = RateLimit(MAX_ERRORS_PER_SECOND)
+        self._key = f"logged by {id(self)}"
+        """Where the `extra` of a running table operation has the last errors that were logged within it."""
 
     def on_end(self, record: CallRecord) -> None:
-        """Log a call. The operations of tables are left out, since the lines of their calls name the table."""
-        if table_of(record) is not None:
-            return
+        """Log a call. An operation of a table gets a line only for an error that none of its calls has logged."""
         error = record.error
-        if error is not None and not (_is_conflict(error) and "retries_conflicts" in (record.attributes or ())):
-            self._warn(record.method, error, lambda: call_facts(record), record.ended or record.began)
+        if table_of(record) is not None:
+            logged = (record.extra or {}).pop(self._key, ())
+            if isinstance(error, Exception) and not _is_conflict(error) and not any(error is one for one in logged):
+                self._log_failure(record, error)
+        elif error is not None and not (_is_conflict(error) and "retries_conflicts" in (record.attributes or ())):
+            self._log_failure(record, error)
         elif self._every and logger.isEnabledFor(logging.INFO):
             text = record.method if error is None else f"{record.method} met a conflict: {error_text(error)}"
             logger.info("%s", text, extra={FACTS: call_facts(record)})
@@ -85,6 +91,18 @@ class CallLog(Sink):
         """Log the conflict that ends a transaction. Other errors were logged with their calls."""
         if _is_conflict(error):
             self._warn("transaction", error, lambda: error_facts(error), ambient_clock.get()())
+
+    def _log_failure(self, record: CallRecord, error: BaseException) -> None:
+        self._warn(record.method, error, lambda: call_facts(record), record.ended or record.began)
+        # One error cancels all parallel calls, whose cancellations must not push it out.
+        if not isinstance(error, Exception):
+            return
+        outer = record.parent
+        while outer is not None:
+            if outer.ended is None and table_of(outer) is not None:
+                outer.extra = outer.extra or {}
+                outer.extra.setdefault(self._key, deque(maxlen=_ERRORS_KEPT)).append(error)
+            outer = outer.parent
 
     def _warn(self, what: str, error: BaseException, facts: Callable[[], dict[str, Any]], now: float) -> None:
         suppressed = 0 if self._every else self._limit.take(now)
