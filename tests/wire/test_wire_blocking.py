@@ -414,6 +414,14 @@ def test_tls_to_a_plaintext_port(kind: str, pem: Callable[[str], TLS]) -> None:
 
 
 @both
+def test_a_handshake_that_merely_ends_is_a_refusal(kind: str, pem: Callable[[str], TLS]) -> None:
+    with serving(lambda rt: OtherServer(b"", close=True)) as server:
+        error = refusal(kind, server.port, load_client_tls(TLS(ca=pem("a").ca)))
+        assert isinstance(error, ConnectFailed)
+        assert error.reason == "refused"
+
+
+@both
 def test_tls_to_an_http1_port(kind: str, pem: Callable[[str], TLS]) -> None:
     with serving(lambda rt: OtherServer(b"HTTP/1.1 400 Bad Request\r\n\r\n", close=True)) as server:
         error = refusal(kind, server.port, load_client_tls(TLS(ca=pem("a").ca)))

@@ -92,12 +92,11 @@ class ClientConnection(ConnectionHandler):
             pass_interrupt()
             raise explain_connect_error(self.address, error, self._secure) from error
         self.transport = transport
+        self._check_not_ended()
         if tls is not None and transport.alpn != "h2":
             self.abort("the server did not select HTTP/2")
             text = f"{self.address}: the server did not select HTTP/2 in the TLS handshake (ALPN h2)"
             raise ConnectFailed(text, reason="protocol")
-        if self._error is not None:
-            raise ConnectFailed(self._error.details, reason="protocol")
         self.usable = True
         self._write_out()
         if self.config.waits_for_settings and not self.engine.settings_seen:
@@ -116,6 +115,10 @@ class ClientConnection(ConnectionHandler):
         except BaseException:
             self.abort("the call that opened the connection was cancelled")
             raise
+        self._check_not_ended()
+
+    def _check_not_ended(self) -> None:
+        """Raise ConnectFailed if the new connection has already ended. An end without a reason counts as a refusal."""
         if (error := self._error) is not None:
             raise ConnectFailed(error.details, reason=error.reason if isinstance(error, ConnectFailed) else "refused")
 

@@ -30,10 +30,10 @@ from pytikv.rt.interface import Future, Runtime, Transport, wake
 from pytikv.rt.timers import LazyTimer
 from pytikv.wire import grpc
 from pytikv.wire.config import ServerConfig
-from pytikv.wire.diagnose import is_http1_request
+from pytikv.wire.diagnose import is_http1_request, is_tls_record
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.http2.connection import Connection
-from pytikv.wire.http2.frames import ErrorCode, ProtocolError
+from pytikv.wire.http2.frames import ErrorCode, ProtocolError, settings_frame
 from pytikv.wire.http2.headers import Header
 from pytikv.wire.http2.input import ConnectionHandler
 from pytikv.wire.http2.streams import Stream, StreamSink
@@ -170,6 +170,9 @@ class ServerConnection(ConnectionHandler):
             self.engine.data_to_send()
             if is_http1_request(self.engine.rest):
                 transport.write(_HTTP1_ANSWER)
+            elif is_tls_record(self.engine.rest):
+                # A frame shows the client that this port is plaintext. A silent end could also be a proxy's.
+                transport.write(settings_frame({}))
         else:
             self._write_out()
         _log.info("%s broke the protocol: %s", self.peer, error)

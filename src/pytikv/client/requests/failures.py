@@ -40,7 +40,7 @@ from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.call import Call, RegionStale, Request, RpcResult
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.resilience.guard import Refused
-from pytikv.errors import CircuitOpen, ConnectionFailed, InvalidArgument
+from pytikv.errors import CircuitOpen, ConnectionFailed, InvalidArgument, TikvError
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.rt.tracebacks import to_raise
 from pytikv.settings.client_config import ClientConfig
@@ -164,10 +164,8 @@ class FailureHandler:
         backoffer = request.call.backoffer
         reason = error.__cause__.reason if isinstance(error.__cause__, ConnectFailed) else ""
         if reason in _MISMATCH:
-            if self._asks_for_address(request, peer):
-                return
-            # A retry cannot help.
-            raise to_raise(error)
+            await self._on_mismatch(request, peer, error)
+            return
         self._look_for_way(request, peer)
         # An attempt that ended at the deadline had too little time to blame the store.
         if self._rt.now() >= backoffer.deadline:
@@ -177,6 +175,24 @@ class FailureHandler:
         _prefer_others(request, peer)
         # The pool limits the connection attempts, so a short wait is enough.
         await backoffer.backoff(backoff.TIKV_RPC, error, at_most_s=_UNREACHABLE_S)
+
+    async def _on_mismatch(self, request: Request, peer: Peer, error: ConnectionFailed) -> None:
+        """Handle a bad certificate or another protocol. A retry helps only at another address or another store."""
+        if self._asks_for_address(request, peer):
+            return
+        if len(request.region.meta.peers) == 1 or await self._may_lead(request, peer):
+            raise to_raise(error)
+        request.call.backoffer.note(error)
+        self._stores.mark_unreachable(peer.store_id, self._rt.now())
+        request.selector.on_refused(peer)
+
+    async def _may_lead(self, request: Request, peer: Peer) -> bool:
+        """Return False if PD names another leader."""
+        deadline = min(request.call.backoffer.deadline, self._rt.now() + self._config.rpc_timeout)
+        try:
+            return await self._loader.leading_store(request.region, deadline) in (peer.store_id, None)
+        except TikvError:
+            return True
 
     def _look_for_way(self, request: Request, peer: Peer) -> None:
         """With forwarding, search for a way to the store in the background, whatever becomes of this call."""
