@@ -69,7 +69,7 @@ def gathered_config(target: str | Sequence[str], options: Mapping[str, Any]) -> 
 
 def _config_like(other: AsyncBase[Any], options: Mapping[str, Any]) -> tuple[Target, ClientConfig]:
     """Like `client_config`, for a second client of the store that `other` is connected to."""
-    place = other._connection.place
+    place = other._connection.present_place()
     if place.is_private:
         raise ConfigError("embedded://:memory: belongs to one client: use embedded://:memory:NAME to share a store")
     config = other.config.replace(**{"gc_interval": None, **options})

@@ -63,7 +63,7 @@ def _address(core: AsyncBase[Any]) -> Address:
         raise InvalidArgument("the workers of an executor have blocking clients, so token_provider cannot be async")
     kind = TransactionClient if isinstance(core, AsyncTransactionClient) else RawClient
     config = core.config.replace(gc_interval=None)
-    return Address(kind, core._connection.place, config, core.cluster_id, are_keys_redacted())
+    return Address(kind, core._connection.present_place(), config, core.cluster_id, are_keys_redacted())
 
 
 def address_of(client: Client) -> Address:

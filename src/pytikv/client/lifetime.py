@@ -15,6 +15,7 @@ sink or loses its last one (`client.observed`).
 
 from __future__ import annotations
 
+import dataclasses
 import warnings
 import weakref
 from collections.abc import Awaitable, Callable
@@ -50,6 +51,10 @@ class Backend(Protocol):
     @property
     def cluster_id(self) -> int:
         """The id that PD gave the cluster."""
+        ...
+
+    def pd_members(self) -> list[str]:
+        """Return the known addresses of PD. An embedded store has none."""
         ...
 
     async def confirm_version(self) -> None:
@@ -113,7 +118,7 @@ class Connection:
         self.rt = rt
         self.target = target
         self.place = place
-        """What `connect` opened, for further clients of the same store."""
+        """What `connect` opened."""
         self.telemetry: Telemetry | None = None
         """Records calls; None while there is no sink."""
         self.turns = Turns()
@@ -145,6 +150,14 @@ class Connection:
     def is_open(self) -> bool:
         """Whether `close` was not called yet."""
         return self.backend is not None
+
+    def present_place(self) -> Target:
+        """Return the target for a further client of the same store, with the members that PD has now."""
+        backend = self.backend
+        if backend is None or self.place.scheme != "tikv":
+            return self.place
+        members = tuple(sorted(backend.pd_members()))
+        return dataclasses.replace(self.place, members=members, cluster_id=backend.cluster_id)
 
     def add(self, view: View) -> None:
         """Add a client that is closed with this connection."""
@@ -207,6 +220,7 @@ class Connection:
         if (backend := self.backend) is None:
             return
         configs = [(view, view._backend.config) for view in self._views if not isinstance(view._backend, Closed)]
+        self.place = self.present_place()
         self._take(CLOSED)
         backend.abandon(forked=True)
         self.inheritance = backend.config

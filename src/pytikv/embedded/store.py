@@ -250,6 +250,10 @@ class EmbeddedView:
         """Return empty statistics: there are no connections."""
         return ClusterStats(target)
 
+    def pd_members(self) -> list[str]:
+        """Return no addresses: there is no PD."""
+        return []
+
     @property
     def cluster_id(self) -> int:
         """The id that the store got when it was created."""

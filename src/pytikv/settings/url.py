@@ -19,6 +19,7 @@ import urllib.parse
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal
 
+from pytikv._pickles import loads_older_pickles
 from pytikv.codec.address import is_loopback_host, join_address
 from pytikv.errors import ConfigError, WrongType
 from pytikv.settings.kinds import boolean, is_secret
@@ -34,6 +35,7 @@ _PARAMETER = re.compile(r"(?<=[?&])([^=&]*)=([^&]*)")
 _NO_USER: Final = "a target must not contain a user name or password; use TLS certificates (ca, cert, key)"
 
 
+@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True, repr=False)
 class Target:
     """A parsed target.
@@ -43,6 +45,8 @@ class Target:
 
     For ``k8s``, `namespace` and `name` are those of the cluster, and `context` is a context of the kubeconfig. With
     `port_forward`, connections use the API server of Kubernetes.
+
+    `members` and `cluster_id` are what an open client knows of PD, for a further client. The endpoints may be outdated.
     """
 
     scheme: Literal["embedded", "tikv", "k8s"]
@@ -54,6 +58,8 @@ class Target:
     namespace: str = ""
     context: str | None = None
     port_forward: bool = False
+    members: tuple[str, ...] = ()
+    cluster_id: int = 0
 
     @property
     def is_private(self) -> bool:

@@ -43,6 +43,21 @@ async def _with_token(tokens: TokenSource, get_channel: GetChannel, address: str
     return channel
 
 
+class LastTokenPool:
+    """The channels of a pool with the last token, even an expired one. They never call the user's provider."""
+
+    def __init__(self, tokens: TokenSource, get_channel: GetChannel, uses_tls: bool) -> None:
+        self._tokens = tokens
+        self._get_channel = get_channel
+        self.uses_tls = uses_tls
+
+    async def channel(self, address: str, deadline: float) -> ClientChannel:
+        """See `ConnectionPool.channel`."""
+        channel = await self._get_channel(address, deadline)
+        channel.authorize(self._tokens.metadata)
+        return channel
+
+
 class ConnectionPool:
     """The pool of one client. Thread-safe for blocking calls; otherwise the pool belongs to one event loop."""
 
@@ -68,7 +83,10 @@ class ConnectionPool:
         Start the request before you wait for anything else: a blocking call loses its unused channels when it waits.
         Raises ConnectionFailed, Overloaded, ClientClosed, or ConfigError for an invalid address.
         """
+        self.with_last_token: LastTokenPool | None = None
+        """For requests that no call has caused. None if the client has no tokens."""
         if self.tokens is not None:
+            self.with_last_token = LastTokenPool(self.tokens, self.channel, self.uses_tls)
             self.channel = partial(_with_token, self.tokens, self.channel)
 
     @property
@@ -76,13 +94,18 @@ class ConnectionPool:
         """Number of connections that are open or being opened, except for exempt ones."""
         return self._connector.slots.taken
 
+    @property
+    def is_closed(self) -> bool:
+        """Whether the pool was closed or abandoned."""
+        return self._connector.slots.is_closed
+
     def count_streams(self, channel: ClientChannel, change: int) -> None:
         """Note that a stream that outlives calls has begun (1) or ended (-1) on a shared channel."""
         assert isinstance(self._channels, SharedChannels)
         self._channels.count_streams(channel, change)
 
     async def side_channel(self, address: str, deadline: float) -> SideChannel:
-        """Return the channel to `address` that lock waits share. Its connection is opened on use."""
+        """Return the side channel to `address`. Its connection is opened on use."""
         channel = self._side_channels.get(address)
         if channel is None:
             channel = SideChannel(self._rt, self._connector, address, self.tokens, self._settings.connect_timeout_s)

@@ -5,9 +5,13 @@ leader. If a request fails, the client looks for the leader again. The first ret
 a new leader already; later retries wait as `pdRPC` says, until the caller's deadline. One request takes at most
 `timeout_s` and half of the caller's remaining time, so that there is time to find another leader.
 
-The first response fixes the cluster id. The id is sent with every request and compared with every response, and another
-id raises ConfigError. `connect` waits a quarter of a second for all endpoints, to notice those of different clusters.
-While there are requests, the list of members is refreshed once a minute in the background.
+The first response fixes the cluster id. The id is sent with every request and compared with every response. An address
+with another id counts as a failed member, because another cluster may have taken over a retired member's address.
+ConfigError is raised if no other address is left. `connect` waits a quarter of a second for all endpoints, to notice
+those of different clusters.
+
+The list of members is refreshed once a minute in the background. An idle client does that too, because all members
+that it knows may be replaced before its next call.
 
 With `forwarding`, requests go through a follower if the leader did not respond in the search (`members`). While they
 do, the leader is asked directly about once a second, and the first response ends the detour. So does any failure of the
@@ -27,13 +31,14 @@ Sources: pd client/ and server/grpc_service.go.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol, TypeVar
 
 from google.protobuf.message import DecodeError
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.calls.current import current_context
+from pytikv.calls.current import current_context, forget_ambient
 from pytikv.calls.outcome import count_writes
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, BackoffKind, RetryRules
@@ -42,8 +47,8 @@ from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpc_errors import lost_write
 from pytikv.client.connections.rpcs import UNVERSIONED_PD_WRITES, is_write_name
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.pd.discovery import Round, ask_members
-from pytikv.client.pd.members import Members, Way
+from pytikv.client.pd.discovery import Pool, Round, ask_members
+from pytikv.client.pd.members import Members, OtherCluster, Way
 from pytikv.client.pd.messages import region_from, regions_from_scan, store_from
 from pytikv.client.pd.region_queries import RegionQueries, RegionQuery
 from pytikv.client.pd.status import accuses_leader, check_header, fatal_status, header_error, reason_to_wait
@@ -51,7 +56,6 @@ from pytikv.client.pd.timestamps import TsoClient
 from pytikv.client.resilience.guard import Guards, Refused
 from pytikv.errors import (
     ClientClosed,
-    ConfigError,
     ConnectionFailed,
     DeadlineExceeded,
     Overloaded,
@@ -60,7 +64,7 @@ from pytikv.errors import (
 )
 from pytikv.observe.telemetry import as_step, forget_record
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.rt.interface import Runtime
+from pytikv.rt.interface import Runtime, Task, Timer
 from pytikv.rt.tracebacks import to_keep
 from pytikv.types import Region, Store
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
@@ -100,6 +104,7 @@ class PdClient:
         rules: RetryRules | None = None,
         guards: Guards | None = None,
         forwarding: bool = False,
+        members: Sequence[str] = (),
     ) -> None:
         """Send nothing yet. Raises ConfigError for an invalid endpoint.
 
@@ -113,6 +118,7 @@ class PdClient:
             rules: how requests are retried.
             guards: the limits of the members, for streams; other requests use those of the middleware.
             forwarding: reach the leader through a follower if it does not respond.
+            members: the addresses of members that another client has found.
         """
         self._rt = rt
         self._rules = rules
@@ -120,10 +126,11 @@ class PdClient:
         self._connections = pool
         self._timeout_s = timeout_s
         self._members = Members(endpoints, uses_tls=pool.uses_tls, cluster_id=cluster_id)
+        self._members.known = tuple(members)
         self._guards = guards
         self.loads = SharedLoads(rt, "waiting for PD")
         """The running look-ups, also those of regions by `RegionLoader`."""
-        self._refresh_at = float("inf")
+        self._next_refresh: Task[None] | Timer | None = None
         self._forwarding = forwarding
         self._probe_at = float("-inf")
         self._heard_at = float("-inf")
@@ -164,11 +171,14 @@ class PdClient:
         protocol).
         """
         await self._find_leader(deadline, is_connecting=True)
-        self._refresh_at = self._rt.now() + _REFRESH_S
+        self._plan_refresh()
 
     def close(self) -> None:
         """Close the streams, but not the pool. May be called again."""
         self._closed = True
+        if self._next_refresh is not None:
+            self._next_refresh.cancel()
+            self._next_refresh = None
         self.tso.close()
         if self._queries is not None:
             self._queries.close()
@@ -209,6 +219,18 @@ class PdClient:
         if header.cluster_id:
             self._members.check_cluster(address, header.cluster_id)
 
+    async def leave_other_cluster(self, error: OtherCluster, backoffer: Backoffer) -> None:
+        """Find the leader again, because another cluster has responded at its address.
+
+        Raises `error` if no other address is known, and otherwise like `way`.
+        """
+        if len(self.endpoints) == 1:
+            raise error
+        self._members.way = None
+        await self.way(backoffer.deadline)
+        # The members name the old address until they have elected another leader.
+        await backoffer.backoff(backoff.PD_RPC, str(error), at_most_s=_SEARCH_S)
+
     async def _find_leader(self, deadline: float, *, is_connecting: bool = False) -> None:
         rt, began = self._rt, self._rt.now()
         grace_s = _GRACE_S if is_connecting else 0.0
@@ -221,7 +243,7 @@ class PdClient:
         while True:
             addresses = self._members.candidates(turn)
             until = min(deadline, began + _SILENT_PATIENCE_S) if may_be_wrong else deadline
-            found = await ask_members(rt, self._pool, addresses, until, timeout_s=self._timeout_s, grace_s=grace_s)
+            found = await self._ask_members(self._pool, addresses, until, grace_s)
             if before is not None and rt.now() >= until and found.timeouts == len(addresses):
                 # The last round had too little time, and earlier reasons say more.
                 found.failures, found.timeouts = before.failures, before.timeouts
@@ -245,11 +267,14 @@ class PdClient:
             except (ConnectionFailed, DeadlineExceeded) as error:
                 raise self._unreachable(found, is_fair=rt.now() >= fair_at) from error
 
+    async def _ask_members(self, pool: Pool, addresses: Sequence[str], deadline: float, grace_s: float = 0.0) -> Round:
+        return await ask_members(
+            self._rt, pool, addresses, deadline, timeout_s=self._timeout_s, grace_s=grace_s, cluster_id=self.cluster_id
+        )
+
     def _take(self, found: Round) -> None:
         """Update the members from responses. The response that names the leader has precedence."""
         leader = found.leader
-        for answer in found.answers:
-            self._members.check_cluster(answer.asked, answer.cluster_id)
         before = self._members.way
         for answer in [leader] if leader is not None else found.answers:
             self._members.take(answer, found.failures if self._forwarding else ())
@@ -281,15 +306,35 @@ class PdClient:
 
     async def _refresh(self, addresses: Sequence[str]) -> None:
         """Refresh the members by asking `addresses`. Errors are left to the next request."""
-        deadline = self._rt.now() + self._timeout_s
-        try:
-            found = await ask_members(self._rt, self._pool, addresses, deadline, timeout_s=self._timeout_s, grace_s=0.0)
-            self._take(found)
-        except ClientClosed:
-            pass
-        except ConfigError:
-            # The next request reports the error.
-            self._members.way = None
+        with contextlib.suppress(TikvError):
+            # An idle client asks its provider for a new token only if PD refuses the last one.
+            for pool in filter(None, (self._connections.with_last_token, self._pool)):
+                found = await self._ask_members(pool, addresses, self._rt.now() + self._timeout_s)
+                self._take(found)
+                if found.answers or found.fatal is None:
+                    return
+
+    def _plan_refresh(self) -> None:
+        # The pool alone is closed if a client was dropped without `close`.
+        if self._closed or self._connections.is_closed:
+            return
+        if self._rt.exclusive_connections:
+            # A timer would end with the present call.
+            self._start_refresh(_REFRESH_S)
+        else:
+            # A sleeping task would hold up a program that waits for all tasks of its event loop.
+            self._next_refresh = self._rt.call_at(self._rt.now() + _REFRESH_S, self._start_refresh)
+
+    def _start_refresh(self, delay_s: float = 0.0) -> None:
+        with contextlib.suppress(ClientClosed):
+            self._next_refresh = self._rt.spawn(self._refresh_all(delay_s), name="refresh PD's members")
+
+    async def _refresh_all(self, delay_s: float) -> None:
+        forget_ambient()
+        forget_record()
+        await self._rt.sleep(delay_s)
+        await self._refresh(self.endpoints)
+        self._plan_refresh()
 
     # --- requests -----------------------------------------------------------------------------------------------------
 
@@ -298,9 +343,16 @@ class PdClient:
 
         `response` parses the response.
         """
+        backoffer = Backoffer(self._rt, deadline, self._rules)
+        while True:
+            try:
+                return await self._call(path, request, response, backoffer)
+            except OtherCluster as error:
+                await self.leave_other_cluster(error, backoffer)
+
+    async def _call(self, path: str, request: Any, response: Callable[[bytes], R], backoffer: Backoffer) -> R:
         method = path.rpartition("/")[2]
-        rt = self._rt
-        backoffer = Backoffer(rt, deadline, self._rules)
+        rt, deadline = self._rt, backoffer.deadline
         failures = silences = 0
         fair_at = rt.now() + self._timeout_s
         while True:
@@ -369,9 +421,6 @@ class PdClient:
             asking = as_step(self._rt.now, "forward", way.address, asking, store=way.leader)
         data = await asking
         self._heard_at = self._rt.now()
-        if now >= self._refresh_at and not self._closed:
-            self._refresh_at = now + _REFRESH_S
-            self._rt.spawn(self._refresh(self._members.candidates()), name="refresh PD's members")
         try:
             return response(data)
         except DecodeError:
@@ -424,7 +473,7 @@ class PdClient:
         except RpcError as error:
             if error.status == Status.UNIMPLEMENTED:
                 self._queries = None
-        except (ConnectionFailed, Overloaded, TimeoutError, ServerError):
+        except (ConnectionFailed, Overloaded, TimeoutError, ServerError, OtherCluster):
             pass_interrupt()
         return None
 

@@ -16,7 +16,8 @@ from google.protobuf.message import DecodeError
 
 from pytikv._interrupts import ignore_timeout, pass_interrupt
 from pytikv.client.connections.middleware import AnyPool
-from pytikv.client.pd.members import Answer, read_answer
+from pytikv.client.connections.pool import LastTokenPool
+from pytikv.client.pd.members import Answer, other_cluster, read_answer
 from pytikv.client.pd.status import fatal_status
 from pytikv.client.resilience.guard import Refused
 from pytikv.errors import ConfigError, ConnectionFailed, Overloaded, TikvError
@@ -27,6 +28,8 @@ from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 GET_MEMBERS: Final = b"/pdpb.PD/GetMembers"
 _STAGGER_S: Final = 0.1
 _HOPELESS: Final = ("tls", "protocol")
+
+Pool = AnyPool | LastTokenPool
 
 
 @dataclasses.dataclass(slots=True)
@@ -51,6 +54,15 @@ class Round:
         """The first response that names a leader."""
         return next((answer for answer in self.answers if answer.leader is not None), None)
 
+    def add(self, answer: Answer, cluster_id: int) -> None:
+        """Note a response, as a failure if `cluster_id` is not 0 and the response has another."""
+        if cluster_id in (0, answer.cluster_id):
+            self.answers.append(answer)
+            return
+        self.fatal = other_cluster(answer.asked, answer.cluster_id, cluster_id)
+        self.failures[answer.asked] = str(self.fatal)
+        self.hopeless += 1
+
     def reasons(self) -> str:
         """Return the reason for each address without a leader."""
         notes = {answer.asked: answer.note for answer in self.answers if answer.leader is None}
@@ -65,9 +77,19 @@ class _Enough(Exception):
 
 
 async def ask_members(
-    rt: Runtime, pool: AnyPool, addresses: Sequence[str], deadline: float, *, timeout_s: float, grace_s: float
+    rt: Runtime,
+    pool: Pool,
+    addresses: Sequence[str],
+    deadline: float,
+    *,
+    timeout_s: float,
+    grace_s: float,
+    cluster_id: int = 0,
 ) -> Round:
-    """Ask `addresses` for the members, until `deadline`. Failures are in the result, not raised."""
+    """Ask `addresses` for the members, until `deadline`. Failures are in the result, not raised.
+
+    `cluster_id`: the client's cluster, or 0 for any. A member of another cluster counts as a failed member.
+    """
     outcome = Round()
     left = len(addresses)
     settled: Future[None] = rt.create_future()
@@ -81,7 +103,7 @@ async def ask_members(
         answer = await _ask(rt, pool, address, min(deadline, rt.now() + timeout_s), outcome)
         left -= 1
         if answer is not None:
-            outcome.answers.append(answer)
+            outcome.add(answer, cluster_id)
         if outcome.leader is not None or not left:
             wake(settled)
         if outcome.leader is None:
@@ -109,7 +131,7 @@ async def _until(rt: Runtime, future: Future[None], deadline: float) -> None:
         await rt.wait(future, deadline)
 
 
-async def _ask(rt: Runtime, pool: AnyPool, address: str, until: float, outcome: Round) -> Answer | None:
+async def _ask(rt: Runtime, pool: Pool, address: str, until: float, outcome: Round) -> Answer | None:
     try:
         channel = await pool.channel(address, until)
         data = await channel.unary(GET_MEMBERS, b"", deadline=until)

@@ -5,7 +5,7 @@ connection: `https` without TLS settings, or `http` with them, is a ConfigError.
 are not used, so there is no fallback to plaintext.
 
 `Members` starts with the endpoints and adds the members from `GetMembers`. Endpoints are kept, because they may be the
-only reachable names. The first response fixes the cluster id, and a different id later raises ConfigError.
+only reachable names. The first response fixes the cluster id, and a different id later raises `OtherCluster`.
 
 If PD has one member, the address that responded is the leader's, whatever name the member announces, because that name
 is often unreachable from outside a container or a port forward.
@@ -26,6 +26,18 @@ from pytikv.settings.url import full_endpoint
 from pytikv.wire.request_headers import Metadata
 
 _FORWARD_KEY: Final = "pd-forwarded-host"
+
+
+class OtherCluster(ConfigError):
+    """An address of PD belongs to another cluster than the client."""
+
+    code = "ConfigError"
+
+
+def other_cluster(address: str, found_id: int, own_id: int) -> OtherCluster:
+    """Return the error for a response with another cluster id."""
+    text = f"PD at {address} belongs to cluster {found_id}, this client to cluster {own_id}"
+    return OtherCluster(f"{text}: check the PD endpoints")
 
 
 def parse_endpoint(endpoint: str, *, uses_tls: bool) -> str:
@@ -140,8 +152,7 @@ class Members:
     def check_cluster(self, asked: str, cluster_id: int) -> None:
         """Raise ConfigError if `asked` belongs to another cluster than this client."""
         if self.cluster_id and cluster_id != self.cluster_id:
-            text = f"PD at {asked} belongs to cluster {cluster_id}, this client to cluster {self.cluster_id}"
-            raise ConfigError(f"{text}: check the PD endpoints")
+            raise other_cluster(asked, cluster_id, self.cluster_id)
 
     def leader_failed(self, address: str) -> None:
         """Forget the way to the leader if it begins at `address`."""

@@ -4,7 +4,8 @@ PD requests can be repeated safely, so most failures are retried:
 
 * The leader cannot serve the request now (`reason_to_wait`): it limits its requests, the cluster is not bootstrapped,
   or, with PD in microservice mode, the timestamp service has no primary. The same leader is asked later.
-* The call ends (`fatal_status`): another cluster, no permission, or a method or object that PD does not have.
+* The call ends (`fatal_status`): no permission, or a method or object that PD does not have.
+* The address belongs to another cluster (`OtherCluster`): the call ends unless other members are known.
 * Otherwise another leader may succeed. That includes a follower's refusal to forward to a former leader.
 
 Source: pd pkg/errs/errno.go, server/grpc_service.go from 5.4 to 9.0.
@@ -16,6 +17,7 @@ from typing import Final
 
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import BackoffKind
+from pytikv.client.pd.members import OtherCluster
 from pytikv.errors import ConfigError, ServerError, TikvError, UnsupportedByServer
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.wire.errors import RpcError, Status
@@ -57,7 +59,7 @@ def fatal_status(error: RpcError, method: str, address: str) -> TikvError | None
     """Return the error that ends the call, or None to retry."""
     status, text = error.status, f"{method} at {address}: {error.details}"
     if _MISMATCH in error.details.lower():
-        return ConfigError(f"{text}: the PD endpoints now belong to another cluster")
+        return OtherCluster(f"{text}: the PD endpoints now belong to another cluster")
     if _OUTDATED_DETOUR in error.details.lower():
         return None
     if status == Status.UNIMPLEMENTED:
@@ -79,5 +81,5 @@ def check_header(header: pdpb.ResponseHeader, method: str) -> None:
     if error is None:
         return
     if _MISMATCH in error.message.lower():
-        raise ConfigError(f"{method}: {error.message}: the PD endpoints now belong to another cluster")
+        raise OtherCluster(f"{method}: {error.message}: the PD endpoints now belong to another cluster")
     raise ServerError(f"PD refused {method}: {pdpb.ErrorType.Name(error.type)}: {error.message}")

@@ -20,9 +20,10 @@ import contextlib
 from collections.abc import Coroutine
 from typing import Any, NamedTuple, Protocol
 
+from pytikv.client.connections.backoff import Backoffer
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.slots import Owner
-from pytikv.client.pd.members import Way
+from pytikv.client.pd.members import OtherCluster, Way
 from pytikv.client.pd.status import accuses_leader
 from pytikv.client.resilience.guard import Guards, Refused
 from pytikv.errors import ClientClosed, ConnectionFailed
@@ -45,6 +46,9 @@ class PdSource(Protocol):
     async def way(self, deadline: float) -> Way:
         """See `PdClient`."""
         ...
+
+    async def leave_other_cluster(self, error: OtherCluster, backoffer: Backoffer) -> None:
+        """See `PdClient`."""
 
     def leader_failed(self, address: str) -> None:
         """See `PdClient`."""

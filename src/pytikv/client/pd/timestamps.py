@@ -32,6 +32,7 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, BackoffKind, RetryRules
 from pytikv.client.connections.pool import ConnectionPool
+from pytikv.client.pd.members import OtherCluster
 from pytikv.client.pd.status import check_header, fatal_status, reason_to_wait
 from pytikv.client.pd.stream import PdSource, PdStream
 from pytikv.client.resilience.guard import Guards, Refused
@@ -137,9 +138,17 @@ class TsoClient:
                 cause: object = to_keep(error)
             except RpcError as error:
                 fatal = fatal_status(error, "Tso", "PD")
+                if isinstance(fatal, OtherCluster):
+                    backoffer = backoffer or self._backoffer(deadline)
+                    await self._source.leave_other_cluster(fatal, backoffer)
+                    continue
                 if fatal is not None:
                     raise fatal from error
                 cause, kind = f"Tso at PD: {error}", reason_to_wait(error)
+            except OtherCluster as error:
+                backoffer = backoffer or self._backoffer(deadline)
+                await self._source.leave_other_cluster(copy.copy(error), backoffer)
+                continue
             except CircuitOpen as error:
                 # The breakers of all members are open.
                 raise copy.copy(error) from error

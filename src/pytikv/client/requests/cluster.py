@@ -6,6 +6,7 @@ the codec for keys. Both end within the client's `timeout`, and close everything
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 import logging
@@ -25,6 +26,7 @@ from pytikv.client.connections.redirected import with_addresses
 from pytikv.client.connections.tokens import TokenSource
 from pytikv.client.pd.client import PdClient
 from pytikv.client.pd.keyspaces import load_keyspace
+from pytikv.client.pd.members import OtherCluster
 from pytikv.client.regions.assumed_version import AssumedVersion
 from pytikv.client.regions.cache import RegionCache
 from pytikv.client.regions.features import OLDEST_TESTED, untested_versions
@@ -259,6 +261,11 @@ async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Clu
     deadline = effective(rt.now(), config.timeout)
     tls = None if config.tls is None else load_client_tls(config.tls, server_name=config.tls_server_name)
     if target.scheme != "k8s":
+        if target.cluster_id:
+            with contextlib.suppress(OtherCluster):
+                return await _open(rt, target, tls, config, deadline)
+            # All addresses lead to another cluster, as after the restart of a development server, so the URL decides.
+            target = dataclasses.replace(target, members=(), cluster_id=0)
         return await _open(rt, target, tls, config, deadline)
     # The import is here because few programs connect through Kubernetes.
     from pytikv.client.kubernetes import find_route
@@ -289,6 +296,8 @@ async def _open(rt: Runtime, target: Target, tls: TlsContext | None, config: Cli
         rules=rules,
         guards=guards,
         forwarding=config.forwarding,
+        members=target.members,
+        cluster_id=target.cluster_id,
     )
     stores = _stores(rt, config, pd, pool, guards)
     try:

@@ -84,6 +84,10 @@ class RemoteView:
         """See `client.lifetime.Backend`."""
         return self._cluster.cluster_id
 
+    def pd_members(self) -> list[str]:
+        """See `client.lifetime.Backend`."""
+        return self._cluster.pd.endpoints
+
     async def confirm_version(self) -> None:
         """See `client.lifetime.Backend`."""
         backoffer = self._call().backoffer
