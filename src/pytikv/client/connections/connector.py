@@ -136,8 +136,7 @@ class Connector:
 
         `discard` ends the connection. If `owner` is dropped before that, a later `connect` ends it.
         """
-        if self._rt.now() < state.retry_at:
-            raise ConnectionFailed(state.last_error.details) from state.last_error
+        self._check_pause(state)
         generation = state.generation
         self._close_lost()
         waiter = self.slots.join(state.name, owner or self._lasting_owner)
@@ -156,6 +155,16 @@ class Connector:
             self.discard(channel, "closed")
             raise ClientClosed("the client was closed")
         return channel
+
+    async def connect_uncounted(self, state: Address, deadline: float) -> ClientChannel:
+        """Return a new connection that takes no slot, and so waits for none. `discard` ends it."""
+        self._check_pause(state)
+        return await self._open(state, deadline)
+
+    def _check_pause(self, state: Address) -> None:
+        """Raise the last error during the pause after a failed connect."""
+        if self._rt.now() < state.retry_at:
+            raise ConnectionFailed(state.last_error.details) from state.last_error
 
     async def _open(self, state: Address, deadline: float) -> ClientChannel:
         if self.slots.is_closed:

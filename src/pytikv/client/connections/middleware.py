@@ -8,9 +8,9 @@
       <- guard: notes the result and the time
       <- the current call's record: a step "rpc"
 
-Requests that end or prolong a transaction (commit, rollback, heartbeat) are not refused for lack of a slot. They wait
-until their deadline, because the locks that they would leave behind cost more. So do the further parts of a call that
-was admitted (`resilience.admission`).
+Requests that end a transaction (commit, rollback) are not refused for lack of a slot. They wait until their deadline,
+because the locks that they would leave behind cost more. So do the further parts of a call that was admitted
+(`resilience.admission`). Heartbeats need no slot.
 
 A connection is requested only after the guard has admitted a request. So waiting requests hold no connections, and a
 failed connection counts against the address.
@@ -39,6 +39,7 @@ from pytikv.client.connections.rpcs import (
     KV_FLUSH,
     KV_PESSIMISTIC_LOCK,
     KV_PESSIMISTIC_ROLLBACK,
+    KV_PREWRITE,
     KV_RESOLVE_LOCK,
     KV_TXN_HEART_BEAT,
     NAME_OF_SLOT,
@@ -47,7 +48,7 @@ from pytikv.client.connections.rpcs import (
 )
 from pytikv.client.connections.side_channels import SideChannel
 from pytikv.client.connections.slots import Owner
-from pytikv.client.resilience.admission import Leftover, LockRequest, SideRequest, admitted_at
+from pytikv.client.resilience.admission import Leftover, LockRequest, PrimaryPrewrite, SideRequest, admitted_at
 from pytikv.client.resilience.guard import Guard, Guards
 from pytikv.errors import ConnectionFailed, Outcome, TikvError, WrongType
 from pytikv.observe.telemetry import CallRecord, current_record, status_of
@@ -58,9 +59,7 @@ from pytikv.wire.ways import split_way
 
 _STORE_SERVICE: Final = b"/tikvpb.Tikv/"
 _OLD_S: Final = 1.0
-_ENDING: Final = frozenset(
-    rpc.slot for rpc in (KV_COMMIT, KV_BATCH_ROLLBACK, KV_PESSIMISTIC_ROLLBACK, KV_TXN_HEART_BEAT)
-)
+_ENDING: Final = frozenset(rpc.slot for rpc in (KV_COMMIT, KV_BATCH_ROLLBACK, KV_PESSIMISTIC_ROLLBACK))
 # A call starts these in the background when the cached members, stores or safe point are old.
 _REFRESHES: Final = (
     b"/pdpb.PD/GetMembers",
@@ -75,9 +74,11 @@ _HOLDERS: Final[dict[object, type]] = {
     **dict.fromkeys((KV_PESSIMISTIC_LOCK.slot, KV_PESSIMISTIC_LOCK.path), LockRequest),
     **dict.fromkeys((KV_CHECK_TXN_STATUS.slot, KV_CHECK_TXN_STATUS.path), LockRequest),
 }
-_SIDE_HOLDERS: Final[dict[object, type]] = dict.fromkeys(
-    (KV_PESSIMISTIC_LOCK.slot, KV_PESSIMISTIC_LOCK.path), SideRequest
-)
+_SIDE_HOLDERS: Final[dict[object, type]] = {
+    **dict.fromkeys((KV_PESSIMISTIC_LOCK.slot, KV_PESSIMISTIC_LOCK.path), SideRequest),
+    **dict.fromkeys((KV_TXN_HEART_BEAT.slot, KV_TXN_HEART_BEAT.path), SideRequest),
+    **dict.fromkeys((KV_PREWRITE.slot, KV_PREWRITE.path), PrimaryPrewrite),
+}
 
 
 class MiddlewareChannel:
@@ -134,7 +135,8 @@ class MiddlewareChannel:
                     began, ticket = await self._queue(guard, holder, slot, began, deadline)
                 if (addresses := admitted_at()) is not None:
                     is_further_part = self.address in addresses
-                    addresses.add(self.address)
+                    if type(holder) is not PrimaryPrewrite or guard.is_probing:
+                        addresses.add(self.address)
             try:
                 channel = await self._channel(self._way, deadline)
                 if slot:
@@ -329,7 +331,7 @@ class DedicatedChannel(MiddlewareChannel):
 
 
 class MiddlewareSideChannel(MiddlewareChannel):
-    """A channel whose lock requests use a `SideChannel` and take no slot. The breaker still applies."""
+    """A channel over a `SideChannel`, whose requests take no slot. The breaker still applies."""
 
     __slots__ = ()
 

@@ -203,9 +203,9 @@ class SharedChannels:
         until = self._rt.now() + _DRAIN_S
         quiet = 0
         while quiet < _QUIET_TURNS and self._rt.now() < until:
-            is_busy = any(
-                channel.usable and channel.in_flight for state in self._addresses.values() for channel in state.channels
-            )
+            # This includes the side channels, where a commit may have its last running request.
+            channels = [one for state in self.connector.states() for one in self.connector.channels_of(state)]
+            is_busy = any(channel.usable and channel.in_flight for channel in channels)
             quiet = 0 if is_busy else quiet + 1
             await self._rt.sleep(0.01 if is_busy else 0)
 

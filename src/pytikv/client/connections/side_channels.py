@@ -1,8 +1,9 @@
-"""One connection to each store for lock waits, beside the pool and outside `max_connections`.
+"""One connection to each store beside the pool and outside `max_connections`, for requests that must not queue.
 
-All requests that `txn.writes.lock_places` sends this way share the connection, also in a blocking client. So a
-background task owns it, and each request runs as another background task. The connection is opened on first use and
-closed soon after its last request.
+These are lock waits (`txn.writes.lock_places`), heartbeats, and the primary's prewrite in a large commit.
+
+They all share the connection, also in a blocking client. So a background task owns it, and each request runs as another
+background task. The connection is opened on first use and closed soon after its last request.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from pytikv.rt.tracebacks import to_keep, to_raise
 from pytikv.wire.channel import ClientChannel, Metadata
 from pytikv.wire.errors import RpcError, Status
 
-_LINGER_S: Final = 1.0
+_LINGER_S: Final = 1.5  # longer than the period of a quick heartbeat
 _MARGIN_S: Final = 0.1
 
 _Send = Callable[[ClientChannel], Awaitable[bytes]]
@@ -80,7 +81,7 @@ class SideChannel:
         if self._tokens is not None:
             await self._tokens.ready(deadline)
         response: SharedFuture[bytes] = SharedFuture()
-        task = self._rt.spawn(settle_with(response, partial(self._send, send, deadline)), name="lock wait")
+        task = self._rt.spawn(settle_with(response, partial(self._send, send, deadline)), name="side request")
         try:
             # The margin lets the task report its own timeout, which says whether the request was sent.
             with ignore_timeout():
@@ -95,7 +96,7 @@ class SideChannel:
         connection, generation = self._connection, self._address.generation
         if connection is None or connection.has_ended or connection.generation != generation:
             connection = self._connection = _Connection(generation)
-            self._rt.spawn(self._keep_open(connection), name="connection for lock waits")
+            self._rt.spawn(self._keep_open(connection), name="side channel")
         connection.requests += 1
         try:
             return await send(await self._channel_of(connection, deadline))
@@ -116,11 +117,10 @@ class SideChannel:
 
     async def _keep_open(self, connection: _Connection) -> None:
         try:
-            channel = await self._connector.connect(self._address, self._rt.now() + self._connect_timeout_s)
+            channel = await self._connector.connect_uncounted(self._address, self._rt.now() + self._connect_timeout_s)
         except TikvError as error:
             connection.opened.set_result(to_keep(error))
             return
-        self._connector.slots.give_back(channel)
         connection.opened.set_result(channel)
         try:
             while connection.requests or self._rt.now() < channel.used_at + _LINGER_S:

@@ -67,7 +67,7 @@ class Call:
     """Runs before each attempt, with the store's id and the attempt's deadline. Returns serialized fields that are
     added to the request. If it raises RpcError or ConnectionFailed, the attempt has failed."""
     uses_side_channel: bool = False
-    """Whether the present request is a lock request that takes no connection or slot (`txn.writes.lock_places`)."""
+    """Whether the present request passes the queues of the pool's connections (`connections.side_channels`)."""
 
     @property
     def metadata(self) -> Metadata:

@@ -26,7 +26,7 @@ from typing import Any, Final
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
-from pytikv.client.connections.rpcs import RAW_COPROCESSOR, Kind, Rpc
+from pytikv.client.connections.rpcs import KV_TXN_HEART_BEAT, RAW_COPROCESSOR, Kind, Rpc
 from pytikv.client.connections.side_channels import SideChannel
 from pytikv.client.connections.slots import Owner
 from pytikv.client.regions.cache import CachedRegion, Route
@@ -423,6 +423,9 @@ class RequestSender(FailureHandler):
         if request.selector.has_other(choice.peer):
             self._stores.probe_soon(store.id)
             return False
+        # The check would wait behind the very writes that have made the store a suspect.
+        if request.rpc is KV_TXN_HEART_BEAT:
+            return True
         if not await self._stores.probe(store.id, deadline):
             call.backoffer.note(f"store {store.id} at {store.address} does not answer")
             return False

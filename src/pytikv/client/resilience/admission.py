@@ -3,6 +3,9 @@
 When one part has had a slot at a store, the other parts wait for theirs until the call's deadline. Otherwise a large
 call would be refused behind its own parts. Each store decides for itself, so a call still fails fast at a store that
 others overload. A call that finds only what earlier calls have left to the background is admitted too.
+
+Likewise, if one part is a probe of a half-open breaker, the other parts wait for the result of the probes. To refuse
+them would cancel the probes, and the breaker would never close.
 """
 
 from __future__ import annotations
@@ -37,7 +40,11 @@ class LockRequest:
 
 
 class SideRequest(LockRequest):
-    """Stands for a lock request on a side channel, which takes no slot (`txn.writes.lock_places`)."""
+    """Stands for a lock request or a heartbeat on a side channel, which takes no slot."""
+
+
+class PrimaryPrewrite(SideRequest):
+    """Stands for a prewrite on a side channel. It does not admit its call, so a full store still refuses the commit."""
 
 
 async def gather_parts(rt: Runtime, *parts: Coroutine[Any, Any, T]) -> list[T]:

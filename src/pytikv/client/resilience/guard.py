@@ -46,7 +46,14 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 
 from google.protobuf.message import DecodeError
 
-from pytikv.client.resilience.admission import Leftover, LockRequest, SideRequest, StillQueued, admitted_at
+from pytikv.client.resilience.admission import (
+    Leftover,
+    LockRequest,
+    PrimaryPrewrite,
+    SideRequest,
+    StillQueued,
+    admitted_at,
+)
 from pytikv.client.resilience.breaker import REFUSED, Breaker
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueFull, QueueTimeout
 from pytikv.client.resilience.limiter import Limiter
@@ -141,31 +148,52 @@ class Guard:
         kind = type(holder)
         if kind is LockRequest:
             return self._lock_slots
-        if kind is SideRequest:
+        if kind is SideRequest or kind is PrimaryPrewrite:
             return None
         return self._bulkhead
 
     def _admit_probe(self, breaker: Breaker, holder: object, now: float) -> int:
         """Admit a request while the breaker is not closed. A probe does not wait for a slot."""
+        is_further_part = self.address in (admitted_at() or ())
         with self._lock:
             ticket = breaker.admit(now)
             if ticket == REFUSED:
+                if is_further_part and breaker.state == "half_open":
+                    return _QUEUE
                 self._rejected["open"] += 1
                 raise self._refuse_open(breaker, now)
             bulkhead = self._slots_for(holder)
             if bulkhead is not None and not bulkhead.try_enter(holder):
                 breaker.on_unknown(ticket)
+                if is_further_part:
+                    return _QUEUE
                 raise self._refuse("queue_full", f"all {bulkhead.limit} concurrent requests are in use")
         return ticket
 
     async def queue(self, holder: object, deadline: float, *, is_patient: bool = False) -> int:
-        """Wait for a slot after `admit` returned -1, and return the ticket. Raises Refused.
+        """Wait for a slot, or for the probes, after `admit` returned -1, and return the ticket. Raises Refused.
 
         `is_patient`: the request completes other work, as a commit does. It is not refused, and nor are the parts of an
         admitted call. Instead they get StillQueued after half of their attempt's time, and begin another attempt.
         """
-        bulkhead, now = self._slots_for(holder), self._rt.now()
-        assert bulkhead is not None
+        breaker, bulkhead = self._breaker, self._slots_for(holder)
+        halfway = (self._rt.now() + deadline) / 2
+        while True:
+            if bulkhead is not None and not self.is_probing:
+                await self._wait_for_slot(bulkhead, holder, deadline, is_patient)
+                if not self.is_probing:
+                    return breaker.epoch if breaker is not None else 0
+                bulkhead.leave(holder)
+            ticket = self.admit(holder, self._rt.now())
+            if ticket != _QUEUE:
+                return ticket
+            # Probes are rare and take one round trip, so nothing reports their end.
+            await self._rt.sleep(_SHORTEST_WAIT_S)
+            if self._rt.now() >= halfway:
+                raise StillQueued(f"{self.address}: the circuit breaker is still testing the address")
+
+    async def _wait_for_slot(self, bulkhead: Bulkhead, holder: object, deadline: float, is_patient: bool) -> None:
+        now = self._rt.now()
         addresses = admitted_at()
         if addresses is None:
             addresses = set()
@@ -186,11 +214,6 @@ class Guard:
             if is_patient or self.address in addresses:
                 raise StillQueued(f"{self.address}: {text}") from None
             raise self._refuse("queue_timeout", text) from None
-        breaker = self._breaker
-        if breaker is None or breaker.state == "closed":
-            return breaker.epoch if breaker is not None else 0
-        bulkhead.leave(holder)
-        return self._admit_probe(breaker, holder, self._rt.now())
 
     def _refuse(self, reason: str, text: str) -> Refused:
         self._rejected[reason] += 1

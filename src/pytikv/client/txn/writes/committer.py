@@ -266,6 +266,7 @@ class Committer:
                 self.beat.quicken(now)
         elif terms.has_quick_beat or self.plan.size > HEARTBEAT_BYTES or self.check is not None:
             self.prewrite.on_primary = partial(self._begin_beat, now)
+            self.prewrite.is_primary_urgent = terms.has_quick_beat and self.plan.size > BASE_TTL_BYTES
 
     def _begin_beat(self, ttl_set_s: float) -> None:
         """Start a heartbeat when the primary has been prewritten, because the other writes may take long."""

@@ -6,6 +6,7 @@ is the transaction's age plus `MANAGED_TTL_MS`. The age is measured in PD's time
 A commit that holds up readers changes to a shorter period (`Beat.quicken`, `locks.quick_beat`).
 
 No heartbeat waits for another heartbeat or for background jobs, so a silent region costs no other transaction its lock.
+Heartbeats use the side channel, because on a slow link the pool's connections may have many seconds of writes queued.
 
 A heartbeat ends with its transaction (`end`), when the store no longer knows the lock, after `_MAX_FAILURES` failures
 in a row, or after an hour (of a pipelined transaction: a day). Then the locks expire, and `failure` says why.
@@ -173,6 +174,7 @@ class Heartbeats:
     async def _send(self, beat: Beat) -> None:
         backend = self._backend
         call = backend.call(backend.rt.now() + _CALL_S)
+        call.uses_side_channel = True
         since_s = backend.rt.now() - beat.begun_s
         if since_s > (_MAX_PIPELINED_S if beat.is_pipelined else _MAX_S):
             text = (

@@ -8,6 +8,10 @@ once, because it would conflict anyway. It does not wait for a pessimistic lock 
 *Fallback.* A store that cannot commit before `max_commit_ts` returns the timestamp 0. Then the whole transaction
 changes to 2PC, and later requests no longer ask for async commit or 1PC.
 
+*A slow link.* Locks that promise a quick heartbeat last 3 s, and the heartbeat can start only when the primary key is
+locked. So a large commit sends the primary's batch on the side channel, past all queued writes. If that batch is itself
+large, the locks instead begin with the TTL that the size of the commit gives.
+
 *After a failure.* With 1PC and async commit, the transaction is committed when the last mutation has been prewritten,
 even if the response is lost. `may_be_committed` says whether that is possible. It is not possible if a store refused a
 batch, if a batch was never sent, or after a fallback. Only then may the locks be rolled back.
@@ -35,13 +39,16 @@ from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.locks.decisions import group_locks, longest_pause_s
+from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.writes.plan import (
+    BASE_TTL_BYTES,
     UNKNOWN_TXN_SIZE,
     Mutation,
     Plan,
     Terms,
     has_key,
+    lock_ttl_ms,
     mutation_key,
     prewrite_request,
     sizes,
@@ -97,6 +104,8 @@ class Prewrite:
     """Whether there are several requests, so that one may have left locks while another is refused."""
     on_divided: Callable[[], None] | None = None
     """Called once, when `is_divided` becomes true and before these requests are sent."""
+    is_primary_urgent: bool = False
+    """Whether the locks would expire if the primary's batch waited behind other writes."""
 
     @property
     def may_be_committed(self) -> bool:
@@ -134,7 +143,16 @@ class Prewrite:
             self.is_divided = True
             if self.on_divided is not None:
                 self.on_divided()
+        if self.is_primary_urgent:
+            self._allow_for_large_primary([each.mutations for _, each in parts])
         return parts
+
+    def _allow_for_large_primary(self, requests: Sequence[Sequence[Mutation]]) -> None:
+        """Lengthen the TTL if the primary's batch is so large that it would hold up the side channel."""
+        for batch in requests:
+            if has_key(batch, self.terms.primary) and sum(map(write_size, batch)) >= BASE_TTL_BYTES:
+                self.terms.lock_ttl_ms += lock_ttl_ms(self.plan.size, 0) - BASE_TTL_MS
+                self.is_primary_urgent = False
 
     async def _send(self, region: Any, part: _Part, call: Call) -> None:
         batch = part.mutations
@@ -145,9 +163,11 @@ class Prewrite:
             while True:
                 request = prewrite_request(self.terms, batch, part.txn_size)
                 is_answered, lost = False, call.lost
+                call.uses_side_channel = self.is_primary_urgent and has_key(batch, self.terms.primary)
                 try:
                     response = await self.backend.send(KV_PREWRITE, region, request, call, self.context)
                 finally:
+                    call.uses_side_channel = False
                     part.was_lost |= call.lost > lost
                 is_answered = True
                 if not response.errors:
