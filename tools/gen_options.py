@@ -38,7 +38,7 @@ from typing import Any, TypedDict
 from pytikv.calls.interceptors import Interceptor
 from pytikv.rt.tls import TLS
 from pytikv.settings import policies
-from pytikv.settings.client_config import DefaultIsolation, Priority, ReplicaRead
+from pytikv.settings.client_config import DefaultDiskFull, DefaultIsolation, Priority, ReplicaRead
 
 LabelsLike = Mapping[str, str] | Sequence[tuple[str, str]]
 

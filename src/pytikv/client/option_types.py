@@ -10,7 +10,7 @@ from typing import Any, TypedDict
 from pytikv.calls.interceptors import Interceptor
 from pytikv.rt.tls import TLS
 from pytikv.settings import policies
-from pytikv.settings.client_config import DefaultIsolation, Priority, ReplicaRead
+from pytikv.settings.client_config import DefaultDiskFull, DefaultIsolation, Priority, ReplicaRead
 
 LabelsLike = Mapping[str, str] | Sequence[tuple[str, str]]
 
@@ -28,6 +28,7 @@ class ViewOptions(TypedDict, total=False):
     sync: bool | None
     isolation: DefaultIsolation | None
     strict: bool | None
+    disk_full: DefaultDiskFull | None
 
 
 class RawViewOptions(ViewOptions, total=False):
@@ -94,3 +95,4 @@ class ConnectOptions(TypedDict, total=False):
     addresses: Mapping[str, str] | Sequence[tuple[str, str]] | str
     isolation: DefaultIsolation
     strict: bool
+    disk_full: DefaultDiskFull

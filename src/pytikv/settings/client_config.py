@@ -32,6 +32,7 @@ from pytikv.settings.strictness import IMPLIED_OPTIONS, implied_options
 
 ReplicaRead = Literal["leader", "follower", "mixed", "prefer_leader", "closest", "learner"]
 Priority = Literal["low", "normal", "high"]
+DefaultDiskFull = Literal["not_allowed", "almost_full"]
 DefaultIsolation = Literal["SI", "serializable"]
 
 _TLS_PATHS: Final = ("ca", "cert", "key")
@@ -142,7 +143,7 @@ class ClientConfig(_RemembersGiven):
     further calls wait for a free connection. If the client's permanent streams to PD occupy all connections, the client
     opens one connection more than this number. Each watch has its own connection to each store, in addition to this
     number. Calls that are waiting for a lock occupy at most half of the connections. Any further calls that wait for a
-    lock share one additional connection to each store."""
+    lock share one additional connection to each store, which also keeps the locks of long transactions alive."""
 
     idle_timeout: float = field(default=60.0, metadata=kinds.kind(kinds.seconds()))
     """Seconds after which an unused connection is closed."""
@@ -313,6 +314,12 @@ class ClientConfig(_RemembersGiven):
     """Whether the client raises an error in cases where a client that is not strict gives a warning and may go on with
     wrong data. Recommended for new programs. It implies `isolation="serializable"`, `atomic=True` and
     `retry_lost_writes=False`, unless you set these options yourself."""
+
+    disk_full: DefaultDiskFull = field(
+        default="not_allowed", metadata=kinds.kind(kinds.choice("not_allowed", "almost_full"), view="all")
+    )
+    """Whether stores accept the client's transactions when their disks are almost full. Use `almost_full` only to
+    delete data, because such writes use up the space that TiKV has reserved for itself."""
 
     def __repr__(self) -> str:
         """Show the options that differ from their defaults. A function may hold a secret, so only its name is shown."""

@@ -106,7 +106,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, request_source, resource_group,
-        resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, strict.
+        resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, strict, disk_full.
 
         `service_class` is an alternative to `timeout`. Raises ConfigError.
         """

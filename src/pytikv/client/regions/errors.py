@@ -145,5 +145,6 @@ def _text(kind: str, error: errorpb.Error) -> str:
         found = error.store_not_match
         return f"store {found.actual_store_id} answered for store {found.request_store_id}"
     if kind == "disk_full":
-        return f"disk full on stores {list(error.disk_full.store_id)}"
+        advice = "to delete data from an almost full disk, set the option disk_full=almost_full"
+        return f"disk full on stores {list(error.disk_full.store_id)} ({advice})"
     return kind.replace("_", " ").lower() if kind.islower() else f"region error {kind}"

@@ -82,6 +82,8 @@ class ContextMaker:
         )
         if codec.api_version == 2 and config.keyspace:
             context.keyspace_name = config.keyspace
+        if config.disk_full == "almost_full":
+            context.disk_full_opt = kvrpcpb.AllowedOnAlmostFull
         if config.resource_group:
             context.resource_control_context.resource_group_name = config.resource_group
         return context.SerializeToString()

@@ -101,7 +101,7 @@ class AsyncTransactionClient(AsyncAdministration):
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
-        batch_concurrency, sync, isolation, strict.
+        batch_concurrency, sync, isolation, strict, disk_full.
 
         `service_class` is an alternative to `timeout`. Raises ConfigError.
         """

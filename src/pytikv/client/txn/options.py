@@ -301,7 +301,8 @@ class TxnOptions:
     AssertionFailed."""
 
     disk_full: DiskFull = field(default="not_allowed", metadata=_kind(_choice(*_DISK_FULL)))
-    """Whether a store should accept the writes even if its disk is almost full or already full."""
+    """Whether a store should accept the writes even if its disk is almost full. With `not_allowed`, the client's
+    option of this name decides. TiKV refuses all writes on a disk that is already full, even with `already_full`."""
 
     txn_source: int = field(default=0, metadata=_kind(_count(0, _MAX_U64)))
     """A number that is stored with the writes, so that readers of the change log can tell where the writes came from.

@@ -17,7 +17,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from pytikv._moved import pickled_in
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
@@ -86,6 +86,8 @@ class BulkChange(Generic[R]):
 
     async def run(self, db: AsyncTransactionClient, batch: int, on_progress: OnProgress | None) -> Progress:
         """Change all rows, in transactions of up to `batch` rows."""
+        if self._changes is None:
+            db = for_deleting(db)
 
         def report(tally: Tally) -> None:
             if on_progress is not None:

@@ -21,7 +21,7 @@ from pytikv.calls.current import forget_ambient
 from pytikv.client.arguments import check_seconds
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
+from pytikv.client.txn.for_tables.access import backend_of, core_of, for_deleting, runtime_of
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError, WrongType
 from pytikv.model.changes.deployment import checked_tables
 from pytikv.model.patterns.lease import Lease, LeaseLost
@@ -130,7 +130,7 @@ class Sweeper:
         with ignore_timeout(), contextlib.suppress(TikvError):
             for lease in leases:
                 if lease.token:
-                    await self._rt.with_deadline(lease.release(self._db), deadline)
+                    await self._rt.with_deadline(lease.release(for_deleting(self._db)), deadline)
 
     async def _run(self, table: Table[Any]) -> None:
         forget_ambient()
@@ -161,9 +161,9 @@ class Sweeper:
             await self._rt.sleep(_POLL_S)
             if self._rt.now() - renewed > _RENEW_S:
                 renewed = self._rt.now()
-                await lease.renew(self._db)
+                await lease.renew(for_deleting(self._db))
 
-        if await lease.acquire(self._db):
+        if await lease.acquire(for_deleting(self._db)):
             sweep = Sweep(self._db, table.rows, self._pace, None)
             sweep.pause = pause
             progress = await sweep.run()

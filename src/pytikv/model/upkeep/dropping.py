@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import for_deleting
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.stored import forget_jobs
 from pytikv.model.catalog import link_refusals
@@ -41,7 +42,7 @@ async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: O
     Raises SchemaError if rows of another table refer to it, or if a program uses it meanwhile. The sequence of its ids
     stays, since others may share it.
     """
-    return await _Drop(db, rows, Pace(), on_progress).run()
+    return await _Drop(for_deleting(db), rows, Pace(), on_progress).run()
 
 
 def _live_indexes(row: CatalogRow) -> dict[str, str]:

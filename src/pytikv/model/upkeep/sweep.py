@@ -26,7 +26,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, write_all
+from pytikv.client.txn.for_tables.access import Reader, for_deleting, write_all
 from pytikv.client.txn.reads.restores import last_restore
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -111,9 +111,9 @@ class Sweep(TableJob):
         on_progress: OnProgress | None,
         unattended: Unattended | None = None,
     ) -> None:
-        super().__init__(db, rows, pace, on_progress)
+        super().__init__(for_deleting(db), rows, pace, on_progress)
         self._name = expiry_index(rows)
-        self._steps = Steps(db, pace.batch)
+        self._steps = Steps(self._db, pace.batch)
         self._guard = SweepGuard(rows, allows_new=unattended is None)
         self._unattended = unattended
         self._is_guarded = unattended is not None or self._backend.config.strict

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.arguments import check_name
 from pytikv.model.catalog.duties import IndexStatus
@@ -245,7 +245,9 @@ class TableUpkeep(Generic[R]):
         from pytikv.model.upkeep.truncating import Truncation
 
         pace = Pace(batch)
-        return self._run_job("truncate", db, lambda core: Truncation(core, self.rows, pace, on_progress).run())
+        return self._run_job(
+            "truncate", db, lambda core: Truncation(for_deleting(core), self.rows, pace, on_progress).run()
+        )
 
     @overload  # generated
     def sweep(
@@ -289,7 +291,14 @@ class TableUpkeep(Generic[R]):
         On a cluster it first waits about 4 s, until all programs have stopped using the index. Raises InvalidArgument
         if this table still declares the index, and SchemaError if a stored reference needs it.
         """
-        return self._maintain("drop_index", db, Pace(batch), on_progress, lambda job: job.drop_index(name))
+        from pytikv.model.upkeep.maintenance import Maintenance
+
+        pace = Pace(batch)
+        return self._run_job(
+            "drop_index",
+            db,
+            lambda core: Maintenance(for_deleting(core), self.rows, pace, on_progress).drop_index(name),
+        )
 
     @overload  # generated
     def index_states(self, db: TransactionClient) -> dict[str, str]: ...

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from pytikv.codec.envelope import EnvelopeError, read_varint
 from pytikv.proto import errorpb_pb2 as errorpb
@@ -27,10 +27,16 @@ from pytikv.server.services.results import Durable, Result, Unfinished
 from pytikv.server.services.txn import DETAILS
 from pytikv.server.storage.api_version import ApiVersion
 
-_NEED_SPACE: Final = frozenset(
-    ("RawPut", "RawBatchPut", "RawCompareAndSwap", "KvPrewrite", "KvFlush", "KvPessimisticLock")
-)
-"""Requests that fail if the disk is full. Those that free space or end transactions still work, as in TiKV."""
+_NEED_SPACE: Final[dict[str, Any]] = {
+    "RawPut": kvrpcpb.RawPutRequest,
+    "RawBatchPut": kvrpcpb.RawBatchPutRequest,
+    "RawCompareAndSwap": kvrpcpb.RawCASRequest,
+    "KvPrewrite": kvrpcpb.PrewriteRequest,
+    "KvFlush": kvrpcpb.FlushRequest,
+    "KvPessimisticLock": kvrpcpb.PessimisticLockRequest,
+}
+"""Requests that fail if the disk is almost full. Those that free space or end transactions still work, as in TiKV.
+TiKV refuses raw writes only later, when the disk is full, but tests of raw clients need this fault too."""
 _RAW_VERSIONS: Final = frozenset(("RawPut", "RawBatchPut", "RawCompareAndSwap", "RawDelete", "RawBatchDelete"))
 """Requests that write a version with a timestamp in API v2."""
 _LOCAL: Final = frozenset(("UnsafeDestroyRange", "GetHealthFeedback"))
@@ -96,7 +102,7 @@ class ClusterService:
 
     def decide(self, peer: Peer, serving: Serving, rpc: str, data: bytes, arrived: float) -> bytes | Durable | Long:
         """Execute a request on the `Serving` of its region."""
-        if self._faults.is_disk_full and rpc in _NEED_SPACE:
+        if self._faults.is_disk_full and rpc in _NEED_SPACE and not _may_use_reserve(rpc, data):
             return self.refused(rpc, refusals.disk_full(self._raft.store_id))
         service = serving.service
         service.clock.arrived = arrived
@@ -131,6 +137,17 @@ class ClusterService:
     def refused(self, rpc: str, error: errorpb.Error) -> bytes:
         """Return the response for a region error. It is open, see `services.exec_details`."""
         return region_error_body(error) + DETAILS.get(rpc, b"")
+
+
+def _may_use_reserve(rpc: str, data: bytes) -> bool:
+    """Return whether a request asks to be accepted on an almost full disk.
+
+    Source: TiKV src/storage/txn/scheduler.rs, and commands/prewrite.rs, the only command that passes on every option.
+    """
+    option = decode(_NEED_SPACE[rpc], data).context.disk_full_opt
+    if rpc == "KvPrewrite":
+        return bool(option != kvrpcpb.NotAllowedOnFull)
+    return bool(option == kvrpcpb.AllowedOnAlmostFull)
 
 
 def _region_id(data: bytes) -> int:

@@ -145,7 +145,7 @@ def _delete_range(url: str, start: bytes, end: bytes, options: dict[str, Any]) -
     deleted = 0
     with transaction_client(url, reads=True) as client:
         try:
-            while keys := client.run(delete_first, start, end, **options):
+            while keys := client.run(delete_first, start, end, disk_full="almost_full", **options):
                 deleted += len(keys)
                 start = keys[-1] + b"\0"
         except TikvError as error:

@@ -248,7 +248,8 @@ def stores(found: Sequence[ev.StoreState]) -> list[Finding]:
 _LEAVING: Final = "its data is being moved away; if that is not intended, cancel it in PD"
 _DISK: Final = (
     "add stores, or delete data and run `pytikv gc`; `pytikv table ls --sizes` shows the large tables."
-    " TiKV refuses writes when its disk is almost full"
+    " TiKV refuses writes when its disk is almost full, but `pytikv table truncate`, `drop` and `sweep` still work."
+    " For other deletes, add disk_full=almost_full to the URL"
 )
 
 

@@ -90,6 +90,11 @@ def backend_of(one: AsyncTransactionClient | Reader) -> TxnBackend:
     return one._backend
 
 
+def for_deleting(db: AsyncTransactionClient) -> AsyncTransactionClient:
+    """Return a view for a job that frees space. Stores accept its transactions when their disks are almost full."""
+    return db.with_options(disk_full="almost_full")
+
+
 def is_strict(one: object) -> bool:
     """Return whether this is a strict client, or a transaction or snapshot of one. See `settings.strictness`."""
     if isinstance(one, (TransactionClient, Transaction, Snapshot)):

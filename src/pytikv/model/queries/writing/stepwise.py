@@ -21,7 +21,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.pages import Paging
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, backend_of, note_scanned, snapshot_at
+from pytikv.client.txn.for_tables.access import Reader, backend_of, for_deleting, note_scanned, snapshot_at
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
@@ -96,6 +96,8 @@ class StepwiseChange(Generic[R]):
         """Change all rows. With a `name`, the job is stored, and continues an interrupted job of that name."""
         if self._has_relations:
             pace = dataclasses.replace(pace, isolation="serializable")
+        if self._function is None:
+            db = for_deleting(db)
         walk = Walk(db, pace, on_progress, place=self._rows.schema.place, read=self._read)
         if name is not None:
             return await self._run_named(db, walk, name, once)

@@ -1,0 +1,74 @@
+"""Stores with almost full disks refuse transactions, except those of the jobs that delete data."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from datetime import UTC, datetime
+
+import pytest
+
+import pytikv
+from pytikv.model import Table
+from pytikv.model.upkeep.dropping import drop_table
+from pytikv.server.raftstore.transport import Faults
+from tests.support.served_stores import run
+
+
+@dataclasses.dataclass
+class Event:
+    id: int
+    kind: int
+    until: datetime | None
+
+
+EVENTS = [Event(at, at % 2, datetime(2020, 1, 1, tzinfo=UTC) if at < 3 else None) for at in range(10)]
+JOBS = {
+    "truncate": (0, lambda table, db: table.truncate(db)),
+    "sweep": (7, lambda table, db: table.sweep(db)),
+    "steps": (8, lambda table, db: table.select(table.c.id > 7).delete_in_steps(db)),
+    "named": (8, lambda table, db: table.select(table.c.id > 7).delete_in_steps(db, name="tidy")),
+    "where": (8, lambda table, db: table.delete_where(db, table.c.id > 7)),
+    "index": (10, lambda table, db: table.drop_index(db, "gone")),
+    "drop": (0, lambda table, db: drop_table(db, table.rows)),
+}
+
+
+def fill_disks(monkeypatch):
+    monkeypatch.setattr(Faults, "is_disk_full", property(lambda _: True))
+
+
+@pytest.mark.long
+def test_jobs_delete_from_almost_full_disks(tmp_path, monkeypatch):
+    tables = {name: Table(f"full-{name}", Event, key="id", index=["kind"], expires="until") for name in JOBS}
+
+    async def test(cluster):
+        async with pytikv.AsyncTransactionClient.connect(cluster.url, strict=True) as db:
+            for table in tables.values():
+                await table.put_many(db, EVENTS)
+            fill_disks(monkeypatch)
+            await asyncio.gather(*(job(tables[name], db) for name, (_, job) in JOBS.items()))
+            for name, (left, _) in JOBS.items():
+                rows = tables[name].rows.layout.everything()[0]
+                assert len([pair async for pair in db.snapshot().scan(*rows)]) == left, name
+            await db.gc()
+
+    run(test, tmp_path)
+
+
+@pytest.mark.long
+def test_other_transactions_need_the_option(tmp_path, monkeypatch):
+    async def write(txn):
+        await txn.put(b"k", b"v")
+
+    async def test(cluster):
+        async with pytikv.AsyncTransactionClient.connect(f"{cluster.url}?disk_full=almost_full") as db:
+            fill_disks(monkeypatch)
+            plain = db.with_options(disk_full="not_allowed")
+            for pessimistic in (False, True):
+                await db.run(write, pessimistic=pessimistic)
+                await plain.run(write, pessimistic=pessimistic, disk_full="almost_full")
+                with pytest.raises(pytikv.TikvError, match="disk_full=almost_full"), pytikv.deadline(1.5):
+                    await plain.run(write, pessimistic=pessimistic, attempts=1)
+
+    run(test, tmp_path)
