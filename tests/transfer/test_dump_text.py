@@ -86,10 +86,8 @@ def test_a_file_that_may_be_a_dump_names_the_option(tmp_path, cell, null):
     assert (same, "line 2" in note, "format='dump'" in note) == (text, True, True)
 
 
-@pytest.mark.parametrize("options", [{"delimiter": ";"}, {"null": "NA"}])
-def test_a_dump_has_no_other_separator_or_null(tmp_path, options):
-    with pytest.raises(InvalidArgument, match="a dump has tabs"):
-        read(tmp_path / "x.tsv", "a\tb\n", is_dump=True, **options)
+def test_a_dump_may_have_another_separator_and_null(tmp_path):
+    assert read(tmp_path / "x.txt", "a\\;b;NA;\n", ";", null="NA", is_dump=True) == ('"a;b";NA;""\n', [])
 
 
 def test_the_separator_decides_for_csv_if_there_are_signs_of_both(tmp_path):

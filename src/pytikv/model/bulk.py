@@ -100,6 +100,7 @@ def load(
     delimiter: str | None = None,
     columns: tuple[str, ...] | None = None,
     null: str | None = None,
+    escapes: str | None = None,
     encoding: str | None = None,
     decimal: str | None = None,
     date_format: str | None = None,
@@ -128,6 +129,7 @@ def load(
     delimiter: str | None = None,
     columns: tuple[str, ...] | None = None,
     null: str | None = None,
+    escapes: str | None = None,
     encoding: str | None = None,
     decimal: str | None = None,
     date_format: str | None = None,
@@ -155,6 +157,7 @@ def load(
     delimiter: str | None = None,
     columns: tuple[str, ...] | None = None,
     null: str | None = None,
+    escapes: str | None = None,
     encoding: str | None = None,
     decimal: str | None = None,
     date_format: str | None = None,
@@ -183,9 +186,10 @@ def load(
             `.jsonl`, these also as `.gz` or `.zip`; `-` is standard input.
         format: "csv", "jsonl", "parquet", "xlsx", "xlsb", "xls", "ods", or "dump", the text format of PostgreSQL's
             `COPY` and MySQL's `INTO OUTFILE`. None: by the file's name and content.
-        delimiter: Separator in CSV. None: detected.
+        delimiter: Separator in CSV or a dump. None: detected, or a tab for "dump".
         columns: Names of the columns, for CSV or a sheet without a header.
         null: The only text that means None in CSV; "" is the empty cell. None: an empty cell, `NULL` or `\\N`.
+        escapes: "backslash" if a backslash begins an escape, as in MySQL's CSV, or "none". None: detected.
         encoding: Character encoding. None: UTF-8, UTF-16 or Windows-1252, whichever the file has.
         decimal: Decimal mark, `.` or `,`. None: detected per column.
         date_format: `DD/MM/YYYY` or `MM/DD/YYYY`. None: detected per column.
@@ -213,7 +217,7 @@ def load(
         ConfigError: The format needs an extra that is not installed.
         OSError: The file cannot be read.
     """
-    reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet)
+    reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet, escapes)
     options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency)
     return _load(db, table, rows, reading, options, _Course(checkpoint, split, on_progress, executor, rate))
 

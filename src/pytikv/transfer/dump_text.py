@@ -1,168 +1,172 @@
-r"""Read the text format of database dumps as CSV: tabs between cells, `\N` for null, and backslashes as in C.
+r"""Convert the dumps of databases to plain CSV. `dialects` decides which files are dumps.
 
-PostgreSQL's `COPY ... TO` and MySQL's `SELECT ... INTO OUTFILE` write it by default. In this format quotes are ordinary
-characters, and an empty cell is an empty text. The user can name the format. Otherwise one bare `\N` identifies it,
-unless the file has a quoted header or other backslashes. If it also has quoted cells, the user must decide.
-Without `\N`, a dump does not differ from CSV with backslashes in its texts, so they are kept and the user is told.
+PostgreSQL's `COPY ... TO` and MySQL's `SELECT ... INTO OUTFILE` write tabs between cells, `\N` for null, and
+backslashes as in C. Quotes are ordinary characters, and an empty cell is an empty text. Each of these can be changed.
 
-Source: PostgreSQL's documentation of COPY, "Text Format".
+Source: PostgreSQL's documentation of COPY, "Text Format", and the files that PostgreSQL and MariaDB write.
 """
 
 from __future__ import annotations
 
-import contextlib
-import csv
 import dataclasses
+import itertools
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.csv_rows import Note, allow_large_cells
+from pytikv.transfer.csv_rows import Note, null_texts
+from pytikv.transfer.dialects import DUMP, Dialect, Given, choose_dialect, doubt_about
+from pytikv.transfer.dump_signs import IN_QUOTES, NULL, SAMPLE_LINES, Signs, guess_delimiter, signs_of
+from pytikv.transfer.lines import MAX_ROW_CHARS, first_lines, too_long
 from pytikv.transfer.opening import Source
 
-_NULL: Final = re.compile(r"(?:^|\t)\\N(?=[\t\r\n]|$)")
-_END: Final = re.compile(r"\\\.[\r\n]*")
-"""The line with which pg_dump ends the rows of a table."""
-_QUOTED: Final = re.compile(r'(?:^|\t)"[^\t]*"(?=[\t\r\n]|$)')
-_ALL_QUOTED: Final = re.compile(r'"[^\t]*"(?:\t"[^\t]*")+\s*')
-_PAIR: Final = re.compile(r"\\(.?)", re.DOTALL)
+_PAIR: Final = re.compile(r"\\(.)", re.DOTALL)
+_QUOTED_PAIR: Final = re.compile(r'[\\"](.)', re.DOTALL)
 _ESCAPES: Final = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "0": "\0"}
-_ESCAPED: Final = frozenset((*_ESCAPES, "\\", "N", "\t", "\r", "\n"))
-_CELL: Final = re.compile(r"\t([^\t\\]*(?:\\.[^\t\\]*)*)(\\?)", re.DOTALL)
-"""A cell with the tab before it. The last one of a file may end in a lone backslash."""
-_UNCLEAR: Final = re.compile(r'"|\\(?!N[\t\r\n])|(?:^|\t)(?:NULL)?(?:[\t\r\n]|$)')
-"""Marks lines that CSV would read differently."""
-_DOUBT: Final = "line {} is read as CSV, without unescaping: if this is the text dump of a database, pass format='dump'"
 
 
 def read_dump(
     source: Source, note: Note, delimiter: str | None = None, *, null: str | None = None, is_dump: bool = False
 ) -> Source:
-    """Convert a dump to CSV with tabs and set its `null`. Other text stays. `note` receives remarks for the user.
+    """Like `as_plain_csv`, for a file with a header and detected escapes."""
+    return as_plain_csv(source, Given("dump" if is_dump else None, delimiter, None, null), note)
 
-    `delimiter`, `null` and `is_dump` are the user's options. Only `is_dump` makes standard input a dump, because it
-    cannot be read twice. Raises InvalidArgument if the options conflict, or if the user must decide.
-    """
-    if delimiter not in (None, "\t") or null not in (None, r"\N"):
-        if is_dump:
-            raise InvalidArgument(r"a dump has tabs between cells and \N for null: name no other delimiter or null")
+
+def as_plain_csv(source: Source, given: Given, note: Note) -> Source:
+    """Convert a dump to CSV. Other text stays. Raises InvalidArgument if the user must decide."""
+    if source.again is not None or given.is_complete:
+        return converted(source, dialect_of(source, given, note), given)
+    # A stream cannot be read twice, so only the options make it a dump.
+    if given.escapes is None:
+        return dataclasses.replace(source, convert=lambda lines: _watched(lines, given, note))
+    quotes = given.delimiter != "\t" or given.format == "csv"
+    return converted(source, Dialect(given.delimiter or ",", quotes, True, given.null), given)
+
+
+def dialect_of(source: Source, given: Given, note: Note) -> Dialect | None:
+    """Return the dialect of one file, or None for plain CSV. Raises InvalidArgument if the user must decide."""
+    return choose_dialect([] if given.is_complete else [signs_of(source, given.delimiter)], given, note)
+
+
+def converted(source: Source, dialect: Dialect | None, given: Given) -> Source:
+    """Return a source whose lines are plain CSV."""
+    if dialect is None and given.escapes != "none":
         return source
-    if is_dump:
-        return _converted(source)
-    if source.again is None:
-        return dataclasses.replace(source, convert=lambda lines: _watched(lines, note, null))
-    return _detected(source, note, delimiter, null)
-
-
-def _detected(source: Source, note: Note, delimiter: str | None, null: str | None) -> Source:
-    assert source.again is not None
-    with contextlib.closing(source.again()) as again:
-        has_null, quoted, doubtful = _look_at(again.lines(), null)
-    if has_null:
-        with contextlib.closing(source.again()) as again:
-            has_null = _has_null_cell(again.lines())
-    if has_null and quoted:
-        both = rf"the file has \N, like the text dump of a database, but line {quoted} has a cell in quotes, like CSV"
-        if delimiter is None:
-            raise InvalidArgument(f"{both}: pass delimiter='tab' if it is CSV, or else pass format='dump'")
-        note(f"{both}: it is read as CSV; if it is a dump, pass format='dump'")
-    elif has_null:
-        note(r"the file is read as the text dump of a database: \N is null, and \t, \n and \\ are unescaped")
-        return _converted(source)
-    elif doubtful:
-        note(_DOUBT.format(doubtful))
-    return source
-
-
-def _converted(source: Source) -> Source:
     reopen = source.again
-    again = None if reopen is None else lambda: _converted(reopen())
-    return dataclasses.replace(source, convert=csv_lines, again=again, may_escape_quotes=False, null=r"\N")
+    again = None if reopen is None else lambda: converted(reopen(), dialect, given)
+    plain = dataclasses.replace(source, again=again, may_escape_quotes=False)
+    if dialect is not None:
+        plain.convert = lambda lines: csv_lines(lines, dialect)
+        plain.delimiter, plain.null = dialect.delimiter, dialect.null
+        plain.is_null_assumed = dialect.is_null_assumed
+    return plain
 
 
-def _look_at(lines: Iterable[str], null: str | None) -> tuple[bool, int, int]:
-    """Return whether a dump's null occurs, the first line with a quoted cell, and the first doubtful one."""
-    has_null, quoted, doubtful = False, 0, 0
-    for number, line in enumerate(lines, 1):
-        if number == 1 and not _may_begin_dump(line):
-            return False, 0, 0
-        if not quoted and '"' in line and _QUOTED.search(line):
-            quoted = number
-        if not doubtful and _is_doubtful(line, null):
-            doubtful = number
-        if "\\" not in line or _END.fullmatch(line):
-            continue
-        if not _ESCAPED.issuperset(_PAIR.findall(line)):
-            return False, 0, 0
-        has_null = has_null or _NULL.search(line) is not None
-    return has_null, quoted, doubtful
-
-
-def _may_begin_dump(line: str) -> bool:
-    return "\t" in line and not _ALL_QUOTED.fullmatch(line)
-
-
-def _is_doubtful(line: str, null: str | None) -> bool:
-    """Tell whether a line is worth a remark. Quoted cells are usual in CSV, unless the user expects a dump's null."""
-    if null and '"' in line and _QUOTED.search(line):
-        return True
-    return "\\" in line and "\\" in _QUOTED.sub("", line)
-
-
-def _has_null_cell(lines: Iterable[str]) -> bool:
-    """Tell whether a whole cell is null if the text is read as CSV. Invalid CSV counts as having one."""
-    allow_large_cells()
-    try:
-        return any(r"\N" in cells for cells in csv.reader(lines, delimiter="\t", strict=True))
-    except csv.Error:
-        return True
-
-
-def _watched(lines: Iterator[str], note: Note, null: str | None) -> Iterator[str]:
+def _watched(lines: Iterator[str], given: Given, note: Note) -> Iterator[str]:
     """Yield the lines of a stream, and report the first doubtful one."""
-    is_watching = False
-    for number, line in enumerate(lines, 1):
-        if number == 1:
-            is_watching = _may_begin_dump(line)
-        if is_watching and _is_doubtful(line, null):
-            note(_DOUBT.format(number))
-            is_watching = False
+    sample = first_lines(lines, SAMPLE_LINES)
+    signs = Signs(given.delimiter or guess_delimiter(sample))
+    rest = itertools.chain(sample, lines)
+    for number, line in enumerate(rest, 1):
+        signs.look(number, line)
+        if doubt := doubt_about([signs], given, is_stream=True):
+            note(doubt)
         yield line
+        if doubt or signs.foreign:
+            break
+    yield from rest
 
 
-def csv_lines(lines: Iterable[str]) -> Iterator[str]:
-    """Convert the lines of a dump to CSV with tabs. A record over several lines follows empty lines in their place."""
-    kept, has_ended = "", False
-    for line in lines:
-        text = kept + line
-        body = text.rstrip("\r\n")
-        has_ended = body == "\\." or (has_ended and not body)
-        if has_ended:
-            yield "\n"
-        elif body != text and (len(body) - len(body.rstrip("\\"))) % 2:  # the line end is escaped
-            kept = text
-            yield "\n"
+def csv_lines(lines: Iterable[str], dialect: Dialect = DUMP) -> Iterator[str]:
+    """Convert the lines of a dump to CSV. A record over several lines follows empty lines in their place."""
+    rest = iter(lines)
+    sample = first_lines(rest, SAMPLE_LINES)
+    converter = _Converter(dialect, _line_ends(sample, dialect))
+    yield from map(converter.take, itertools.chain(sample, rest))
+    if last := converter.unfinished():
+        yield last
+
+
+def _line_ends(sample: Sequence[str], dialect: Dialect) -> tuple[str, ...]:
+    """Return the texts that end a record. MySQL does not escape a carriage return, so that may be part of a cell."""
+    ended = [line for line in sample if line.endswith("\n")]
+    if dialect.has_quotes or not ended:
+        return "\r\n", "\n", "\r"
+    # Another program may have added the header.
+    rows = [line for line in ended[1:] or ended if not line.endswith("\\\n")]
+    return ("\r\n", "\n") if 2 * sum(line.endswith("\r\n") for line in rows) > len(rows) else ("\n",)
+
+
+class _Converter:
+    """Turns each line of a dump into a line of CSV."""
+
+    def __init__(self, dialect: Dialect, ends: tuple[str, ...]) -> None:
+        self._dialect = dialect
+        self._ends = ends
+        self._nulls = null_texts(dialect.null)
+        self._kept: list[str] = []
+        self._kept_chars = 0
+        self._is_in_quotes = self._has_ended = False
+
+        stop = re.escape(dialect.delimiter)
+        bare = rf"(?:[^{stop}\\]++|\\.?)*+" if dialect.has_escapes else rf"[^{stop}]*+"
+        quoted = rf'"{IN_QUOTES}"(?={stop}|\Z)' if dialect.has_quotes else "(?!)"
+        self._cell = re.compile(rf"{stop}(?:({quoted})|({bare}))", re.DOTALL)
+        self._open_quote = re.compile(rf'(?:(?:{quoted}|(?!"){bare}){stop})*+"{IN_QUOTES}', re.DOTALL)
+        self._unlike_csv = re.compile(rf'["\r\n]|\\(?!N(?:{stop}|\Z))|(?:^|{stop})\s*?(?:NULL)?(?:{stop}|\Z)')
+
+    def take(self, line: str) -> str:
+        """Return the record that a line completes, or else an empty line."""
+        body = line.removesuffix(next(filter(line.endswith, self._ends), ""))
+        # pg_dump ends the rows of a table with this line.
+        self._has_ended = not self._kept and (body == "\\." or (self._has_ended and not body))
+        if self._has_ended:
+            return "\n"
+        if self._goes_on(line, body):
+            self._kept.append(line)
+            self._kept_chars += len(line)
+            if self._kept_chars > MAX_ROW_CHARS:
+                raise too_long("a record")
+            return "\n"
+        record = "".join([*self._kept, body])
+        self._kept, self._kept_chars = [], 0
+        return self._as_csv(record) + "\n"
+
+    def unfinished(self) -> str:
+        """Return the record within which the file has ended, if any."""
+        if self._is_in_quotes:
+            raise InvalidArgument(f"a quote in the last {len(self._kept):,} lines of the file is never closed")
+        return self._as_csv("".join(self._kept)) if self._kept else ""
+
+    def _goes_on(self, line: str, body: str) -> bool:
+        if self._dialect.has_quotes and '"' in line:
+            text = '"' + line if self._is_in_quotes else line
+            self._is_in_quotes = self._open_quote.fullmatch(text) is not None
+        if self._is_in_quotes:
+            return True
+        if body == line:
+            return line.endswith("\r")
+        backslashes = len(body) - len(body.rstrip("\\"))
+        return self._dialect.has_escapes and backslashes % 2 == 1
+
+    def _as_csv(self, record: str) -> str:
+        if not self._unlike_csv.search(record) or (self._dialect.has_quotes and not record):
+            return record
+        delimiter = self._dialect.delimiter
+        return delimiter.join(itertools.starmap(self._csv_cell, self._cell.findall(delimiter + record)))
+
+    def _csv_cell(self, quoted: str, bare: str) -> str:
+        if quoted:
+            text = _QUOTED_PAIR.sub(_unescaped, quoted[1:-1])
+        elif bare in self._nulls:
+            return bare
+        elif self._dialect.has_escapes and bare != NULL:
+            text = _PAIR.sub(_unescaped, bare)
         else:
-            kept = ""
-            yield _as_csv(body) + "\n" if _UNCLEAR.search(text) else text
-    if kept:
-        yield _as_csv(kept)
-
-
-def _as_csv(record: str) -> str:
-    return "\t".join([_csv_cell(text, lone) for text, lone in _CELL.findall("\t" + record)])
-
-
-def _csv_cell(text: str, lone_backslash: str) -> str:
-    if lone_backslash:
-        return _quoted(text + lone_backslash)
-    return text if text == r"\N" else _quoted(_PAIR.sub(_unescaped, text))
+            text = bare
+        return '"' + text.replace('"', '""') + '"'
 
 
 def _unescaped(match: re.Match[str]) -> str:
     return _ESCAPES.get(match[1], match[1])
-
-
-def _quoted(text: str) -> str:
-    return '"' + text.replace('"', '""') + '"'

@@ -42,6 +42,8 @@ class Source:
             escape.
         null: The unquoted cell that means null, in the text dump of a database.
         convert: Turns the lines of such a dump into those of CSV.
+        delimiter: The separator of such a dump. None for any other text.
+        is_null_assumed: Whether `null` is only the default of the format.
     """
 
     text: io.TextIOWrapper
@@ -54,6 +56,8 @@ class Source:
     may_escape_quotes: bool = True
     null: str | None = None
     convert: Callable[[Iterator[str]], Iterator[str]] = iter
+    delimiter: str | None = None
+    is_null_assumed: bool = False
 
     def lines(self) -> Iterator[str]:
         """Return the lines of the text. One that is too long raises InvalidArgument before it is read whole."""

@@ -173,7 +173,7 @@ def read_csv(
     lines = opened.lines()
     # The sample is small, so that the first rows of a pipe are processed soon.
     sample = first_lines(lines, _SAMPLE_LINES)
-    head = _head(sample, opened, wanted, delimiter, columns)
+    head = _head(sample, opened, wanted, opened.delimiter or delimiter, columns)
     for remark in head.notes:
         note(remark)
     needed = [at for at, name in enumerate(head.columns, 1) if name in wanted.required and name not in optional]
@@ -192,9 +192,25 @@ def read_csv(
     )
     pieces = _noting_headers(head, records.pieces(), note)
     # The quotes in a converted dump are our own.
-    if opened.null is None:
+    if opened.delimiter is None:
         pieces = noting_stray_quotes(pieces, head.delimiter, note)
+    if opened.is_null_assumed:
+        pieces = _noting_null_word(pieces, note)
     return head, pieces
+
+
+def _noting_null_word(pieces: Iterator[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
+    r"""Yield the records of a dump, and report the word NULL unless `\N` has shown how the dump writes null."""
+    for piece in pieces:
+        rows = () if isinstance(piece, BadRow) else piece[1]
+        has_null = any(cell == r"\N" and type(cell) is str for cells in rows if r"\N" in cells for cell in cells)
+        has_word = any("NULL" in cells for cells in rows)
+        if has_word and not has_null:
+            note("NULL is read as a text: if it means null, as in the output of mysql -B, pass null='NULL'")
+        yield piece
+        if has_null or has_word:
+            break
+    yield from pieces
 
 
 def _head(

@@ -248,7 +248,7 @@ def test_a_null_within_a_quoted_cell_makes_no_dump(db: Any, tmp_path: Path) -> N
 
 def test_a_refused_duration_names_the_forms_that_work(db: Any, tmp_path: Path) -> None:
     films = Table("film", dataclasses.make_dataclass("Film", [("id", int), ("length", datetime.timedelta)]), key="id")
-    rows, report = loaded(db, films, tmp_path / "x.csv", "id,length\n1,PT1H30M\n2,5400\n3,01:30:00\n", max_errors=1)
+    rows, report = loaded(db, films, tmp_path / "x.csv", "id,length\n1,PT1H30M\n2,5400\n3,01:30\n", max_errors=1)
     assert [row.length for row in rows] == [datetime.timedelta(minutes=90)] * 2
     assert ["PT1H30M" in reason for _, reason in report.errors] == [True]
 

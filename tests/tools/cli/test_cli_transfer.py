@@ -200,3 +200,11 @@ def test_a_dump_from_standard_input_is_reported_unless_it_is_named(run: Run) -> 
     assert "add --format dump" in run("import", "-", "--format", "csv", "--encoding", "text", stdin=dump).err
     assert run("import", "-", "--format", "dump", stdin=dump).code == 0
     assert run("get", "a", "--raw").raw == b"C:\\new\n"
+
+
+def test_the_escapes_and_the_null_of_a_dump_can_be_named(run: Run) -> None:
+    assert run("import", "-", "--format", "csv", "--escapes", "backslash", stdin='key,value\na,"x\\\ny"\n').code == 0
+    assert run("get", "a", "--raw").raw == b"x\ny"
+    batch = "key\tvalue\nb\tNULL\n"
+    assert "add --null 'NULL'" in run("import", "-", "--format", "dump", stdin=batch).err
+    assert "is null" in run("import", "-", "--format", "dump", "--null", "NULL", stdin=batch).err

@@ -28,6 +28,7 @@ class ColumnForm:
         self.name = name
         self._doubtful = ""
         self._clear: dict[str, str] = {}  # an example of each format
+        self._places: dict[str, str] = {}
         self.has_dates = has_dates
         self.pointed = ""
         """A value such as `1.250`. Its point is taken for a decimal mark, unless the column has a decimal comma."""
@@ -52,6 +53,23 @@ class ColumnForm:
             if len(found) == 1:
                 self._clear.setdefault(next(iter(found)), text.strip())
 
+    def add(self, other: ColumnForm, file: str) -> None:
+        """Take the values of one file of a folder into account."""
+        self._doubtful = self._doubtful or other._doubtful
+        self.pointed = self.pointed or other.pointed
+        for reading, example in other._clear.items():
+            self._clear.setdefault(reading, example)
+        for example in (other._doubtful, *other._clear.values()):
+            self._places.setdefault(example, f" in {file}")
+
+    @property
+    def is_mixed_but_clear(self) -> bool:
+        """Whether the values have two formats, and each value shows which one is its own."""
+        return len(self._clear) > 1 and not self._doubtful and not self.pointed
+
+    def _shown(self, example: str) -> str:
+        return repr(example) + self._places.get(example, "")
+
     def check_stream(self) -> None:
         """Raise UnclearColumn if a value that is read by itself has another meaning in this column."""
         if self.pointed and "," in self._clear:
@@ -62,14 +80,24 @@ class ColumnForm:
         """Return the format that fits all values. Raises UnclearColumn if there is none, or more than one."""
         which = WHICH_ORDER if self.has_dates else WHICH_MARK
         if len(self._clear) > 1:
-            examples = " and ".join(map(repr, self._clear.values()))
+            examples = " and ".join(map(self._shown, self._clear.values()))
             raise UnclearColumn(f"column {self.name!r} mixes two formats, as in {examples}: {which}")
         if self._clear:
             (one,) = self._clear
             return Form(order=one) if self.has_dates else Form(decimal=one)  # type: ignore[arg-type]  # `one` is of the kind that `has_dates` says
         if self._doubtful:
-            raise UnclearColumn(f"column {self.name!r} contains {self._doubtful!r}, which is ambiguous: {which}")
+            raise UnclearColumn(
+                f"column {self.name!r} contains {self._shown(self._doubtful)}, which is ambiguous: {which}"
+            )
         return ANY_FORM
+
+
+def _look_at(pieces: Pieces, looks: Sequence[tuple[int, ColumnForm]]) -> None:
+    for piece in pieces if looks else ():
+        if isinstance(piece, BadRow):
+            continue
+        for at, look in looks:
+            look.look([cells[at] for cells in piece[1] if isinstance(cells[at], str)])
 
 
 class ColumnForms:
@@ -86,11 +114,33 @@ class ColumnForms:
 
     def of_file(self, pieces: Pieces, note: Note) -> dict[str, Form]:
         """Return the format of each column. The rows are read only if a format must be detected."""
-        for piece in pieces if self._looks else ():
-            if isinstance(piece, BadRow):
-                continue
-            for at, look in self._looks:
-                look.look([cells[at] for cells in piece[1] if isinstance(cells[at], str)])
+        _look_at(pieces, self._looks)
+        return self._decided(note)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether there is no format to detect."""
+        return not self._looks
+
+    def look_at_file(self, name: str, columns: Sequence[str], pieces: Pieces) -> None:
+        """Take one file of a folder into account, which has its own `columns`."""
+        shared = [look for _, look in self._looks if look.name in columns]
+        own = [(columns.index(look.name), ColumnForm(look.name, has_dates=look.has_dates)) for look in shared]
+        _look_at(pieces, own)
+        for look, (_, of_file) in zip(shared, own, strict=True):
+            look.add(of_file, name)
+
+    def of_files(self, note: Note) -> dict[str, list[str | None]]:
+        """Return the formats for all files, as `to_json` does. Files may differ in a column that leaves no doubt."""
+        self._looks = [(at, look) for at, look in self._looks if not look.is_mixed_but_clear]
+        return self.to_json(self._decided(note))
+
+    def take(self, decided: Mapping[str, Any]) -> None:
+        """Treat the result of `of_files` as given."""
+        self.given |= {name: Form(*form)._replace(zone=self._zone) for name, form in decided.items()}
+        self._looks = [(at, look) for at, look in self._looks if look.name not in decided]
+
+    def _decided(self, note: Note) -> dict[str, Form]:
         found = {look.name: look.form()._replace(zone=self._zone) for _, look in self._looks}
         marks = {form.decimal for form in found.values() if form.decimal}
         for _, look in self._looks:

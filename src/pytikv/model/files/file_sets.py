@@ -20,6 +20,7 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.cutting import MAX_PARTS
 from pytikv.jobs.parts import Part
+from pytikv.model.files.folder_survey import survey_folder
 from pytikv.model.files.frame_rows import ParquetRows
 from pytikv.model.files.parquet_folders import (
     SourceFile,
@@ -31,7 +32,16 @@ from pytikv.model.files.parquet_folders import (
     source_file,
 )
 from pytikv.model.files.releases import Release
-from pytikv.model.files.row_source import Numbered, OpenedRows, Reading, checked_format, file_texts, open_file
+from pytikv.model.files.row_source import (
+    NO_SURVEY,
+    Numbered,
+    OpenedRows,
+    Reading,
+    Survey,
+    checked_format,
+    file_texts,
+    open_file,
+)
 from pytikv.transfer.csv_rows import BadRow
 
 PART_ROWS = 50_000
@@ -72,6 +82,7 @@ class FileSet:
     is_many: bool
     name: str
     """Identifies the source in a progress file."""
+    survey: Survey = dataclasses.field(default=NO_SURVEY, repr=False, compare=False)
 
     @property
     def has_own_lines(self) -> bool:
@@ -113,13 +124,15 @@ def find_files(name: str, reading: Reading, release: Release) -> tuple[FileSet, 
 
     if reading.sheet is not None:
         raise InvalidArgument(f"{name} is not a workbook, so it has no sheet {reading.sheet!r}")
-    files = folder_files(Path(name))
+    files = folder_files(Path(name), release.note)
     is_parquet = not is_text_folder(files, reading.format)
     if is_parquet:
         check_parquet(name, files)
     # A text file is corrected in place, so only its name counts. Its `stamp` shows the change.
     known = files if is_parquet else [file._replace(size_bytes=0) for file in files]
-    return FileSet(top, reading, is_folder, is_parquet, len(files) > 1, f"{top} (files {fingerprint(known)})"), files
+    is_many, place = len(files) > 1, f"{top} (files {fingerprint(known)})"
+    survey = survey_folder(files, file_texts(release, reading), reading) if is_many and not is_parquet else NO_SURVEY
+    return FileSet(top, reading, is_folder, is_parquet, is_many, place, survey), files
 
 
 class PartReader:
@@ -160,7 +173,9 @@ class PartReader:
         with contextlib.ExitStack() as stack:
             with self._naming(file):
                 reading, held = self._files.reading, part.notes.get("bookmark")
-                opened = stack.enter_context(open_file(self._texts, str(file.path), reading, start, held))
+                opened = stack.enter_context(
+                    open_file(self._texts, str(file.path), reading, start, held, self._files.survey)
+                )
             found = opened.rows if stop is None else itertools.islice(opened.rows, stop - start)
             if self._files.is_folder:
                 found = self._numbered(file, found, self._files.first_line(part))

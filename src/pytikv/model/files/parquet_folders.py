@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import urllib.parse
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
+from pytikv.transfer.csv_rows import Note
 from pytikv.transfer.formats import is_parquet
 from pytikv.transfer.opening import guess_format
 
@@ -24,6 +26,11 @@ _TEXTS: Final = ("csv", "dump", "jsonl")
 _NULL: Final = "__HIVE_DEFAULT_PARTITION__"
 _LOGS: Final = {"_delta_log": "Delta Lake", ".hoodie": "Hudi", "metadata/*.metadata.json": "Iceberg"}
 """A folder with such a log also has the files of deleted and replaced rows."""
+_BOOKKEEPING: Final = re.compile(
+    r"_SUCCESS|_temporary|_(common_)?metadata|_(started|committed)_\d+|\.DS_Store|\..*\.crc|.*_\$folder\$"
+)
+"""The names that other programs give to files without finished rows. All other skipped names are reported."""
+_SKIPPED_SHOWN: Final = 20
 
 
 class SourceFile(NamedTuple):
@@ -42,13 +49,18 @@ def source_file(top: Path, path: Path) -> SourceFile:
     return SourceFile(path, below.as_posix(), found.st_size, found.st_mtime_ns, _partitions(below.parent.parts))
 
 
-def folder_files(top: Path) -> list[SourceFile]:
+def folder_files(top: Path, note: Note = lambda _: None) -> list[SourceFile]:
     """Return all files in a folder in the order of their paths. Raises InvalidArgument, OSError."""
     files = []
-    for path in _walk(top, set()):
+    skipped: list[Path] = []
+    for path in _walk(top, set(), skipped):
         if not path.is_file():
             raise _no_parquet(path)
         files.append(source_file(top, path))
+    if skipped:
+        names = ", ".join(path.relative_to(top).as_posix() for path in skipped[:_SKIPPED_SHOWN])
+        more = f" and {len(skipped) - _SKIPPED_SHOWN:,} more" if len(skipped) > _SKIPPED_SHOWN else ""
+        note(f"names that begin with . or _ are skipped: {names}{more}. To load such a file, rename it")
     return files
 
 
@@ -95,7 +107,7 @@ def fingerprint(files: Sequence[SourceFile]) -> str:
     return hashlib.sha256(ascii([(file.name, file.size_bytes) for file in files]).encode()).hexdigest()[:12]
 
 
-def _walk(folder: Path, seen: set[Path]) -> Iterator[Path]:
+def _walk(folder: Path, seen: set[Path], skipped: list[Path]) -> Iterator[Path]:
     if folder.resolve() in seen:
         raise InvalidArgument(f"a link leads to the folder {folder.resolve()} twice, the second time as {folder}")
     seen.add(folder.resolve())
@@ -107,7 +119,9 @@ def _walk(folder: Path, seen: set[Path]) -> Iterator[Path]:
             )
     for path in sorted(folder.iterdir()):
         if not _is_marker(path.name):
-            yield from _walk(path, seen) if path.is_dir() else (path,)
+            yield from _walk(path, seen, skipped) if path.is_dir() else (path,)
+        elif not _BOOKKEEPING.fullmatch(path.name):
+            skipped.append(path)
 
 
 def _is_marker(name: str) -> bool:

@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from pytikv._dates import datetime
 from pytikv.calls.iterators import note_committed
@@ -30,7 +30,9 @@ from pytikv.model.files.typed_cells import allows_none, typed_reader
 from pytikv.model.records.hints import reachable
 from pytikv.transfer.csv_head import Head
 from pytikv.transfer.csv_rows import BadRow, Note, Piece
-from pytikv.transfer.dump_text import read_dump
+from pytikv.transfer.dialects import Dialect, Given
+from pytikv.transfer.dump_signs import delimiter_in
+from pytikv.transfer.dump_text import as_plain_csv, converted, dialect_of
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.json_rows import read_objects
 from pytikv.transfer.opening import Source, open_source
@@ -52,6 +54,33 @@ class Reading(NamedTuple):
     date_format: str | None = None
     time_zone: str | None = None
     sheet: str | None = None
+    escapes: str | None = None
+
+    def __repr__(self) -> str:
+        # A digest of this text identifies a stored load, and those of version 0.4.0 had no option `escapes`.
+        shown = [f"{name}={value!r}" for name, value in self._asdict().items() if (name, value) != ("escapes", None)]
+        return f"Reading({', '.join(shown)})"
+
+    @property
+    def given(self) -> Given:
+        """The options that choose the dialect of CSV. Raises InvalidArgument."""
+        return Given(self.format, self.delimiter, self.escapes, self.null, has_header=not self.columns)
+
+
+class Survey(NamedTuple):
+    """What was decided for all files of a folder: a dialect for each separator, and the formats of columns."""
+
+    dialects: Mapping[str, Dialect | None]
+    forms: Mapping[str, Any]
+
+    def dialect_of(self, source: Source, given: Given, note: Note) -> Dialect | None:
+        """Return the dialect of a file. One that the survey has not seen decides for itself."""
+        if self.dialects and (delimiter := given.delimiter or delimiter_in(source)) in self.dialects:
+            return self.dialects[delimiter]
+        return dialect_of(source, given, note)
+
+
+NO_SURVEY: Final = Survey({}, {})
 
 
 class OpenedRows(NamedTuple):
@@ -122,18 +151,29 @@ def _file_source(texts: TextRows[Any], name: str, reading: Reading) -> RowStream
 
 
 def open_file(
-    texts: TextRows[Any], name: str, reading: Reading, skip: int, held: Mapping[str, Any] | None
+    texts: TextRows[Any],
+    name: str,
+    reading: Reading,
+    skip: int,
+    held: Mapping[str, Any] | None,
+    survey: Survey = NO_SURVEY,
 ) -> AbstractContextManager[OpenedRows]:
     """Open a text file or a workbook without its first `skip` rows. These are passed without converting them.
 
     `held` is a bookmark of the unchanged file, or None.
     """
-    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, skip, held)
+    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, skip, held, survey)
 
 
 @contextlib.contextmanager
 def _opened_file(
-    texts: TextRows[Any], name: str, format: str, reading: Reading, skip: int = 0, held: Mapping[str, Any] | None = None
+    texts: TextRows[Any],
+    name: str,
+    format: str,
+    reading: Reading,
+    skip: int = 0,
+    held: Mapping[str, Any] | None = None,
+    survey: Survey = NO_SURVEY,
 ) -> Iterator[OpenedRows]:
     for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
         if column in texts.fields:
@@ -149,10 +189,10 @@ def _opened_file(
         if source.note:
             texts.note(source.note)
         if format == "jsonl":
-            with contextlib.closing(_json_rows(texts, source, skip, bookmark)) as rows:
+            with contextlib.closing(_json_rows(texts, source, skip, bookmark, survey)) as rows:
                 yield OpenedRows(rows, source.size_bytes, source.position, bookmark)
         else:
-            found = _csv_rows(texts, source, reading, skip, bookmark)
+            found = _csv_rows(texts, source, reading, skip, bookmark, survey)
             yield OpenedRows(found, source.size_bytes, source.position, bookmark)
 
 
@@ -197,30 +237,43 @@ def _given_form(reading: Reading) -> Form:
         raise InvalidArgument(str(error)) from None
 
 
-def _csv_rows(
-    texts: TextRows[Any], source: Source, reading: Reading, skip: int, bookmark: Bookmark
-) -> Iterator[Numbered | BadRow]:
-    def opened(text: Source, tell: Note, line: int = 0) -> tuple[Head, Iterator[Piece | BadRow]]:
-        optional = [name for name, field in texts.records.fields.items() if allows_none(field)]
-        return read_csv(text, texts.wanted, tell, reading.delimiter, reading.columns, texts.nulls, optional, line)
+def csv_pieces(
+    texts: TextRows[Any], source: Source, reading: Reading, note: Note, after_line: int = 0
+) -> tuple[Head, Iterator[Piece | BadRow]]:
+    """Return the header and the records of plain CSV. Raises InvalidArgument."""
+    optional = [name for name, field in texts.records.fields.items() if allows_none(field)]
+    return read_csv(source, texts.wanted, note, reading.delimiter, reading.columns, texts.nulls, optional, after_line)
 
-    # A file that is known to be no dump needs no second look.
-    if bookmark.facts.get("is_dump", True):
-        is_dump = bookmark.facts.get("is_dump", reading.format == "dump")
-        source = read_dump(source, texts.note, reading.delimiter, null=reading.null, is_dump=is_dump)
+
+def _plain_csv(source: Source, given: Given, bookmark: Bookmark, survey: Survey, note: Note) -> Source:
+    if source.again is None:
+        return as_plain_csv(source, given, note)
+    if "dialect" not in bookmark.facts:
+        bookmark.facts["dialect"] = list(survey.dialect_of(source, given, note) or ())
+    held = bookmark.facts["dialect"]
+    return converted(source, Dialect(*held) if held else None, given)
+
+
+def _csv_rows(
+    texts: TextRows[Any], source: Source, reading: Reading, skip: int, bookmark: Bookmark, survey: Survey
+) -> Iterator[Numbered | BadRow]:
+    def pieces_of(again: Source) -> Pieces:
+        return csv_pieces(texts, again, reading, lambda _: None)[1]
+
+    source = _plain_csv(source, reading.given, bookmark, survey, texts.note)
     if source.null is not None:
-        reading = reading._replace(delimiter="\t")
         texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
     start = bookmark.before(skip)
-    head, pieces = opened(source, texts.note, start.line)
-    bookmark.facts.update(is_dump=source.null is not None, escapes=source.may_escape_quotes)
+    head, pieces = csv_pieces(texts, source, reading, texts.note, start.line)
+    bookmark.facts.update(escapes=source.may_escape_quotes)
     pieces = texts.noting_ignored(head.columns, bookmark.following(pieces, start))
     texts.note_missing(head.columns)
     records = _without_first(_empty_keys(texts).watched(head, pieces), skip - start.rows)
     detector = ColumnForms(texts.records, head.columns, texts.given)
+    detector.take(survey.forms)
     if source.again is None:
         return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given))
-    forms = _forms_of(source, detector, bookmark, lambda again: opened(again, lambda _: None)[1], texts.note)
+    forms = _forms_of(source, detector, bookmark, pieces_of, texts.note)
     return read_by_pieces(records, texts.columns(head.columns, forms))
 
 
@@ -253,9 +306,11 @@ def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, 
 
 
 def _json_rows(
-    texts: TextRows[Any], source: Source, skip: int, bookmark: Bookmark
+    texts: TextRows[Any], source: Source, skip: int, bookmark: Bookmark, survey: Survey
 ) -> Generator[Numbered | BadRow, None, None]:
     detector = ColumnForms(texts.records, texts.fields, texts.given)
+    # Most files of JSON need no formats, so only one that does reports the columns that the survey has left open.
+    detector.take({name: form for name, form in survey.forms.items() if any(form)})
 
     def pieces_of(again: Source) -> Pieces:
         objects = (found for found in read_objects(again.text) if not isinstance(found, BadRow))

@@ -31,6 +31,7 @@ from pytikv.model.files.columns import DEFAULT, EXTRAS, Cells, Column, GivenCell
 from pytikv.model.files.members import renamer
 from pytikv.model.files.nested_names import NestedNames
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
+from pytikv.model.files.postgres_values import Translate, translator
 from pytikv.model.files.releases import Release
 from pytikv.model.files.text_values import (
     Reader,
@@ -324,6 +325,8 @@ class TextRows(Generic[R]):
         field = self.records.part(name)
         assert field is not None
         read = self._reader(field, form)
+        if translate := translator(field, self.json_of):
+            read = functools.partial(_translated, read, translate)
         is_checked = typing.get_origin(field.hint) is typing.Annotated  # cell by cell
         read_many = None if is_checked else column_reader(field, form)
         if self.records.kind in ("dataclass", "struct") and is_nested(field) and name not in self.renamers:
@@ -457,6 +460,10 @@ class TextRows(Generic[R]):
         if self.records.has_extras:
             cells.append(_json({name: held[name] for name in self.records.extras(record)}))
         return cells
+
+
+def _translated(read: Reader, translate: Translate, text: str) -> Any:
+    return read(translate(text))
 
 
 def _each(read: Reader, texts: Sequence[str]) -> list[Any]:

@@ -27,6 +27,10 @@ class InputFlags:
         str | None,
         typer.Option(metavar="NAME", help="Name or number of a workbook's sheet. Default: the one with the columns."),
     ] = None
+    escapes: Annotated[
+        str | None,
+        typer.Option(metavar="backslash|none", help="Whether a backslash begins an escape. Default: detected."),
+    ] = None
     delimiter: Annotated[
         str | None,
         typer.Option(metavar="CHAR", help="CSV separator: one character, or tab. Default: detected from the header."),

@@ -20,7 +20,8 @@ from pytikv.tools.cli.pairs import scan_selected
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
-from pytikv.transfer.dump_text import read_dump
+from pytikv.transfer.dialects import Given
+from pytikv.transfer.dump_text import as_plain_csv
 from pytikv.transfer.dumper import dump
 from pytikv.transfer.encodings import check_encoding
 from pytikv.transfer.formats import WORKBOOKS, input_format
@@ -50,6 +51,7 @@ def import_(
     value: Annotated[str, typer.Option(metavar="SPEC", help="Column of the value, or a template.")] = "value",
     value_json: Annotated[bool, typer.Option("--value-json", help="Store the whole row as a JSON object.")] = False,
     format_: Annotated[Literal["csv", "dump", "jsonl", "xlsx", "xls", "ods", "xlsb"] | None, FORMAT] = None,
+    null: Annotated[str | None, typer.Option(help="The text that means null in CSV. Default: \\N in a dump.")] = None,
     reading: InputFlags = InputFlags(),
     encoding: Annotated[
         str | None,
@@ -96,8 +98,9 @@ def import_(
         rows = sheet_rows(found, source, output.note)
         report = _load(file, rows, found, options, url, checkpoint)
     else:
+        given = Given(format_, source.delimiter, reading.escapes, null, has_header=not source.columns)
         with contextlib.closing(open_source(file, charset, keep_bytes=written == "text")) as opened:
-            report = _load(file, _rows(opened, source), opened, options, url, checkpoint)
+            report = _load(file, _rows(opened, source, given), opened, options, url, checkpoint)
     _finish(report, checkpoint, as_json=as_json)
 
 
@@ -139,15 +142,20 @@ def _load(
         return Loader(client.batch_put, options, progress=progress).run(rows)
 
 
-def _rows(opened: Source, source: RowSource) -> Iterator[Row | BadRow]:
+def _rows(opened: Source, source: RowSource, given: Given) -> Iterator[Row | BadRow]:
     is_exported = (source.key, source.value) == ("key", "value") and source.encoding != "text"
-    is_dump = source.format == "dump"
-    if is_dump or (source.format == "csv" and not is_exported):
-        opened = read_dump(opened, lambda text: output.note(for_commands(text)), source.delimiter, is_dump=is_dump)
-    if opened.null is not None:
+
+    def note(text: str) -> None:
+        output.note(for_commands(text))
+
+    if source.format == "dump" or (source.format == "csv" and (given.escapes or not is_exported)):
+        opened = as_plain_csv(opened, given, note)
+    if given.null is not None:
+        opened.null = given.null
+    if opened.delimiter is not None:
         # The escapes of a dump replace those of an export.
-        source = dataclasses.replace(source, format="csv", delimiter="\t", encoding=source.encoding or "text")
-    return read_rows(opened, source, output.note)
+        source = dataclasses.replace(source, format="csv", encoding=source.encoding or "text")
+    return read_rows(opened, source, note)
 
 
 def _finish(report: LoadReport, checkpoint: Checkpoint | None, *, as_json: bool) -> None:

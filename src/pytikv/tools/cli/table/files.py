@@ -148,6 +148,7 @@ def load(
                 delimiter=delimiter_of(reading.delimiter) if reading.delimiter else None,
                 columns=reading.column_names(),
                 sheet=reading.sheet,
+                escapes=reading.escapes,
                 **vars(cells),
                 max_errors=max_errors,
                 checkpoint=reading.resume,
