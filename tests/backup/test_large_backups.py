@@ -10,12 +10,22 @@ from pathlib import Path
 import pytest
 
 import pytikv
-from pytikv.backup import BackupDamaged, BackupError, PartsLost, backup, list_backups, prune_backups, restore, verify
+from pytikv.backup import (
+    BackupDamaged,
+    BackupError,
+    PartsLost,
+    backup,
+    list_backups,
+    prune_backups,
+    restore,
+    verify,
+    waves,
+)
 from pytikv.backup.folder import manifest_pages, volumes
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.ledger import FolderJobs
 from pytikv.backup.format import manifests, parts
-from pytikv.backup.plan import backup_plan, waves
+from pytikv.backup.plan import backup_plan
 from pytikv.jobs import engine
 from pytikv.jobs.errors import JobCancelled
 from tests.backup.running import interrupted_backup

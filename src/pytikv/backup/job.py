@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 from pytikv._pickles import loads_older_pickles
 from pytikv.backup.format.manifests import File
 from pytikv.backup.format.parts import Part
-from pytikv.backup.plan.waves import waves
 from pytikv.backup.spans import Kind, Span
+from pytikv.backup.waves import waves
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.arguments import check_executor

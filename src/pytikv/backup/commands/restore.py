@@ -20,7 +20,6 @@ from pytikv.backup.plan.restore_plan import BackupFacts, RestorePlan, Selection
 from pytikv.backup.plan.routes import Route, Task
 from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, table_at, tables_in
 from pytikv.backup.plan.tables import find_table, lost_indexes, places_in, with_jobs
-from pytikv.backup.plan.waves import waves
 from pytikv.backup.spans import Kind, joined
 from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.marking import unfinished
@@ -31,6 +30,7 @@ from pytikv.backup.store.reviews import Reviews
 from pytikv.backup.store.stores import LARGE_AT_ONCE, Store, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
 from pytikv.backup.store.writer import FOR_DAMAGE, Writer
+from pytikv.backup.waves import waves
 from pytikv.client.base import ConnectTarget
 from pytikv.model.upkeep.footprint import Footprint, Place
 

@@ -22,12 +22,12 @@ from pytikv.backup.moments import LogMoment, Moment, check_log_moment
 from pytikv.backup.plan.moment_plan import moment_in
 from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.restore_plan import selected
-from pytikv.backup.plan.waves import reiterable
 from pytikv.backup.spans import KIND_NAMES, Kind, Span
 from pytikv.backup.store.comparing import both_sides, compare
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.reader import Reader, reading
 from pytikv.backup.store.stores import open_store
+from pytikv.backup.waves import reiterable
 from pytikv.client.base import ConnectTarget
 from pytikv.errors import InvalidArgument, format_key
 from pytikv.types import EVERYTHING, KeyRange, Timestamp

@@ -18,8 +18,8 @@ from pytikv.backup.plan.moment_plan import Choice, LogFacts
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.routes import PartIndex, Route, Task
 from pytikv.backup.plan.tables import Move, extras_of, plan_moves, table_clears
-from pytikv.backup.plan.waves import reiterable
 from pytikv.backup.spans import Span
+from pytikv.backup.waves import reiterable
 from pytikv.model.upkeep.footprint import Footprint
 
 T = TypeVar("T")
