@@ -181,11 +181,9 @@ def load(
     Args:
         db: The client.
         table: The table.
-        rows: Records, mappings by field name, a data frame, an Arrow stream, a folder of Parquet files or of text
-            files, or the name of a file: `.parquet`, `.xlsx`, `.xlsb`, `.xls`, `.ods`, or `.csv`, `.tsv`, `.json`,
-            `.jsonl`, these also as `.gz` or `.zip`; `-` is standard input.
-        format: "csv", "jsonl", "parquet", "xlsx", "xlsb", "xls", "ods", or "dump", the text format of PostgreSQL's
-            `COPY` and MySQL's `INTO OUTFILE`. None: by the file's name and content.
+        rows: Records, mappings by field name, a data frame, an Arrow stream, a folder of Parquet or text files, or the
+            name of a file in a `format`. A text file may be packed as `.gz` or `.zip`; `-` is standard input.
+        format: "csv", "jsonl", "parquet", "xlsx", "xlsb", "xls", "ods", or "dump", as `COPY` writes it. None: detected.
         delimiter: Separator in CSV or a dump. None: detected, or a tab for "dump".
         columns: Names of the columns, for CSV or a sheet without a header.
         null: The only text that means None in CSV; "" is the empty cell. None: an empty cell, `NULL` or `\\N`.

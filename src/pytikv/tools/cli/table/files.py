@@ -145,10 +145,7 @@ def load(
                 table,
                 file,
                 format=format_,
-                delimiter=delimiter_of(reading.delimiter) if reading.delimiter else None,
-                columns=reading.column_names(),
-                sheet=reading.sheet,
-                escapes=reading.escapes,
+                **_layout(reading),
                 **vars(cells),
                 max_errors=max_errors,
                 checkpoint=reading.resume,
@@ -165,6 +162,16 @@ def load(
             _note_interruption(written, is_resumable)
             raise typer.Exit(INTERRUPTED) from None
     _finish(report, resumable=is_resumable, as_json=flags.as_json)
+
+
+def _layout(reading: InputFlags) -> dict[str, Any]:
+    """Return the arguments of `load` that say where the cells of a file are."""
+    return {
+        "delimiter": delimiter_of(reading.delimiter) if reading.delimiter else None,
+        "columns": reading.column_names(),
+        "sheet": reading.sheet,
+        "escapes": reading.escapes,
+    }
 
 
 def _note_interruption(written: int, is_resumable: bool) -> None:
