@@ -22,6 +22,7 @@ from pytikv.rt.clock import monotonic
 from pytikv.transfer.dumper import replace_atomically
 
 _INTERVAL_SECONDS = 0.5
+_FORMAT = 1
 
 
 class Checkpoint:
@@ -47,6 +48,8 @@ class Checkpoint:
             return 0
         except (ValueError, KeyError, TypeError):
             raise InvalidArgument(f"{self._path} is not a progress file of an import: choose another file") from None
+        if state.get("format", _FORMAT) != _FORMAT:
+            raise InvalidArgument(f"{self._path} has format {state['format']}: continue with the pytikv that wrote it")
         if source != self._source:
             raise InvalidArgument(
                 f"{self._path} belongs to an import of {source}, not {self._source}: choose another file"
@@ -60,7 +63,7 @@ class Checkpoint:
         """Store the number of acknowledged rows. Without `now`, do so at most every half second."""
         if not now and monotonic() - self._written_at < _INTERVAL_SECONDS:
             return
-        state = {"source": self._source, "acknowledged": acknowledged, "stamp": self._stamp}
+        state = {"source": self._source, "acknowledged": acknowledged, "stamp": self._stamp, "format": _FORMAT}
         with replace_atomically(self._path) as out:
             out.write(json.dumps(state).encode())
         self._written_at, self.exists = monotonic(), True

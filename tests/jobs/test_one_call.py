@@ -1,0 +1,232 @@
+"""Within one call, a job changes a row once, with the caller's code, and disturbs no other thread or job."""
+
+import functools
+import importlib
+import sys
+import threading
+from concurrent.futures import Executor, Future
+
+import pytest
+
+from pytikv.backup import backup
+from pytikv.errors import InvalidArgument
+from pytikv.jobs import JobCancelled, WorkerFailed, code_digests, fence, worker
+from pytikv.jobs.stored import cancel_job
+from pytikv.model import Index
+from pytikv.model.bulk import load
+from pytikv.model.export import export
+from pytikv.model.storage import walk
+from tests.jobs.counting import call, stored_jobs
+from tests.jobs.orders import ROWS, orders, raise_by_one
+from tests.jobs.test_engine import Inline
+from tests.jobs.test_table_jobs import elsewhere, filled, place, raised, served
+
+__all__ = ["filled", "place", "served"]
+
+
+def backfill(db, function=raise_by_one, **options):
+    return orders().select().allow_scan().backfill(db, function, batch=30, **options)
+
+
+def test_a_step_whose_commit_seemed_lost_is_not_done_again(filled, monkeypatch):
+    async def twice(run):
+        await run()
+        return await run()
+
+    monkeypatch.setattr(walk, "until_determined", twice)
+    assert (backfill(filled).changed, raised(filled), stored_jobs(filled)) == (ROWS, [1] * ROWS, [])
+
+
+class Losing(Inline):
+    """Gives up each turn, as Dask does after several deaths. The test runs the turns later."""
+
+    def __init__(self):
+        super().__init__()
+        self.turns = []
+
+    def submit(self, function, /, *args):
+        if function is not worker.pytikv_turn:
+            return super().submit(function, *args)
+        self.turns.append(args)
+        future = Future()
+        future.set_exception(RuntimeError("the worker was killed"))
+        return future
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("job", ["unnamed", "named", "load"])
+def test_a_lost_task_writes_nothing_after_its_call_and_only_a_safe_repeat_is_advised(
+    served, tmp_path, monkeypatch, job
+):
+    source, executor = tmp_path / "in.jsonl", Losing()
+    source.write_text('{"id": 0, "customer": 0, "tags": [], "raised": 1}\n')
+    calls = {
+        "unnamed": lambda: backfill(served, executor=executor),
+        "named": lambda: backfill(served, executor=executor, name="raise"),
+        "load": lambda: load(served, orders(), source, executor=executor),
+    }
+    with monkeypatch.context() as patch:
+        patch.setattr(fence, "LEASE_S", 0)
+        with pytest.raises(WorkerFailed) as caught:
+            calls[job]()
+    assert caught.value.retryable == ("call again" in str(caught.value)) == (job != "unnamed")
+    parcel, order = executor.turns[0]
+    worker.pytikv_turn(parcel, order)
+    worker.release(parcel)
+    assert (raised(served), len(stored_jobs(served))) == ([0] * ROWS, job != "unnamed")
+
+
+class NeverRunning(Executor):
+    """Runs each task in a thread. As in Dask, its future can be cancelled until the task has ended."""
+
+    def __init__(self):
+        self.threads, self.futures = [], []
+
+    def submit(self, function, /, *args):
+        future = Future()
+        self.futures.append(future)
+        self.threads.append(threading.Thread(target=lambda: future.set_result(function(*args))))
+        self.threads[-1].start()
+        return future
+
+
+def fail_at_0(order):
+    return {"raised": 1 // order.id}
+
+
+@pytest.mark.long
+def test_a_call_waits_for_tasks_whose_futures_never_count_as_running(served):
+    executor = NeverRunning()
+    with pytest.raises(ZeroDivisionError):
+        backfill(served, fail_at_0, executor=executor)
+    has_ended = [future.done() and not future.cancelled() for future in executor.futures]
+    for thread in executor.threads:
+        thread.join()
+    assert (all(has_ended), len(has_ended) > 2) == (True, True)
+
+
+@pytest.mark.long
+def test_other_threads_read_the_table_while_the_function_or_on_progress_waits(served):
+    def read(_=None):
+        assert len(elsewhere(raised, served)) == ROWS
+
+    def change(order):
+        if order.id % 10 == 0:
+            read()
+        return raise_by_one(order)
+
+    orders().select().allow_scan().backfill(served, change, batch=10, jobs=4, on_progress=read)
+    assert raised(served) == [1] * ROWS
+
+
+# --- the workers' code ------------------------------------------------------------------------------------------------
+
+CHANGES = {
+    "function": "def change(row): return {'raised': @}",
+    "helper": "def helper(): return @\ndef change(row): return [helper() for _ in row]",
+    "cached helper": "import functools\n@functools.cache\ndef helper(): return @\ndef change(row): return helper()",
+    "constant": "from decimal import Decimal\nRATES = {'a': Decimal('@')}\ndef change(row): return RATES",
+    "default": "def change(row, by=@): return by",
+    "method": "class Rule:\n  def of(self): return @\nrule = Rule()\ndef change(row): return rule.of()",
+    "class constant": "class Rule:\n  BY = @\ndef change(row): return Rule.BY",
+    "imported constant": "from job_rates import BY\ndef change(row): return BY",
+    "other module": "import job_rates\ndef change(row): return job_rates.by()",
+    "inner import": "import job_rates as _\ndef change(row):\n  from job_rates import by\n  return by()",
+    "choice": "def f1(): return 1\ndef f22(): return 2\nchosen = f@\ndef change(row): return chosen()",
+}
+NO_CHANGES = {
+    "comment": "# @\ndef change(row): return {1, 'a'}",
+    "unused": "def other(): return @\ndef change(row): return 0",
+    "state": "import uuid\nRUN = uuid.uuid4().hex\ndef change(row, run=RUN): return RUN",
+    "counter": "calls = @\ndef change(row):\n  global calls\n  calls += 1",
+}
+
+
+@pytest.fixture
+def release(tmp_path, monkeypatch):
+    """Imports a module anew, with a number in place of `@`, and returns its function."""
+
+    def forget():
+        for name in ("job_code", "job_rates"):
+            sys.modules.pop(name, None)
+
+    def load_release(source, number):
+        forget()
+        (tmp_path / "job_code.py").write_text(source.replace("@f", "\0").replace("@", number).replace("\0", "@f"))
+        (tmp_path / "job_rates.py").write_text(f"BY = {number}\ndef by(): return {number}")
+        importlib.invalidate_caches()
+        return importlib.import_module("job_code").change
+
+    monkeypatch.syspath_prepend(tmp_path)
+    yield load_release
+    forget()
+
+
+@pytest.mark.parametrize("case", CHANGES | NO_CHANGES)
+def test_only_code_and_constants_that_a_function_reaches_must_be_equal(release, case):
+    source = (CHANGES | NO_CHANGES)[case]
+    digests = code_digests.digests_of_caller([release(source, "1")])
+    assert code_digests.first_difference([release(source, "1")], digests) == ""
+    assert bool(code_digests.first_difference([release(source, "22")], digests)) == (case in CHANGES)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_condition", [False, True])
+def test_a_worker_with_an_earlier_function_is_refused(served, release, is_condition):
+    class WithEarlierModule(Inline):
+        def submit(self, function, /, *args):
+            release("def change(row): return row.id > @", "22")
+            return super().submit(function, *args)
+
+    function = release("def change(row): return row.id > @", "1")
+    job = functools.partial(backfill, served, function)
+    if is_condition:
+        job = functools.partial(orders(index=[Index("customer", where=function)]).build_index, served, "customer")
+    with pytest.raises(InvalidArgument, match=r"another version of job_code.change\(\)"):
+        job(executor=WithEarlierModule())
+
+
+# --- exports and barriers ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.long
+@pytest.mark.own_server("a real collection takes minutes")
+@pytest.mark.parametrize("kind", ["backup", "export"])
+def test_runs_at_one_moment_have_their_own_barriers_and_leave_none(filled, tmp_path, kind):
+    def job(name, **options):
+        if kind == "backup":
+            return backup(filled, tmp_path / name, at=ts, **options)
+        return export(filled, orders(), tmp_path / f"{name}.jsonl", ts=ts, **options)
+
+    def stop(_):
+        raise InterruptedError
+
+    ts = filled.current_timestamp()
+    with pytest.raises(InterruptedError):
+        job("slow", on_progress=stop)
+    job("quick")
+    assert f"pytikv-{kind}" in filled.gc(0).blocker
+    job("slow")
+    assert not filled.gc(0).blocker
+
+
+@pytest.mark.long
+def test_an_export_is_listed_and_can_be_cancelled(filled, tmp_path, monkeypatch):
+    def cancel(_):
+        for job in elsewhere(stored_jobs, filled):
+            assert (job.label.kind, job.label.table) == ("export", "order")
+            elsewhere(call, filled, cancel_job, job.label.name)
+
+    monkeypatch.setattr("pytikv.jobs.dispatch.POLL_EVERY_S", 0.01)
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan.FIRST_PAGE", 4)
+    with pytest.raises(JobCancelled):
+        export(filled, orders(), tmp_path / "out.jsonl", rate=1, on_progress=cancel)
+    assert (export(filled, orders(), tmp_path / "out.jsonl").rows, stored_jobs(filled)) == (ROWS, [])
+
+
+def test_an_export_needs_no_right_to_write(filled, tmp_path, monkeypatch):
+    async def refuse(*_, **__):
+        raise PermissionError
+
+    monkeypatch.setattr("pytikv.jobs.slots.run_own", refuse)
+    assert export(filled, orders(), tmp_path / "out.jsonl").rows == ROWS
