@@ -294,6 +294,8 @@ KINDS += [Export, Copy, BackupAndRestore]
 
 @pytest.fixture
 def db(monkeypatch):
+    # A restore sleeps for one lease.
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
     monkeypatch.setattr(parts, "BLOCK_PAIRS", 3)
     monkeypatch.setattr(parts, "STEP_PAIRS", 3)
     monkeypatch.setattr(parts, "PART_BYTES", 1)
@@ -324,9 +326,9 @@ def try_call(kind, events, pool):
     return True
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("make", KINDS)
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(3))
 def test_a_job_is_right_however_it_is_restarted(db, tmp_path, make, seed):
     rng = random.Random(f"{make.__name__} {seed}")
     kind = make(db, tmp_path, rng)

@@ -33,7 +33,9 @@ def raised(db, table):
 
 
 @pytest.fixture
-def db(url):
+def db(url, monkeypatch):
+    # A restore sleeps for one lease.
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
     with pytikv.TransactionClient.connect(url) as client:
         yield client
 

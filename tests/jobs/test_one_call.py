@@ -10,7 +10,8 @@ import pytest
 
 from pytikv.backup import backup
 from pytikv.errors import InvalidArgument
-from pytikv.jobs import JobCancelled, WorkerFailed, code_digests, fence, worker
+from pytikv.introspection import code_digests
+from pytikv.jobs import JobCancelled, WorkerFailed, fence, worker
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Index
 from pytikv.model.bulk import load

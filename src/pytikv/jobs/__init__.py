@@ -30,7 +30,7 @@ need no channel besides the executor.
 | `fence`, `table_notes` | steps commit only in one life of their table, and until their call ends |
 | `turns`, `dispatch` | what the work function gets; which part gets the next turn, and when |
 | `crews`, `worker` | where turns run; the code that runs in a worker process |
-| `code_digests`, `gate` | workers have the caller's code; that code suspends no request |
+| `gate` | the program's code suspends no request |
 | `detached` | bookkeeping after a call's deadline |
 | `summary` | a ledger that only lists a job whose positions are kept elsewhere |
 """

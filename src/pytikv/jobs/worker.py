@@ -27,7 +27,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from pytikv.client.handover import Address, address_of
 from pytikv.client.txn.for_tables.access import runtime_of
 from pytikv.errors import InvalidArgument, TikvError
-from pytikv.jobs.code_digests import Digests, digests_of_caller, first_difference, is_program_code
+from pytikv.introspection.code_digests import Digests, digests_of_caller, first_difference, is_program_code
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.turns import Ended, Order, Turn, Work
 from pytikv.rt.clock import monotonic
