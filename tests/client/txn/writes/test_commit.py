@@ -20,7 +20,6 @@ from pytikv.errors import (
 )
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
-from tests.support.rivals import as_rival
 from tests.support.txn_world import Fault, Node, Store, error_of, simulated
 
 TWO_PC = {"async_commit": False, "one_pc": False}
@@ -620,8 +619,7 @@ async def test_a_commit_that_failed_for_certain_removes_only_what_it_may_have_le
 async def test_a_commit_that_runs_out_of_time_names_the_locks_in_its_way(node, keys, met):
     async with node.begin(pessimistic=True) as holder:
         await holder.lock_keys(keys)
-        with as_rival():
-            txn = await node.begin()
+        txn = await node.begin()
         await txn.batch_delete(keys)
         with pytikv.deadline(0.5), pytest.raises(pytikv.KeyLocked, match=f"{met} on b'a' of .* {int(holder.start_ts)}"):
             await txn.commit()

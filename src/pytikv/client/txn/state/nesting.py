@@ -18,6 +18,7 @@ import weakref
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final, NamedTuple, Protocol
 
+from pytikv.calls.current import current_deadline
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.state.buffer import LOCKED, LOCKED_SHARED, UNCHANGED, UNWRITTEN, WriteBuffer
 from pytikv.client.txn.state.conditions import OWN_STORE
@@ -135,6 +136,9 @@ class Nest:
 
     def refuse_wait(self, backend: TxnBackend, keys: Collection[bytes], kind: LockError, is_shared: bool) -> None:
         """Raise an error of this kind if a relative that waits for the present code has locked one of these keys."""
+        # The program has limited the wait, and may expect its usual error.
+        if current_deadline() is not None:
+            return
         for member in (*self._open_outer(), *self._inner):
             if not member.is_pessimistic or not _have_same_data(member._backend, backend):
                 continue
