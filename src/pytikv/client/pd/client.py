@@ -308,7 +308,8 @@ class PdClient:
         """Refresh the members by asking `addresses`. Errors are left to the next request."""
         with contextlib.suppress(TikvError):
             # An idle client asks its provider for a new token only if PD refuses the last one.
-            for pool in filter(None, (self._connections.with_last_token, self._pool)):
+            pools: list[Pool | None] = [self._connections.with_last_token, self._pool]
+            for pool in filter(None, pools):
                 found = await self._ask_members(pool, addresses, self._rt.now() + self._timeout_s)
                 self._take(found)
                 if found.answers or found.fatal is None:
