@@ -308,8 +308,10 @@ class PdClient:
         """Refresh the members by asking `addresses`. Errors are left to the next request."""
         with contextlib.suppress(TikvError):
             # An idle client asks its provider for a new token only if PD refuses the last one.
-            pools: list[Pool | None] = [self._connections.with_last_token, self._pool]
-            for pool in filter(None, pools):
+            pools: list[Pool] = [self._pool]
+            if self._connections.with_last_token is not None:
+                pools.insert(0, self._connections.with_last_token)
+            for pool in pools:
                 found = await self._ask_members(pool, addresses, self._rt.now() + self._timeout_s)
                 self._take(found)
                 if found.answers or found.fatal is None:
