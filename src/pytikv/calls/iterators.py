@@ -15,12 +15,12 @@ import functools
 import inspect
 import io
 import logging
-from collections.abc import AsyncIterator, Iterable, Iterator
+import warnings
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.errors import InvalidArgument
-from pytikv.settings.strictness import Hazard, report
 
 T = TypeVar("T")
 
@@ -51,17 +51,18 @@ class _Items(list[T]):
 class UsedIterators:
     """The iterators that the attempts of one call have used."""
 
-    __slots__ = ("_earlier", "_may_be_empty", "_present", "_strict", "_was_warned", "committed")
+    __slots__ = ("_earlier", "_may_be_empty", "_present", "_report", "_reported", "committed")
 
-    def __init__(self, *, strict: bool) -> None:
+    def __init__(self, report: Callable[..., None]) -> None:
+        """`report(error, text=...)` gets a partly read generator's error. It raises that, or warns with the text."""
         # An iterator may have no hash, so the keys are ids.
         self._earlier: dict[int, _Use] = {}
         self._present: dict[int, _Use] = {}
         self.committed: dict[int, object] = {}
         """The iterators whose items stay stored if the attempt fails."""
-        self._strict = strict
+        self._report = report
         self._may_be_empty = False
-        self._was_warned = False
+        self._reported: set[type] = set()
 
     def begin_use(self, iterator: object) -> None:
         """Note an iterator before it is read. Raises InvalidArgument if an earlier attempt may have read a part."""
@@ -79,7 +80,7 @@ class UsedIterators:
         if earlier is not None and earlier.items and not items:
             raise _used_up(iterator)
         if earlier is not None and earlier.items and items != earlier.items:
-            self._report(iterator)
+            self._report_reuse(iterator)
         self._present[id(iterator)] = _Use(iterator, items)
         if not items:
             self._note_empty(iterator)
@@ -104,20 +105,22 @@ class UsedIterators:
         if _is_finished_generator(given) and (use is None or use.items != 0):
             raise _used_up(given)
         # What a call has read is judged when the retry reads it again.
-        if use is not None or _is_new_generator(given):
-            return
-        is_generator = inspect.isgenerator(given) or inspect.isasyncgen(given)
-        self._report(given, raises=is_generator and self._strict)
+        if use is None and not _is_new_generator(given):
+            self._report_reuse(given)
 
-    def _report(self, iterator: object, *, raises: bool = False) -> None:
-        if self._was_warned and not raises:
+    def _report_reuse(self, iterator: object) -> None:
+        if type(iterator) in self._reported:
             return
+        self._reported.add(type(iterator))
         retry = f"with the same {type(iterator).__name__}"
         harm = "The items that the failed attempt has taken from it may not come again"
         error = InvalidArgument(f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}")
         text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"
-        report(Hazard.REUSED_ITERATOR, error, strict=raises, text=text)
-        self._was_warned = True
+        if inspect.isgenerator(iterator) or inspect.isasyncgen(iterator):
+            self._report(error, text=text)
+        else:
+            # A right program may rewind the iterator, or only take new ids from it.
+            warnings.warn(text, stacklevel=1)
 
 
 def take_all(values: Iterable[T]) -> list[T]:

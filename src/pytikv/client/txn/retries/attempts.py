@@ -34,6 +34,7 @@ from pytikv.client.txn.state import nesting
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import DeadlineExceeded, ReadConflict, TransactionError, WriteConflict
 from pytikv.observe.telemetry import gave_up
+from pytikv.settings.strictness import Hazard, report
 
 _FETCHED_AHEAD_BYTES: Final = 256 << 10
 
@@ -95,7 +96,7 @@ class Attempts:
     def used_iterators(self) -> UsedIterators:
         """Return the iterators that the attempts have used."""
         if self._iterators is None:
-            self._iterators = UsedIterators(strict=self._backend.config.strict)
+            self._iterators = UsedIterators(partial(report, Hazard.REUSED_ITERATOR, strict=self._backend.config.strict))
         return self._iterators
 
     def _policy(self) -> Policy:
