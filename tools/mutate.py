@@ -4,6 +4,9 @@ Cosmic Ray makes the faults. A first run of the quick tests records which of the
 only those. All this happens in a copy of the repository in `.cache/mutate`, and the record is kept until the source
 or a test changes. Code that only subprocesses or long tests execute counts as untested.
 
+With `--simulation SECONDS`, the faults are planted in queries and in the check of serializable transactions, and only
+the simulation of applications looks for them, for so many seconds of CPU each.
+
 A fault that survives needs a test of behaviour, unless it changes none.
 """
 
@@ -11,8 +14,11 @@ from __future__ import annotations
 
 import argparse
 import collections
+import contextlib
 import difflib
+import functools
 import hashlib
+import json
 import os
 import random
 import re
@@ -31,6 +37,7 @@ ROOT = Path(__file__).resolve().parent.parent
 WORK = ROOT / ".cache" / "mutate"
 COPY = WORK / "repository"
 PARTS = ["client/txn", "client/requests", "model", "backup"]
+SIMULATED_PARTS = ["model/queries/running", "model/queries/planning", "client/txn/serializable"]
 TESTS = [f"tests/{part}" for part in ("client", "calls", "embedded", "model", "backup", "observe", "tools/cli")]
 # Faults such as `**` in place of `+` crash at once, and would only raise the score.
 OPERATORS = re.compile(
@@ -111,9 +118,13 @@ def copy_repository() -> None:
 
 
 def pytest(arguments: list[str], timeout: float | None = None, **variables: str) -> tuple[int, str]:
-    """Run tests in the copy. Return the exit code and the output, or raise TimeoutExpired."""
+    return python(["-m", "pytest", "-q", "-rf", "--tb=no", *arguments], timeout, **variables)
+
+
+def python(arguments: list[str], timeout: float | None = None, **variables: str) -> tuple[int, str]:
+    """Run Python in the copy. Return the exit code and the output, or raise TimeoutExpired."""
     environment = {**os.environ, "PYTHONPATH": str(COPY / "src"), **variables}
-    command = [sys.executable, "-m", "pytest", "-q", "-rf", "--tb=no", *arguments]
+    command = [sys.executable, *arguments]
     options: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "start_new_session": True}
     with subprocess.Popen(command, cwd=COPY, env=environment, text=True, **options) as process:
         try:
@@ -154,22 +165,30 @@ def tests_of(fault: Fault, data: coverage.CoverageData) -> list[str]:
     return sorted(tests, key=lambda test: (-len(os.path.commonprefix([test, own])), test))
 
 
-def verdict(fault: Fault, tests: list[str]) -> tuple[str, str]:
-    """Run some tests with a fault. Return what became of the fault, and the test that caught it."""
-    if not tests:
-        return "untested", ""
-    path, listing = COPY / fault.path, WORK / "tests.txt"
-    listing.write_text("\n".join(tests))
+@contextlib.contextmanager
+def planted(fault: Fault) -> Iterator[None]:
+    path = COPY / fault.path
     original = path.read_text()
     path.write_text(fault.source)
+    try:
+        yield
+    finally:
+        path.write_text(original)
+
+
+def verdict_of_tests(data: coverage.CoverageData, failing: set[str], fault: Fault) -> tuple[str, str]:
+    """Run the tests of a planted fault. Return what became of the fault, and the test that caught it."""
+    tests = [test for test in tests_of(fault, data) if test not in failing]
+    if not tests:
+        return "untested", ""
+    listing = WORK / "tests.txt"
+    listing.write_text("\n".join(tests))
     try:
         # Python could take the bytecode of a fault for that of the original, if both have one size and time.
         code, output = pytest(["-x", f"@{listing}"], TIME_LIMIT_S, PYTHONDONTWRITEBYTECODE="1")
     except subprocess.TimeoutExpired:
         # A test that hangs fails at its own time limit, so this may only be a long list of tests.
         return "undecided", f"{len(tests)} tests took more than {TIME_LIMIT_S} s"
-    finally:
-        path.write_text(original)
     if code == 0:
         return "survived", f"{len(tests)} tests"
     # A fault may already fail the import of a test module.
@@ -177,6 +196,29 @@ def verdict(fault: Fault, tests: list[str]) -> tuple[str, str]:
     if code > 1 and not fails_import:
         sys.exit(f"pytest could not run the tests of {fault.path}:{fault.line}:\n{output}")
     return "caught", "".join(re.findall(r"^FAILED (\S+)", output, re.MULTILINE)[:1])
+
+
+# --- the simulation ---------------------------------------------------------------------------------------------------
+
+SIMULATE = ["-m", "tests.simulate", "--kind", "app", "--start", "0", "--jobs", "1", "--fail-fast", "--json"]
+
+
+def clean_seeds(cpu_seconds: float) -> int:
+    """Return how many seeds pass in some time without a fault. Each fault gets these same seeds."""
+    code, output = python([*SIMULATE, "--cpu-seconds", str(cpu_seconds)])
+    if code:
+        sys.exit(f"the simulation fails without any fault:\n{output}")
+    return json.loads(re.findall(r'^\{"seeds".*', output, re.MULTILINE)[0])["seeds"]
+
+
+def verdict_of_simulation(seeds: int, fault: Fault) -> tuple[str, str]:
+    try:
+        code, output = python([*SIMULATE, "--seeds", str(seeds)], TIME_LIMIT_S, PYTHONDONTWRITEBYTECODE="1")
+    except subprocess.TimeoutExpired:
+        return "undecided", f"{seeds} seeds took more than {TIME_LIMIT_S} s"
+    if code == 0:
+        return "survived", f"{seeds} seeds"
+    return "caught", "".join(re.findall(r"^replay: .* --(seed \d+)", output, re.MULTILINE))
 
 
 def changed_lines(fault: Fault) -> list[str]:
@@ -189,15 +231,21 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1, help="the same seed and source give the same faults")
     parser.add_argument("--faults", type=int, default=100, help="how many faults to plant")
     parser.add_argument("--only", type=int, nargs="+", help="run only the faults with these numbers")
+    parser.add_argument("--simulation", type=float, metavar="SECONDS", help="use the simulation instead of the tests")
     options = parser.parse_args()
 
     copy_repository()
-    paths = sorted(path for part in PARTS for path in (COPY / "src/pytikv" / part).rglob("*.py"))
-    data, failing = recorded_coverage(paths)
+    parts = SIMULATED_PARTS if options.simulation else PARTS
+    paths = sorted(path for part in parts for path in (COPY / "src/pytikv" / part).rglob("*.py"))
+    if options.simulation:
+        verdict = functools.partial(verdict_of_simulation, clean_seeds(options.simulation))
+    else:
+        verdict = functools.partial(verdict_of_tests, *recorded_coverage(paths))
     counts: collections.Counter[str] = collections.Counter()
     for number in options.only or range(1, options.faults + 1):
         fault = draw_fault(random.Random(f"{options.seed}/{number}"), paths)
-        result, detail = verdict(fault, [test for test in tests_of(fault, data) if test not in failing])
+        with planted(fault):
+            result, detail = verdict(fault)
         counts[result] += 1
         print(f"{number}. {fault.path}:{fault.line} {result} {detail}", flush=True)
         if result != "caught":

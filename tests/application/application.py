@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pytikv import AsyncTransactionClient
 from pytikv.model.storage.tuples import encode
 from tests.application import limits
-from tests.application.client import Client
+from tests.application.client import CONFLICTS, Client
 from tests.application.program import RECORD_CLASSES, Program
 from tests.application.truth.database import time_at
 from tests.application.truth.query import Query
@@ -60,7 +60,8 @@ class Application:
 
     def client(self, name: str, db: AsyncTransactionClient, sleep: Callable[[float], Awaitable[None]]) -> Client:
         draw = Draw(self.seed, name)
-        draw.schema, draw.now = self.schema, lambda: time_at(self.witness.latest_ts)
+        draw.schema, draw.limits = self.schema, self.limits
+        draw.now = lambda: time_at(self.witness.latest_ts)
         return Client(
             name, db, draw, self._program, self._old_program, self.witness, sleep, self._expected_errors, self.counts
         )
@@ -86,7 +87,7 @@ class Application:
             if self._builds and client.draw.chance(0.06):
                 with client.surviving():
                     await client.job(self._builds.pop())
-            await client.work()
+            await client.work(is_alone=self.clients == 1 and self._expected_errors == CONFLICTS)
             # A build waits for seconds, and should meet writers afterwards.
             await client.sleep(client.draw.expovariate(5 if self._program is not self._old_program else 100))
 

@@ -18,7 +18,7 @@ from tests.application.witness import Activity, Witness
 from tests.application.workload.aiming import fruitful_read, write_against
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, draw_job
-from tests.application.workload.reads import draw_read
+from tests.application.workload.reads import draw_read, overlapping_reads
 from tests.application.workload.writes import draw_write, draw_write_in_transaction
 
 CONFLICTS = (errors.WriteConflict, errors.Deadlock, errors.KeyLocked, errors.LockTimeout, errors.TransactionAborted)
@@ -56,8 +56,8 @@ class Client:
     expected_errors: tuple[type[Exception], ...]
     counts: collections.Counter[str]
 
-    async def work(self) -> None:
-        """Do one drawn piece of work."""
+    async def work(self, *, is_alone: bool) -> None:
+        """Do one drawn piece of work. `is_alone`: nothing else can write meanwhile."""
         kinds = {
             self.overtaken_transaction: 10,
             self.explicit_transaction: 3,
@@ -67,6 +67,8 @@ class Client:
             self.single_write: 3,
             self.any_job: 0.7,
         }
+        if is_alone and not any("expires" in table.options for table in self.draw.schema.tables.values()):
+            kinds[self.weaker_transaction] = 12
         with self.surviving():
             await self.draw.kind(kinds)(self.draw.table())
 
@@ -182,7 +184,9 @@ class Client:
             # The other write would wait for the locks of a pessimistic transaction.
             if not txn.is_pessimistic and draw.chance(0.3):
                 await self._steps(activity, self._draw_steps(table, 2), txn)
-            reads = self._draw_reads(table, draw.choice([1, 1, 2, 3]))
+            reads = self._draw_reads(table, draw.choice([1, 1, 1, 2]))
+            if draw.chance(0.3):
+                reads = overlapping_reads(draw, table) + reads[1:]
             await self._steps(activity, reads, txn)
             if draw.chance(0.8):
                 await self.single(write_against(draw.choice(reads), draw, self.witness.guess()))
@@ -202,6 +206,14 @@ class Client:
 
         await self._transact(body)
 
+    async def weaker_transaction(self, table: Table) -> None:
+        """While nothing else changes the rows, all isolation levels give the same answers."""
+
+        async def body(activity: Activity, txn: AsyncTransaction) -> None:
+            await self._steps(activity, self._draw_steps(table, 3) + self._draw_reads(table, 3), txn)
+
+        await self._transact(body, isolation=self.draw.choice(["RC", "RC", "SI"]))
+
     async def retried_transaction(self, table: Table) -> None:
         options, steps = self._draw_options(), self._draw_steps(table, 3)
         attempts: list[Activity] = []
@@ -215,8 +227,8 @@ class Client:
         with self._ending(attempts):
             await self.db.run(attempt, attempts=5, **options)
 
-    async def _transact(self, body: Callable[[Activity, AsyncTransaction], Awaitable[None]]) -> None:
-        options = self._draw_options()
+    async def _transact(self, body: Callable[[Activity, AsyncTransaction], Awaitable[None]], **options: Any) -> None:
+        options |= self._draw_options()
         txn = await self.db.begin(**options)
         activity = self._begin(f"txn = db.begin(**{options})", txn)
         try:

@@ -25,14 +25,14 @@ _COUNT = (1, 2, 3, 8)
 _BYTES = (1, 200, 2000)
 
 TINY: dict[str, dict[str, tuple[int, ...]]] = {
-    "client.txn.admin": dict.fromkeys(["REGIONS_AHEAD", "KEYS_A_REQUEST", "PAGE"], _COUNT),
+    "client.txn.admin": dict.fromkeys(["CONCURRENCY", "REGIONS_AHEAD", "KEYS_A_REQUEST", "PAGE"], _COUNT),
     "client.txn.backend": {"BATCH_BYTES": (200, 2000), "MAX_JOBS": _COUNT, "COMMITTER_CONCURRENCY": _COUNT},
     "client.txn.batches": {"STEP_BYTES": (2000, 20_000), "_KNOWN": (1, 2)},
     "client.txn.locks": dict.fromkeys(["TOGETHER", "LITE_BELOW_KEYS", "MAX_STATUSES"], _COUNT),
     "client.txn.reads": {"_OWN_CHUNK": _COUNT, "CACHE_BYTES": _BYTES, "KEYS_PER_REQUEST": _COUNT, "_MAX_IDS": (8,)},
     "client.txn.retries": {
         "_FETCHED_AHEAD_BYTES": _BYTES,
-        **dict.fromkeys(["MAX_ROWS", "MAX_RANGES", "MAX_LOCKS", "COHORT", "MAX_WARM", "_QUICK_RETRIES"], _COUNT),
+        **dict.fromkeys(["MAX_TURNS", "MAX_RANGES", "MAX_LOCKS", "COHORT", "MAX_WARM", "_QUICK_RETRIES"], _COUNT),
         **dict.fromkeys(["MAX_TICKETS", "MAX_ROW_QUEUES", "MAX_RANGE_QUEUES"], _COUNT),
     },
     "client.txn.serializable": {
@@ -46,11 +46,15 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     ),
     "client.txn.writes": {
         **dict.fromkeys(["PREWRITE_BYTES", "BULK_PREWRITE_BYTES", "HEARTBEAT_BYTES", "BASE_TTL_BYTES"], (500, 2000)),
-        **dict.fromkeys(["_MOST_POSTED", "SPLIT_KEYS_MAX"], _COUNT),
+        **dict.fromkeys(["_RESOLVE_CONCURRENCY", "_MOST_POSTED", "SPLIT_KEYS_MAX"], _COUNT),
         "PRESPLIT_BYTES": (8000,),
     },
     "jobs": dict.fromkeys(["_ATTACHMENTS_IN_PAGE", "MAX_PARTS", "ENOUGH_PARTS"], _COUNT) | {"_FINE_PARTS": (32,)},
     "model.catalog": {"_PAGE": _COUNT, "FIRST_ROWS": _COUNT},
+    "model.loading": {
+        **dict.fromkeys(["PLAIN_WAVE_ROWS", "_RUN_ROWS", "_LOOK_AHEAD", "_SAMPLE"], _COUNT),
+        "_SMALL_BYTES": _BYTES,
+    },
     "model.queries": {
         "FIRST_KEYS": _COUNT,
         "FIRST_PAGE": _COUNT,
@@ -96,6 +100,56 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
 }
 """The values that each limit may get."""
 
+_GATES = ("KEPT_BYTES", "FIRST_KEYS")
+"""Whole mechanisms run only beyond these limits, so they are tiny more often."""
+
+FIXED: dict[str, dict[str, str]] = {
+    "it is a part of a format, a unit or a flag": {
+        "client.txn": "_MAX_U64 _SIZE_BITS _LARGEST_SIZE _NO_REFERENCES UNKNOWN_TXN_SIZE _TTL_MS_PER_ROOT_MIB",
+        "client.txn.state.buffer": "MUST_NOT_EXIST LOCKED* ASSERT_* DELETED UNWRITTEN UNCHANGED",
+        "jobs": "FORMAT _MAX_DEPTH",
+        "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
+        "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
+    },
+    "it measures time or patience, which the faults vary": {
+        "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
+        "client.txn.retries": "_SPREAD _MORE_EVIDENCE BUSY_PATIENCE _HEAD_START _LAST_LOOK",
+        "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
+        "model": "*_S _ATTEMPTS _LOST_COMMITS _LOOP_TURNS",
+    },
+    "beyond it, a call fails or a report is cut, but no method changes": {
+        "client.txn": "MAX_KEY_BYTES MAX_SIDE_REQUESTS _MAX_CHECKS _MAX_FAILURES",
+        "jobs": "MAX_JOBS _REVOKED_CALLS",
+        "model": "_SHOWN _EXPLAINED _MAX_SPLIT KEPT_PROBLEMS",
+        "model.queries": "MAX_CURSOR_CHARS MAX_DEPTH MAX_LEVELS MAX_COMBINATIONS MAX_DIGITS _FALLBACK_BYTES",
+        "model.records": "MAX_VALUE_BYTES _MAX_VERSION _MAX_DIGITS",
+        "model.references": "MAX_ROWS MAX_BYTES",
+        "model.storage": "MAX_SHARDS _MAX_DEPTH",
+    },
+    "it is an estimate that counts toward another limit": {
+        "client.txn": "_ROOM CHANGE_BYTES _ENTRY_BYTES PAIR_BYTES _PD_STREAMS",
+        "model.queries": "_MEMORY",
+    },
+    "it is the size of a cache of the standard library": {"client.txn": "_CACHE_SIZE _CACHED_CONTEXTS"},
+    "it is the default of an argument, which the workload draws": {
+        "model.batch": "_CONCURRENCY",
+        "model.bulk": "_CONCURRENCY _WAVE_BYTES",
+        "model.storage": "BATCH",
+    },
+    "the workload has no files, threads or worker processes": {
+        "jobs": "_LANES _FIRST_WIDTH*",
+        **dict.fromkeys(["model.arrow", "model.export", "model.files"], "*"),
+        "model.loading": "PIECE_ROWS _PIECE_BYTES CHUNK_BYTES MAX_STALE_LINES _WORK_PER_SEARCH _ROWS_PER_LOOK "
+        "_STEP_KEY_BYTES STEP_ROWS _SAMPLE_KEYS _RECALLED_ROWS",
+    },
+    "the workload has no changed classes, patterns, pipelined transactions or tools": {
+        "client.txn": "_FORCED _MOST_PAIRS _MOST_BYTES",
+        **dict.fromkeys(["model.changes", "model.description", "model.patterns", "model.reflection"], "*"),
+        "model": "_MAX_EARLIER MAX_OTHER_KEYS _PAIRS_IN_SNAPSHOT _FIRST_STOCK _MAX_STOCK",
+    },
+}
+"""The other numbers, by the reason why they keep their values. `*` matches any part of a name."""
+
 
 def draw_limits(seed: int) -> dict[str, int]:
     """Return tiny values for none, some or most limits. A new limit does not change those of the others."""
@@ -104,7 +158,7 @@ def draw_limits(seed: int) -> dict[str, int]:
     for package, limits in TINY.items():
         for name, values in limits.items():
             rng = random.Random(f"{seed} {package} {name}")
-            if rng.random() < share:
+            if share and rng.random() < (0.8 if name in _GATES else share):
                 drawn[f"{package}.{name}"] = rng.choice(values)
     return drawn
 

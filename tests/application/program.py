@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from pytikv import model
+from pytikv.model import bulk
 from tests.application.workload.draw import FIELDS
 
 
@@ -92,6 +93,17 @@ async def explain(query: Any, txn: Any) -> list[str]:
     return [str(query.explain()), str(await query.explain(txn))]
 
 
+async def call_twice(job: Callable[..., Awaitable[Any]], *arguments: Any, **options: Any) -> None:
+    await job(*arguments, **options)
+    assert (await job(*arguments, **options)).was_finished
+
+
+async def write_batch(db: Any, table: model.Table[Any], rows: list[Any], **options: Any) -> None:
+    async with db.batch(**options) as batch:
+        for row in rows:
+            await batch.put(table, row)
+
+
 async def check(table: model.Table[Any], db: Any, **options: Any) -> None:
     report = await table.check(db, **options)
     assert not report.problems, report
@@ -101,9 +113,8 @@ class Program:
     """One release of an application."""
 
     def __init__(self, declarations: str, prefix: bytes) -> None:
-        self.declarations = declarations
         self.names = globals() | {name: getattr(model, name) for name in model.__all__}
-        self.names |= {"prefix": prefix, "nan": math.nan, "inf": math.inf}
+        self.names |= {"bulk": bulk, "prefix": prefix, "nan": math.nan, "inf": math.inf}
         exec(declarations, self.names)
 
     async def run(self, source: str, txn: Any) -> Any:

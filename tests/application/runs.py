@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import json
 import random
+import signal
 import traceback
 import uuid
 from collections.abc import Iterator
@@ -24,6 +26,7 @@ from tests.application.truth.replay import Disagreement, Event
 from tests.application.workload.draw import Draw
 
 _PATIENT_S = 120.0
+_MOST_CPU_S = 100
 _SHOWN_FRAMES = 6
 
 
@@ -51,12 +54,28 @@ def run_app(seed: int) -> AppOutcome:
     """Run one simulation. Its failure is in the outcome."""
     run = _AppRun(seed)
     app, world = run.app, run.world
-    with app.deployed():
+    with app.deployed(), _cpu_limit():
         error = run.play()
     figures = dict(app.counts)
     return AppOutcome(
         seed, run.options, world.digest, world.now, run.nemesis.faults, error, str(app), app.history, figures
     )
+
+
+@contextlib.contextmanager
+def _cpu_limit() -> Iterator[None]:
+    """Fail a run that spins. Virtual time stands still then, so its limit would never be reached."""
+
+    def stop(*_: object) -> None:
+        raise RuntimeError(f"the run has used {_MOST_CPU_S} s of CPU, and seems to loop for ever")
+
+    handler = signal.signal(signal.SIGVTALRM, stop)
+    signal.setitimer(signal.ITIMER_VIRTUAL, _MOST_CPU_S, 1)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, handler)
 
 
 class _AppRun(TxnRun):

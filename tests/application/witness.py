@@ -101,18 +101,23 @@ class Witness:
         for activity in self._activities:
             activity.transactions.clear()
 
-    def _events(self, activity: Activity, stored_commits: Mapping[int, int]) -> Iterator[Event]:
+    def _events(self, activity: Activity, stored_commits: Mapping[int, int]) -> list[Event]:
         event = activity.event
         if activity.ended_at is not None and event.window is None:
             later = (txn._start_ts for txn in self._made[activity.ended_at :] if txn._start_ts)
             event.window = activity.after_ts, next(later, _NEVER)
+        steps = []
         for txn in filter(_is_of_program, activity.transactions):
             commit_ts = txn.commit_ts if txn.outcome is Outcome.APPLIED else stored_commits.get(txn._id)
             if activity.job is None:
                 self._note_attempt(activity, txn, commit_ts)
             elif commit_ts:
-                yield self._step(activity, txn, commit_ts)
-        yield event
+                steps.append(self._step(activity, txn, commit_ts))
+        if steps and activity.job.changes_rows_once:
+            keys = [key for step in steps for key in step.written[activity.job.table.name]]
+            if len(set(keys)) < len(keys):
+                raise Disagreement(f"{event.title} has changed a row twice: {keys}")
+        return [*steps, event]
 
     def _note_attempt(self, activity: Activity, txn: AsyncTransaction, commit_ts: int | None) -> None:
         event = activity.event

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from tests.application.truth.answers import AnyOrder, Call, Refusal, Refused
 from tests.application.truth.database import Database, Stored, ts_at
-from tests.application.truth.schema import Key, Schema
+from tests.application.truth.schema import Key, Row, Schema
 
 _SHOWN_COMMITS = 4
 _SHOWN_CHARS = 700
@@ -30,7 +30,7 @@ class Event:
     """Without a commit, the answers must fit one state between these timestamps. None: they need not."""
     written: dict[str, dict[Key, bool]] = dataclasses.field(default_factory=dict)
     """The rows that its commit has stored (True) or deleted (False)."""
-    missed: Callable[[list[Database]], list[Key]] | None = None
+    missed: Callable[[list[Database]], list[Row]] | None = None
     """For a job that has finished: takes all states of the window, and returns the rows that it has wrongly left."""
 
     def lines(self, steps: int | None = None) -> Iterator[str]:
@@ -85,8 +85,8 @@ class Replay:
         raise Disagreement(self._shortened(event, mismatch, ts))
 
     def _check_in_window(self, event: Event) -> None:
-        if event.missed and (keys := event.missed(list(self._states(event)))):
-            raise Disagreement(f"{event.title} has left the rows {keys}, although nobody changed them meanwhile")
+        if event.missed and (rows := event.missed(list(self._states(event)))):
+            raise Disagreement(f"{event.title} has finished, but missed {_cut(repr(rows))}")
         mismatches = []
         for db in self._states(event):
             mismatches.append(_play(event, db))

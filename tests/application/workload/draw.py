@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, TypeVar
 
+from tests.application.truth.query import Query
 from tests.application.truth.schema import Key, Row, Schema, Table
 
 T = TypeVar("T")
@@ -38,10 +39,13 @@ class Draw(random.Random):
     """Random choices for one part of a run. All parts of a seed agree on its features."""
 
     schema: Schema
+    limits: Mapping[str, int]
     now: Callable[[], datetime.datetime]
 
     def __init__(self, seed: int, part: str) -> None:
         super().__init__(f"{seed} {part}")
+        self.last_queries: dict[str, Query] = {}
+        """The last query of each table, which the next one may vary."""
         self._seed = seed
         self._features: dict[str, float] = {}
 

@@ -14,6 +14,7 @@ from tests.application.truth.query import Query
 from tests.application.truth.schema import Key, Row, Schema, Table
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw
+from tests.application.workload.writes import record
 
 
 @dataclasses.dataclass(frozen=True)
@@ -23,18 +24,24 @@ class Job:
     """An expression to await, in which `txn` is a client."""
     step: Callable[[Database, dict[Key, bool]], list[Key]] = lambda db, written: []
     """Does a step that has stored (True) or deleted these rows. Returns those that it should have left alone."""
-    due: Callable[[Database], list[Row]] = lambda db: []
-    """Returns the rows that the job has to change."""
+    missed: Callable[[list[Database]], list[Row]] = lambda states: []
+    """Takes all states from the start of the job to its end. Returns the rows that it should have changed."""
     refusals: tuple[str, ...] = ()
     """The errors that may end it."""
+    changes_rows_once: bool = False
 
-    def missed(self, states: list[Database]) -> list[Key]:
-        """Return the rows that were due and unchanged from the start of the job to its end."""
-        rows = self.due(states[0])
+
+def _always(due: Callable[[Database], list[Row]]) -> Callable[[list[Database]], list[Row]]:
+    """Return a function for the rows that are due and unchanged in all states. A job may miss the others."""
+
+    def missed(states):
+        rows = due(states[0])
         for db in states[1:]:
-            still_due = set(map(id, self.due(db))) if rows else ()
+            still_due = set(map(id, due(db))) if rows else ()
             rows = [row for row in rows if id(row) in still_due]
-        return list(map(self.table.key_of, rows))
+        return rows
+
+    return missed
 
 
 def draw_job(draw: Draw, table: Table) -> Job:
@@ -49,6 +56,13 @@ def _name(draw: Draw) -> str:
     return draw.choice(["name=None", f"name='job{draw.getrandbits(40)}'"])
 
 
+def _perhaps_once(draw: Draw, method: str, arguments: str) -> str:
+    name = _name(draw)
+    if name != "name=None" and draw.chance(0.5):
+        return f"call_twice({method}, {arguments}, {name}, once=True)"
+    return f"{method}({arguments}, {name})"
+
+
 def _rows_among(db: Database, query: Query, keys: list[Key]) -> list[Row]:
     return [row for row in query.rows(db) if query.table.key_of(row) in keys]
 
@@ -61,7 +75,8 @@ def backfill(draw: Draw, table: Table) -> Job:
         rows = db.update(table, _rows_among(db, query, keys), lambda row: {"price": row["price"] + 1})
         return sorted(set(keys) - set(map(table.key_of, rows)))
 
-    return Job(table, f"{query}.backfill(txn, raise_price, {_pace(draw)}, {_name(draw)})", step, query.rows)
+    source = _perhaps_once(draw, f"{query}.backfill", f"txn, raise_price, {_pace(draw)}")
+    return Job(table, source, step, _always(query.rows), changes_rows_once="name=None" not in source)
 
 
 def delete_in_steps(draw: Draw, table: Table) -> Job:
@@ -74,13 +89,13 @@ def delete_in_steps(draw: Draw, table: Table) -> Job:
         db.delete(table, _rows_among(db, query, keys))
         return [key for key in keys if db.get(table, key)]
 
-    source = f"{query}.delete_in_steps(txn, {_pace(draw)}, {_name(draw)})"
+    source = _perhaps_once(draw, f"{query}.delete_in_steps", f"txn, {_pace(draw)}")
     refusals = ()
     if any(one.on_delete == "restrict" for each in draw.schema.tables.values() for one in each.references):
         refusals += ("ReferenceViolation",)
     if any(f"Has({name}." in source for name in _changed_by_delete(draw.schema, table)):
         refusals += ("InvalidArgument",)
-    return Job(table, source, step, query.rows, refusals)
+    return Job(table, source, step, _always(query.rows), refusals)
 
 
 def _changed_by_delete(schema: Schema, table: Table) -> set[str]:
@@ -99,7 +114,29 @@ def sweep(draw: Draw, table: Table) -> Job:
         return [row for row in db.stored[table.name].values() if not db.is_live(table, row)]
 
     source = f"{table.name}.sweep(txn, full={draw.chance(0.3)}, batch={draw.choice([1, 3, 256])})"
-    return Job(table, source, lambda db, written: [key for key in written if db.get(table, key)], expired)
+    return Job(table, source, lambda db, written: [key for key in written if db.get(table, key)], _always(expired))
+
+
+def bulk_write(draw: Draw, table: Table) -> Job:
+    rows = {table.key_of(row): row | {"until": None} for row in draw.rows(table, 12)}
+
+    def step(db, written):
+        keys = [key for key, is_stored in written.items() if is_stored]
+        db.put(table, [rows[key] for key in keys if key in rows])
+        return [key for key in keys if key not in rows]
+
+    def missed(states):
+        stored = [row | {"revision": 0} for db in states for row in db.rows(table)]
+        return [row for row in rows.values() if row not in stored]
+
+    options = f"max_bytes={draw.choice([1024, 100_000])}, concurrency={draw.choice([1, 8])}"
+    arguments = f"txn, {table.name}, [{', '.join(map(record, rows.values()))}], {options}"
+    # A load has its own rule for revisions.
+    if "revision" in table.options or draw.chance(0.5):
+        source = f"write_batch({arguments})"
+    else:
+        source = f"bulk.load({arguments}, split={draw.choice([0, 0, 2])})"
+    return Job(table, source, step, missed, ("IncompleteWrite",))
 
 
 def check(draw: Draw, table: Table) -> Job:
@@ -115,4 +152,4 @@ def index_builds(draw: Draw) -> list[Job]:
     ]
 
 
-JOBS = {backfill: 2, delete_in_steps: 2, sweep: 3, check: 0.5}
+JOBS = {backfill: 2, delete_in_steps: 2, sweep: 3, bulk_write: 2, check: 0.5}

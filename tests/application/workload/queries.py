@@ -12,7 +12,8 @@ from tests.application.workload.draw import FIELDS, SORTABLE, Draw
 
 def draw_query(draw: Draw, table: Table) -> Query:
     conditions = Conditions(draw, table)
-    query = draw.kind({_any_conditions: 4, _along_a_path: 4, _several_paths: 3, _named_index: 1})(draw, conditions)
+    kinds = {_any_conditions: 4, _along_a_path: 4, _several_paths: 4, _named_index: 1, _repetition: 1}
+    query = draw.last_queries[table.name] = draw.kind(kinds)(draw, conditions)
     if draw.chance(0.08):
         last = draw.choice([conditions.function, conditions.guarded_property])()
         query = query.but(conditions=(*query.conditions, last))
@@ -23,6 +24,15 @@ def draw_query(draw: Draw, table: Table) -> Query:
     if draw.chance(0.2):
         query = query.but(lacks=draw.some(PERMISSIONS, 1, 2))
     return query
+
+
+def overlapping_queries(draw: Draw, table: Table) -> list[Query]:
+    """Draw a query with several paths, and wider ones that read the same ranges, as a search with facets does."""
+    narrow = _several_paths(draw, Conditions(draw, table))
+    queries = [narrow, *(Query(table, (condition,)) for condition in narrow.conditions)]
+    if draw.chance(0.3):
+        draw.shuffle(queries)
+    return [_sliced(draw, query) if draw.chance(0.2) else query for query in queries]
 
 
 def _path(draw: Draw, table: Table) -> tuple[str, ...]:
@@ -36,6 +46,11 @@ def _any_conditions(draw: Draw, conditions: Conditions) -> Query:
 def _several_paths(draw: Draw, conditions: Conditions) -> Query:
     fields = dict.fromkeys(names_in(_path(draw, conditions.table))[0] for _ in range(draw.randint(2, 3)))
     return Query(conditions.table, tuple(map(conditions.on, fields)))
+
+
+def _repetition(draw: Draw, conditions: Conditions) -> Query:
+    """A table remembers how earlier queries went."""
+    return draw.last_queries.get(conditions.table.name) or _any_conditions(draw, conditions)
 
 
 def _along_a_path(draw: Draw, conditions: Conditions, parts: Sequence[str] = ()) -> Query:

@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 from tests.application.truth.answers import UNKNOWN, AnyText, Call, Refused
-from tests.application.truth.query import Query
+from tests.application.truth.query import Query, RowFunction
 from tests.application.truth.schema import Key, Row, Table, in_order
 from tests.application.workload import totals
+from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import FIELDS, Draw
-from tests.application.workload.queries import draw_form, draw_query, with_relatives
+from tests.application.workload.queries import (
+    draw_form,
+    draw_projection,
+    draw_query,
+    overlapping_queries,
+    with_relatives,
+)
 
 
 def draw_read(draw: Draw, table: Table) -> Call:
@@ -65,6 +72,10 @@ def all_rows(draw: Draw, table: Table) -> Call:
     return all_of(_formed_query(draw, table))
 
 
+def overlapping_reads(draw: Draw, table: Table) -> list[Call]:
+    return [all_of(query.but(form=draw_projection(draw, table))) for query in overlapping_queries(draw, table)]
+
+
 def loop(draw: Draw, table: Table) -> Call:
     query, most = _formed_query(draw, table), draw.choice([None, 1, 2, 5])
     source = f"take({query}.iter(txn), {most})"
@@ -97,6 +108,43 @@ def explain(draw: Draw, table: Table) -> Call:
     """The truth knows no paths, so this only must not fail."""
     query = _formed_query(draw, table)
     return Call(f"explain({query}, txn)", lambda db: UNKNOWN, lacks=query.lacks)
+
+
+def failing_property(draw: Draw, table: Table) -> Call:
+    """A property's error is raised only if the result depends on its row, whichever path wins."""
+    others = draw_query(draw, table).but(limit=draw.choice([None, 1, 3]), lacks=())
+    conditions = list(others.conditions)
+    conditions.insert(draw.randint(0, len(conditions)), RowFunction.of(f"{table.name}.c.share < 99", bool))
+
+    def expect(db):
+        needed = others.matching(db)[: others.limit and others.offset + others.limit]
+        if not all(row["size"] for row in needed):
+            raise Refused("RowError")
+        return others.answer(db, others.rows(db))
+
+    return Call(f"{others.but(conditions=tuple(conditions))}.all(txn)", expect)
+
+
+def limited_sort(draw: Draw, table: Table) -> Call:
+    query, most = draw_query(draw, table).but(lacks=("allow_sort",)), draw.choice([1, 3, 10])
+
+    def expect(db):
+        if query.is_ordered and len(query.matching(db)) > most:
+            db.tolerated.add("RowError")
+        return query.answer(db, query.rows(db))
+
+    return Call(f"{query}.allow_sort({most}).all(txn)", expect)
+
+
+def earlier_query(draw: Draw, table: Table) -> Call:
+    """Draw a call of the interface before `select`, which has no trials and promises no order of ties."""
+    query = Query(table, Conditions(draw, table, with_subqueries=False).some(0, 2))
+    arguments = ", ".join(["txn", *(one.source for one in query.conditions), "scan=True"])
+    if draw.chance(0.3):
+        return Call(f"{table.name}.count({arguments})", lambda db: len(query.rows(db)))
+    most = draw.choice([None, 1, 4])
+    source = f"take({table.name}.query({arguments}, limit={most}, reverse={draw.chance(0.3)}), None)"
+    return Call(source, lambda db: query.answer(db, query.rows(db), most))
 
 
 def pages(draw: Draw, table: Table) -> Call:
@@ -137,6 +185,9 @@ READS = {
     exists: 1,
     explain: 0.7,
     pages: 3,
+    failing_property: 1,
+    limited_sort: 0.7,
+    earlier_query: 0.7,
     get: 1.5,
     get_many: 1,
     key_exists: 0.5,

@@ -121,13 +121,20 @@ def extremes(draw: Draw, table: Table) -> Call:
 def groups(draw: Draw, table: Table) -> Call:
     query, totals = draw_query(draw, table), [_total(draw, table) for _ in range(draw.randint(1, 2))]
     parts, most = draw.directed(draw_fields(draw, table, SORTABLE)), draw.choice([3, 1000, 1000, 1000])
+    order, limit, options = (), draw.choice([None, None, 0, 1, 3]), ""
+    # Without a slice, the order of the query is that of the groups. A Desc counts in either place.
     if query.limit is None and not query.offset:
-        query = query.but(order=())
+        order = draw.directed(draw.some(names_in(parts), 0, 2))
+        query = query.but(order=order)
+        order = tuple(f"-{part}" if f"-{part}" in parts else part for part in order)
+    if draw.chance(0.4):
+        order = draw.directed(draw.some(["t0", *names_in(parts)], 1, 2))
+        options = f".order_by({order_source(order)})"
 
     def expect(db):
-        return in_order(_grouped(query.rows(db), names_in(parts), totals, most), parts)
+        return in_order(_grouped(query.rows(db), names_in(parts), totals, most), order + parts)[:limit]
 
-    source = f"{query}.group_by({order_source(parts)}, max_groups={most})"
+    source = f"{query}.group_by({order_source(parts)}, max_groups={most}){options}.limit({limit})"
     return Call(source + _ending(totals), expect, lacks=query.lacks)
 
 
@@ -136,6 +143,9 @@ def distinct(draw: Draw, table: Table) -> Call:
     form = only(fields) if len(fields) > 1 else values(fields[0])
     query = draw_query(draw, table).but(order=draw.directed(draw.some(fields, 0, 2)), form=form)
     ending, finish = draw.skewed([("all", list), ("count", len), ("exists", bool)])
+    # It may stop at the first row, or it may not.
+    if ending == "exists":
+        most = 1000
 
     def expect(db):
         rows = in_order(_grouped(query.matching(db), fields, (), most), query.order + fields)
