@@ -116,7 +116,8 @@ class ImportRewriter:
             yield package, new_name
         yield module, name
         yield self.renamed.get(module, module), name
-        if len(self.defined_in.get(name, [])) == 1:
+        # A helper of another module may have the same name by chance.
+        if not name.startswith("_") and len(self.defined_in.get(name, [])) == 1:
             yield self.defined_in[name][0], name
 
     def _target(self, found: re.Match[str]) -> str:
