@@ -115,8 +115,7 @@ def test_a_repeated_query_costs_what_its_best_path_costs(index):
 
 
 @pytest.mark.parametrize("index", [("customer", "status"), ("status", "customer")])
-def test_a_path_with_slow_empty_responses_is_seldom_tried(index, monkeypatch):
-    monkeypatch.setattr("pytikv.model.queries.running.trial_history._FULL_TRIAL_EVERY", 8)
+def test_a_path_with_slow_empty_responses_is_seldom_tried(index):
     customers, orders, _ = shop(b"slow/", index)
     runtimes, slow = [], []
 
@@ -133,9 +132,29 @@ def test_a_path_with_slow_empty_responses_is_seldom_tried(index, monkeypatch):
         await rt.sleep(5)
         for _ in range(10):
             assert await orders.select(customer=1, status="pending").all(db) == []
-        assert len(slow) == 2
+        assert len(slow) == 3
 
     simulate(work, interceptors=(step_over_deleted_entries,))
+
+
+def test_one_slow_response_does_not_shut_the_best_path_out():
+    (customers, orders, _), traffic = shop(b"once/"), Traffic()
+    pauses = []
+
+    async def answer_late(rpc, proceed):
+        if pauses and rpc.name == "KvScan" and b"customer" in bytes(rpc.request):
+            await pauses.pop()(0.2)
+        return await proceed(rpc)
+
+    async def work(db, rt):
+        await customers.put_many(db, [Customer(id) for id in range(50)])
+        await orders.put_many(db, [Order(id, id % 50) for id in range(150)])
+        await rt.sleep(5)
+        pauses.append(rt.sleep)
+        costs = [await traffic.of(orders.select(customer=id, status="paid"), db) for id in range(4)]
+        assert ([cost.requests for cost in costs[1:]], pauses) == ([3, 2, 2], [])
+
+    simulate(work, interceptors=(answer_late, traffic))
 
 
 @pytest.mark.long

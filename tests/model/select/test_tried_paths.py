@@ -73,6 +73,22 @@ def test_checkouts_depend_on_their_own_customers_and_not_on_a_short_busy_index(d
         second_of_a_customer.commit()
 
 
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("form", ["many rows", "many ranges", "subquery"])
+def test_checkouts_of_large_customers_do_not_depend_on_a_short_busy_index(db, orders, form):
+    customers = Table("customer", Customer, key="id", index=["city"], prefix=orders.schema.prefix)
+    customers.put_many(db, [Customer(id, id) for id in range(3)])
+    orders.put_many(db, [Order(id, id % 3, "done") for id in range(330 if form == "many rows" else 30)])
+    checkouts = [db.begin(isolation="serializable") for _ in range(3)]
+    for id, txn in enumerate(checkouts):
+        own = {"many rows": [id], "many ranges": range(id, 120, 3), "subquery": customers.select(city=id).values("id")}
+        assert orders.select(orders.c.customer.in_(own[form]), status="pending").count(txn) == 0
+        orders.insert(txn, Order(1000 + id, id, "pending"))
+    for txn in checkouts:
+        txn.commit()
+    assert orders.select(status="pending").count(db) == 3
+
+
 def test_a_row_that_the_winner_has_filtered_out_is_checked(db, orders):
     orders.put_many(db, [Order(id, id % 3, "done") for id in range(9)])
     txn = db.begin(isolation="serializable")

@@ -6,6 +6,7 @@ The history decides when each option starts, and which one wins if several are s
   before one on the status, whose few ranges are shared by all transactions and are full of deleted entries.
 * The options after the last winner start late, and so usually not at all.
 * So does an option whose first response was slow. The store's work on deleted entries shows only as time.
+* In a serializable transaction, an option with far fewer values than the preferred one starts later still.
 """
 
 from __future__ import annotations
@@ -14,12 +15,18 @@ import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv.model.queries.language.leaves import OneOf
+from pytikv.model.queries.language.subqueries import Use, innermost_first
 from pytikv.model.queries.planning.access_paths import Shape
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, UnionOf
 from pytikv.model.rows.by_key import Rows
 
 HEAD_START_BYTES: Final = 16_384
 """An option that starts late waits until the others have cost this much."""
+_SHARED_RANGE_BYTES: Final = 256 << 10
+"""A serializable transaction rather reads this much than depend on a range that many others use too."""
+_MAX_LOSSES: Final = 8
+"""If the preferred option has lost so often in a row, that effort is spared."""
 _FULL_TRIAL_EVERY: Final = 256
 """Now and then all options start together, because the data changes."""
 _MAX_VALUES: Final = 64
@@ -45,29 +52,47 @@ class History:
         self.winner: int | None = None
         """The place of the option that has won last."""
         self._values: list[set[int]] = [set() for _ in range(options)]
+        self._losses = 0
         self._lags = [0] * options
-        self._trials = 0
+        self._slow_in_a_row = [0] * options
+        self._until_full_trial = _FULL_TRIAL_EVERY
 
     def starts(self, options: Sequence[Node], *, is_serializable: bool, tries_all: bool) -> list[Start]:
         """Take note of a new trial, and return the starts of its options, the most preferred one first."""
-        self._note_values(options)
-        self._trials += 1
-        places = sorted(range(len(options)), key=lambda place: -len(self._values[place]))
-        winner, lags = self.winner, list(self._lags)
-        if tries_all or self._trials % _FULL_TRIAL_EVERY == 0:
-            winner, lags = None, [0] * len(options)
+        varieties = self._varieties(options)
+        places = sorted(range(len(options)), key=lambda place: -varieties[place])
+        self._losses = 0 if self.winner in (None, places[0]) else self._losses + 1
+        self._until_full_trial -= 1
+        if tries_all or self._until_full_trial <= 0:
+            self._until_full_trial, self._losses = _FULL_TRIAL_EVERY, 0
+            delays = [0] * len(options)
+        else:
+            delays = self._delays(places)
         if is_serializable:
             # What a transaction conflicts with must not depend on one slow response.
-            lags[places[0]] = 0
-            # Asking takes more round trips than reading a short subquery, but depends on fewer rows of others.
-            if self._values[places[0]] and _asks_subqueries(options[places[0]]):
-                winner = places[0]
-        return _starts(places, winner, lags)
+            delays[places[0]] = 0
+            for place in places[1:]:
+                if 0 < 2 * varieties[place] <= varieties[places[0]] and self._losses < _MAX_LOSSES:
+                    delays[place] += _SHARED_RANGE_BYTES
+        least = min(delays)
+        return [Start(place, delays[place] - least) for place in places]
 
-    def _note_values(self, options: Sequence[Node]) -> None:
+    def _varieties(self, options: Sequence[Node]) -> list[int]:
+        """Note the values that each option searches, and return how many different ones it has searched so far."""
+        found = []
         for seen, option in zip(self._values, options, strict=True):
             if len(seen) < _MAX_VALUES and (values := _searched_values(option)):
                 seen.add(hash(repr(values)))
+            is_unique = isinstance(option, Plan) and option.has_one_row()
+            found.append(_MAX_VALUES if is_unique else len(seen))
+        return found
+
+    def _delays(self, places: Sequence[int]) -> list[int]:
+        delays, winner = list(self._lags), self.winner
+        if winner is not None:
+            for place in places[places.index(winner) + 1 :]:
+                delays[place] += HEAD_START_BYTES
+        return delays
 
     def note_times(self, seconds: Mapping[int, float]) -> None:
         """Take note of how long the options at some places have waited for their first responses.
@@ -76,9 +101,15 @@ class History:
         """
         least = min(seconds.values())
         for place, took in seconds.items():
-            self._lags[place] = 0
-            if took > max(_SLOW_FACTOR * least, least + _LEAST_LAG_S):
-                self._lags[place] = int(min(took - least, _MOST_LAG_S) * _BYTES_PER_S)
+            if took <= max(_SLOW_FACTOR * least, least + _LEAST_LAG_S):
+                self._lags[place] = self._slow_in_a_row[place] = 0
+                continue
+            self._lags[place] = int(min(took - least, _MOST_LAG_S) * _BYTES_PER_S)
+            # One slow response may be an accident, so the next query measures again. Repeats are trusted longer.
+            trusted_for = 4 ** self._slow_in_a_row[place]
+            if trusted_for < _FULL_TRIAL_EVERY:
+                self._until_full_trial = min(self._until_full_trial, trusted_for)
+                self._slow_in_a_row[place] += 1
 
 
 _histories: Final[weakref.WeakKeyDictionary[Rows[Any], dict[object, History]]] = weakref.WeakKeyDictionary()
@@ -96,21 +127,8 @@ def history_of(rows: Rows[Any], shape: Shape | None, options: Sequence[Node]) ->
     return history
 
 
-def _starts(places: Sequence[int], winner: int | None, lags: Sequence[int]) -> list[Start]:
-    delays = list(lags)
-    if winner is not None:
-        for place in places[places.index(winner) + 1 :]:
-            delays[place] += HEAD_START_BYTES
-    least = min(delays)
-    return [Start(place, delays[place] - least) for place in places]
-
-
 def _name_of(option: Node) -> object:
     return option.index_name if isinstance(option, Plan) else type(option)
-
-
-def _asks_subqueries(option: Node) -> bool:
-    return isinstance(option, Plan) and option.asks_subqueries
 
 
 def _searched_values(option: Node) -> list[object]:
@@ -119,6 +137,8 @@ def _searched_values(option: Node) -> list[object]:
         case CheapestOf(nodes) | UnionOf(nodes):
             return [value for node in nodes for value in _searched_values(node)]
         case AfterSubqueries():
-            return []
+            queries = [use.query() for use in innermost_first(option.subqueries, Use.inner)]
+            lists = [one.values for query in queries for one in query.conditions if isinstance(one, OneOf)]
+            return [next(iter(values)) for values in lists if values]
         case Plan():
             return [value for field in option.searched for value in option.searches[field].values[:1]]
