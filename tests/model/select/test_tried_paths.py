@@ -8,7 +8,7 @@ import pytest
 
 from pytikv import ReadConflict
 from pytikv.client.txn.serializable import read_log
-from pytikv.model import Has, Ref, RowError, SchemaError, Table
+from pytikv.model import Desc, Has, Max, Min, Ref, RowError, SchemaError, Table
 from tests.model.select.chains import all_pages
 
 
@@ -199,3 +199,26 @@ def test_an_index_that_is_not_built_changes_no_subquery(db, new_prefix, built):
     assert paying(after).update(db, city=0) == 4
     with pytest.raises(SchemaError):
         after.select(**({"status": "paid"} if refs else {"customer": 1})).count(db)
+
+
+# --- answers ----------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.usefixtures("short_races")
+@pytest.mark.parametrize("seed", range(6))
+def test_an_extreme_does_not_depend_on_how_each_path_orders_its_ties(db, new_prefix, seed):
+    luck = random.Random(seed)
+    orders = orders_table(new_prefix(), [("customer", "paid_on"), ("status", "paid_on", "customer"), Desc("paid_on")])
+    rows = [Order(id, luck.randrange(2), luck.choice("ab"), luck.randrange(3)) for id in range(30)]
+    orders.put_many(db, rows)
+    c = orders.c
+    cases = [
+        ((c.customer == 0) | (c.status == "a"), [row for row in rows if row.customer == 0 or row.status == "a"]),
+        ((c.customer == 0) & (c.status == "a"), [row for row in rows if row.customer == 0 and row.status == "a"]),
+    ]
+    for condition, matches in cases * 4:
+        few = luck.sample(matches, 2)
+        low, high = sorted(row.paid_on for row in few)
+        query = orders.select(condition, few.__contains__)
+        assert query.aggregate(db, low=Min("paid_on"), high=Max("paid_on")) == {"low": low, "high": high}

@@ -340,9 +340,16 @@ class _StepBuilder(Generic[R]):
         match node:
             case CheapestOf():
                 history = history_of(self._rows, self._shape, node.options)
-                return Trial(reads, node.options, self.step, self._order, history)
+                # The options give the same sequence of rows only if they all break ties by the key.
+                order = self._order if self._query.breaks_ties else None
+                return Trial(reads, node.options, self.step, order, history)
             case UnionOf():
-                return Union(reads, [functools.partial(self.step, one) for one in node.arms], self._order)
+                return Union(
+                    reads,
+                    [functools.partial(self.step, one) for one in node.arms],
+                    self._order,
+                    breaks_ties=self._query.breaks_ties,
+                )
             case AfterSubqueries():
                 return Deferred(functools.partial(self._after_subqueries, node, reads), is_sure=node.is_complete)
             case Plan():

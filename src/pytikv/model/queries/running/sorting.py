@@ -145,6 +145,10 @@ class Sort:
             raise self._records.error(f"has the value {shown(value)}, which cannot be sorted", part.field) from error
 
 
+def _rank_without_key(row: RankedRow) -> bytes:
+    return row.rank.removesuffix(row.key)
+
+
 class _Arm:
     """One arm, and in a merge the rows that wait for their turn."""
 
@@ -163,10 +167,14 @@ class _Arm:
 class Union:
     """The rows of some arms, which have no row in common and send their requests together.
 
-    All arms give their rows in `order`, which is kept, or in any order if that is None.
+    All arms give their rows in `order`, which is kept, or in any order if that is None. Without `breaks_ties`, an arm
+    may give equal rows in any order.
     """
 
-    def __init__(self, reads: Reads, arms: Sequence[Callable[[Reads], Step]], order: Sequence[Part] | None) -> None:
+    def __init__(
+        self, reads: Reads, arms: Sequence[Callable[[Reads], Step]], order: Sequence[Part] | None, *, breaks_ties: bool
+    ) -> None:
+        self._sort_key: Callable[[RankedRow], bytes] = _rank if breaks_ties else _rank_without_key
         self._reads = reads
         self._order = order
         self._arms = [_Arm(make(paused_reads(reads, reads.meter))) for make in arms]
@@ -205,10 +213,12 @@ class Union:
             await send_together(self._reads, [arm.run for arm in empty])
 
         # The next page of an arm may have any rank after its last one.
-        open_ends = [arm.waiting[-1].rank for arm in self._arms if arm.waiting and not arm.step.is_done]
+        open_ends = [self._sort_key(arm.waiting[-1]) for arm in self._arms if arm.waiting and not arm.step.is_done]
         rows: list[RankedRow] = []
         for arm in self._arms:
-            count = bisect.bisect_right(arm.waiting, min(open_ends), key=_rank) if open_ends else len(arm.waiting)
+            count = (
+                bisect.bisect_right(arm.waiting, min(open_ends), key=self._sort_key) if open_ends else len(arm.waiting)
+            )
             rows += arm.waiting[:count]
             del arm.waiting[:count]
-        return page_of(sorted(rows, key=_rank))
+        return page_of(sorted(rows, key=self._sort_key))
