@@ -12,6 +12,7 @@ from pytikv.backup import backup
 from pytikv.errors import InvalidArgument
 from pytikv.introspection import code_digests
 from pytikv.jobs import JobCancelled, WorkerFailed, fence, worker
+from pytikv.jobs.slots import RESERVED
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Index
 from pytikv.model.bulk import load
@@ -35,7 +36,8 @@ def test_a_step_whose_commit_seemed_lost_is_not_done_again(filled, monkeypatch):
         return await run()
 
     monkeypatch.setattr(walk, "until_determined", twice)
-    assert (backfill(filled).changed, raised(filled), stored_jobs(filled)) == (ROWS, [1] * ROWS, [])
+    assert (backfill(filled).changed, raised(filled)) == (ROWS, [1] * ROWS)
+    assert list(filled.snapshot().scan_prefix(RESERVED.head)) == []
 
 
 class Losing(Inline):

@@ -1,4 +1,4 @@
-"""Two further ledgers in the store: one that a job keeps for good, and one that lasts for a single call."""
+"""Further ledgers in the store: one that a job keeps for good, and two that last for a single call."""
 
 from __future__ import annotations
 
@@ -6,16 +6,17 @@ import functools
 from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, snapshot_at, write_all
+from pytikv.client.txn.for_tables.access import backend_of, run_own, snapshot_at, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.detached import run_detached
 from pytikv.jobs.fence import Fence
-from pytikv.jobs.ledgers import State, terms_of
+from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
 from pytikv.jobs.parts import Label, Record
-from pytikv.jobs.slots import RESERVED, Directory, Slot, change, encode
+from pytikv.jobs.slots import RECEIPTS, RESERVED, Directory, Slot, change, encode
 from pytikv.jobs.stored import StoreLedger, end_job, forget_job, jobs_in
 from pytikv.jobs.table_notes import note_directory
+from pytikv.types import Timestamp
 
 UNNAMED: Final = "unnamed"
 """The kind of the jobs of `CallLedger`."""
@@ -79,7 +80,7 @@ class OnceLedger(StoreLedger):
 
 
 class CallLedger(StoreLedger):
-    """Keeps the positions of one call, so that a repeated task or commit does no step twice. No call continues it."""
+    """Keeps the positions of one call with workers, so that a repeated task does no step twice."""
 
     is_repeatable = False
 
@@ -97,3 +98,36 @@ class CallLedger(StoreLedger):
     async def abandon(self) -> None:
         """See `Ledger.abandon`."""
         await run_detached(backend_of(self._db).rt, functools.partial(forget_job, self._db, self.label.name))
+
+
+class ReceiptLedger(MemoryLedger):
+    """Like `CallLedger` with far fewer requests, for a call without workers.
+
+    The caller knows all positions, except after a commit whose response was lost. So a step only leaves its part as a
+    receipt for its own next attempt. `run` is a timestamp of this call.
+    """
+
+    is_repeatable = False
+
+    def __init__(self, db: AsyncTransactionClient, label: Label, fence: Fence, run: int) -> None:
+        super().__init__(label, fence=fence)
+        self._db = db
+        self._run = run
+
+    def slot(self, number: int) -> Slot:
+        """See `Ledger.slot`."""
+        return Slot(self.label.name, self._run, number, RECEIPTS)
+
+    async def close(self) -> None:
+        """See `CallLedger.close`."""
+        await self.abandon()
+
+    async def abandon(self) -> None:
+        """See `Ledger.abandon`. This also removes what killed calls have left long ago."""
+
+        async def delete(txn: AsyncTransaction) -> None:
+            own, long_ago = RECEIPTS.parts_head(self._run), txn.start_ts - Timestamp.compose(_ABANDONED_S * 1000)
+            found = {key: RECEIPTS.decode_part(key, value) async for key, value in txn.scan_prefix(RECEIPTS.head)}
+            await txn.batch_delete([key for key in found if key.startswith(own) or found[key].updated_ts < long_ago])
+
+        await run_detached(backend_of(self._db).rt, lambda: run_own(self._db, delete, isolation="SI", causal=True))

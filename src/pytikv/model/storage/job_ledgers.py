@@ -9,10 +9,11 @@ from typing import Final
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.jobs.continuing import Restart
 from pytikv.jobs.fence import Fence, Scope, begin_new_life, read_fence
+from pytikv.jobs.ledgers import Ledger
 from pytikv.jobs.parts import Label
 from pytikv.jobs.slots import RESERVED, Directory
 from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
-from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger
+from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger, ReceiptLedger
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 
@@ -88,8 +89,11 @@ async def named_ledger(
     return lasting
 
 
-async def call_ledger(db: AsyncTransactionClient, place: Place, operation: str) -> CallLedger:
+async def call_ledger(db: AsyncTransactionClient, place: Place, operation: str, *, has_workers: bool = False) -> Ledger:
     """Return the ledger of a job without a name whose steps must not be repeated."""
     ts = await db.current_timestamp()
     label = label_of(place, operation, f".{int(ts):x}", f"table {place.name}")._replace(kind=UNNAMED)
-    return CallLedger(db, label, "", fence=await read_fence(db, scope_of(place), ts))
+    fence = await read_fence(db, scope_of(place), ts)
+    if has_workers:
+        return CallLedger(db, label, "", fence=fence)
+    return ReceiptLedger(db, label, fence, int(ts))

@@ -143,7 +143,7 @@ class Stepping(_Work):
         return done
 
     async def _step(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
-        part = turn.part if turn.slot is None else await turn.slot.read(txn)
+        part = turn.part if turn.slot is None else await turn.slot.newest(txn, turn.part)
         if part.is_done:
             return part, 0
         own = self._passes[part.stage]
@@ -153,7 +153,7 @@ class Stepping(_Work):
             changed = await own.step(txn, found, position)
         counted = len(found) if own.is_counted else 0
         part = _advanced(part, found, position, counted=counted, changed=changed if own.is_reported else 0)
-        if turn.slot is not None:
+        if turn.slot is not None and (changed or not turn.slot.is_receipt):
             await turn.slot.write(txn, part)
         return part, len(found)
 

@@ -106,17 +106,18 @@ class StepwiseChange(Generic[R]):
             self._plan = Queries(self._rows, b"").planner.plan(self._candidates)
         self._plan = self._walked = await prepared(await db.snapshot(), self._rows, self._plan, is_resumed=False)
         if self._plan.index is None or self._function is None:
-            return await self._run_unnamed(db, walk)
+            return await self._run_unnamed(db, walk, pace)
         async with AsyncHeldBarrier(db, "backfill") as ts:
             self._listed_at = int(ts)
             # The index must have been complete at that timestamp.
             await prepared(db.snapshot(ts), self._rows, self._plan, is_resumed=True)
-            return await self._run_unnamed(db, walk)
+            return await self._run_unnamed(db, walk, pace)
 
-    async def _run_unnamed(self, db: AsyncTransactionClient, walk: Walk) -> Progress:
+    async def _run_unnamed(self, db: AsyncTransactionClient, walk: Walk, pace: Pace) -> Progress:
         if self._function is None:
             return await walk.run(self._spans(), self._step)
-        return await walk.run_passes(await call_ledger(db, self._rows.schema.place, "backfill"), self._passes())
+        ledger = await call_ledger(db, self._rows.schema.place, "backfill", has_workers=pace.executor is not None)
+        return await walk.run_passes(ledger, self._passes())
 
     def _passes(self) -> list[Pass]:
         return [Pass(self._spans(), self._step, calls_program=self._function is not None)]
