@@ -3,7 +3,8 @@
 
 No id is returned twice, in any program, thread or task, and the ids that a `Sequence` object returns for one client
 ascend. Ids may be missing: a program that ends loses the rest of its block. There is no order between programs or
-clients. Callers that find the block empty at the same time wait for one reservation and share it.
+clients. Callers that find the block empty at the same time wait for one reservation and share it. If they need
+several blocks, these are reserved together.
 
 Blocks are reserved in transactions of their own, so an id stays used even if the transaction that uses it fails.
 """

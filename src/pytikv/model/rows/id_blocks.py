@@ -83,7 +83,9 @@ class IdBlocks:
             # Another thread's reservation may have ended since this one found the block empty.
             if block.next < block.end:
                 return
-        begin, end = await self._reserve(backend, self._first, max(self._size, count - len(ids)))
+        # Each reservation wakes all waiters, so one block at a time would cost a crowd quadratic time.
+        blocks = max(1, block.reservations.waiting // self._size)
+        begin, end = await self._reserve(backend, self._first, max(blocks * self._size, count - len(ids)))
         # A write of a table commits above its client's timestamps. So no snapshot has a row but not its block.
         await now_ts(backend)
         with self._lock:

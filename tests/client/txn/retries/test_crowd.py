@@ -7,9 +7,9 @@ import itertools
 
 import pytest
 
-from pytikv import DeadlineExceeded, ReadConflict
-from pytikv.model import Table
-from tests.client.txn.retries.turns.holders import ROW_AND_RANGE, hold_turn
+from pytikv import DeadlineExceeded, Outcome, ReadConflict
+from pytikv.model import Sequence, Table
+from tests.client.txn.retries.turns.holders import ROW_AND_RANGE, Call, hold_turn
 from tests.support.crowds import TRIP_S, Counted, add_one, in_simulation, take_seat
 
 
@@ -164,6 +164,45 @@ async def test_guests_are_served_in_the_order_of_their_arrival(sim, work):
     await hold_turn(sim, db, work, 0.1)
     counts = await sim.rt.gather(*(sim.after(2 * TRIP_S * guest, db.run(work, guest)) for guest in range(guests)))
     assert counts == list(range(2, guests + 2))
+
+
+@pytest.mark.parametrize("guests", [60, pytest.param(1000, marks=pytest.mark.long)])
+@in_simulation
+async def test_more_guests_than_can_be_served_send_only_the_prewrites_that_succeed(sim, guests):
+    db, timeout_s = await sim.connect(watched=True), 0.15
+    alone_s = await sim.seconds_of(db.run(add_one, b"other"))
+    sim.requests()
+    calls = [Call(sim.rt, db.with_options(timeout=timeout_s).run(add_one)) for _ in range(guests)]
+    assert await sim.seconds_of(db.run(add_one, b"other")) < 2 * alone_s
+    await sim.rt.sleep(2 * timeout_s)
+
+    served = sum(isinstance(call.outcome, int) for call in calls)
+    assert served >= 0.85 * timeout_s / alone_s
+    assert sim.requests()["KvPrewrite"] == served + 1
+    assert {call.outcome.outcome for call in calls if not isinstance(call.outcome, int)} == {Outcome.NOT_APPLIED}
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_a_crowd_whose_time_is_over_sends_one_prewrite(sim):
+    db = await sim.connect(watched=True, timeout=0.1)
+
+    async def late(txn):
+        count = await add_one(txn)
+        await sim.rt.sleep(ready_at - sim.rt.now())
+        return count
+
+    ready_at = sim.rt.now() + 0.2
+    calls = [Call(sim.rt, db.run(late)) for _ in range(20)]
+    await sim.rt.sleep(0.3)
+    assert [call.outcome for call in calls].count(0) == sim.requests()["KvPrewrite"] == 1
+
+
+@in_simulation
+async def test_a_crowd_gets_its_ids_with_few_reservations(sim):
+    db, sequence = await sim.connect(watched=True), Sequence("order", block=5)
+    assert sorted(await sim.rt.gather(*(sequence.next(db) for _ in range(100)))) == list(range(1, 101))
+    assert sim.requests()["KvPrewrite"] <= 3
 
 
 # --- who does not wait ------------------------------------------------------------------------------------------------

@@ -26,9 +26,10 @@ from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries import wording
-from pytikv.client.txn.retries.policy import Policy, has_time_to_queue, last_start
+from pytikv.client.txn.retries.policy import Policy, early_start, has_time_to_queue, last_start
 from pytikv.client.txn.retries.turns.commits import Commit
 from pytikv.client.txn.retries.turns.place import Place, Turns
+from pytikv.client.txn.retries.turns.waiting import Limits
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -107,31 +108,36 @@ class Attempts:
 
     def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
         """Raise WriteConflict if the attempt should wait for its turn. Return what its commit must await first."""
-        turns = self._backend.shared.get(Turns)
-        if stretches:
-            turns = turns or shared_service(self._backend, Turns, Turns)
-            self._commit = turns.commits.begin(writes.buffer.sorted_keys(), stretches)
-        if turns is not None and (turns.queues.tickets or turns.rivals.until or self._place is not None):
-            self._stop_if_busy(writes, stretches, start_ts)
+        turns = self._backend.shared.get(Turns) or shared_service(self._backend, Turns, Turns)
+        self._commit = commit = Commit(writes.buffer.sorted_keys(), writes.locks is None)
+        turns.commits.begin(commit, stretches)
+        if turns.queues.tickets or turns.rivals.until or self._place is not None:
+            self._stop_if_busy(writes, stretches, commit, start_ts)
         return None if self._place is None else self._place.open_fence()
 
-    def _stop_if_busy(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
+    def _stop_if_busy(
+        self, writes: TransactionWrites, stretches: Sequence[Stretch], commit: Commit, start_ts: int
+    ) -> None:
         self._place = place = self._place or Place(self._backend)
-        turn = place.admit(writes, stretches, self._commit)
-        if turn is None or not self._takes_turns(writes):
+        turn = place.admit(writes, stretches, commit)
+        if turn is None or self.made == self._limit or not self._takes_turns(writes):
             return
-        if not self._policy().allows_another(self.made, self._backend.rt.now()):
+        # A call without the time to queue takes its chance, unless a commit that is under way leaves it none.
+        if not commit.has_rival and not self._has_time_to_queue():
             return
         # Stopping would repeat the inner transactions.
         has_effects = writes.nest is not None and writes.nest.applied > 0
         if not has_effects and (self.can_repeat is None or self.can_repeat()):
             raise place.stop_at(turn, start_ts)
 
+    def _has_time_to_queue(self) -> bool:
+        now, deadline = self._backend.rt.now(), current_deadline()
+        if not self._policy().allows_another(self.made, now):
+            return False
+        return deadline is None or has_time_to_queue(deadline, now, now - (self._attempt_began or self._began))
+
     def _takes_turns(self, writes: TransactionWrites) -> bool:
         if writes.pipeline is not None:
-            return False
-        now, deadline = self._backend.rt.now(), current_deadline()
-        if deadline is not None and not has_time_to_queue(deadline, now, now - (self._attempt_began or self._began)):
             return False
         return all(txn._writes is writes for txn in surrounding_transactions())
 
@@ -215,10 +221,12 @@ class Attempts:
         began = now()
         until = min(policy.until, end_of_call(began, self._backend.config))
         is_cut_short = until == deadline
+        patient_until = math.inf
         if is_cut_short:
+            patient_until = early_start(until, began, self._attempt_s)
             until = last_start(until, began, self._attempt_s)
-        pause_s = partial(policy.pause_s, self.made, began)
-        if await place.wait(until, self._attempt_s, pause_s, is_last=self.made + 1 == self._limit):
+        limits = Limits(until, patient_until, self._attempt_s, is_last=self.made + 1 == self._limit)
+        if await place.wait(limits, partial(policy.pause_s, self.made, began)):
             return True
         place.give_up_turn()
         if not is_cut_short and policy.allows_another(self.made, now()):

@@ -7,6 +7,7 @@ to `CAP_S`, so that failed transactions do not meet again. One that waits for a 
 
 from __future__ import annotations
 
+import math
 from typing import Final, NamedTuple
 
 BASE_S: Final = 0.004
@@ -39,6 +40,14 @@ class Policy(NamedTuple):
 def has_time_to_queue(deadline: float, now: float, attempt_s: float) -> bool:
     """Tell whether a deadline leaves enough time to wait for another call's attempt, and then to make one."""
     return deadline - now >= _RESERVED_ATTEMPTS * attempt_s
+
+
+def early_start(deadline: float, now: float, attempt_s: float) -> float:
+    """Return when a call with time for an attempt, but not for a queue, begins without a turn. Otherwise infinity."""
+    spare_s = deadline - now - attempt_s
+    if spare_s <= 0 or has_time_to_queue(deadline, now, attempt_s):
+        return math.inf
+    return now + spare_s / 4
 
 
 def last_start(deadline: float, now: float, attempt_s: float) -> float:

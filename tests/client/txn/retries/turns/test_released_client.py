@@ -1,4 +1,4 @@
-"""A process of 0.3.0, which knows no turns, races on one rule with this version. It runs from the history."""
+"""A process of a release races on one rule with this version. It runs from the history. 0.3.0 knows no turns."""
 
 from __future__ import annotations
 
@@ -30,7 +30,8 @@ def played(commit):
     )
 
 
-def test_the_common_history_is_serializable(new_place, tmp_path, recorder):
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
+def test_the_common_history_is_serializable(new_place, tmp_path, recorder, release):
     place, old, new = new_place("served"), [], []
 
     def turn_locks():
@@ -38,11 +39,11 @@ def test_the_common_history_is_serializable(new_place, tmp_path, recorder):
         return sum(step.name == "KvPessimisticLock" and TURN_PREFIX in step.detail[0] for step in steps)
 
     command = [sys.executable, one_rule.__file__, place.url]
-    environment = environment_of(dict(RELEASES)["0.3.0"], tmp_path)
+    environment = environment_of(dict(RELEASES)[release], tmp_path)
     with subprocess.Popen(
         command, cwd=tmp_path, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as other:
-        assert json.loads(other.stdout.readline()) == "0.3.0"
+        assert json.loads(other.stdout.readline()) == release
         reader = threading.Thread(target=lambda: old.extend(map(json.loads, other.stdout)))
         reader.start()
         try:

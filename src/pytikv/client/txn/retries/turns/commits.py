@@ -1,8 +1,9 @@
-"""The running commits of one client that write into a range which they have read. No I/O and no clock.
+"""The running commits of one client, by the rows and ranges at which only one of them can succeed. No I/O, no clock.
 
-A crowd that arrives all at once has no queue yet, and must not put all its locks into the range. So the first commit
-gets the range's turn. Most commits are alone, and a ticket would slow them down. They only note the borders of their
-range here, and the next commit with one of these borders takes the ticket for them.
+A crowd that arrives all at once has no queue yet. If all of it sent prewrites, the first retry would wait behind
+thousands of requests that must fail. So the first commit gets the turn, and the others stop. Most commits are alone,
+and a ticket would slow them down. They only note their keys and the borders of their range here, and the next commit
+with one of these takes the ticket for them.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 
-from pytikv.client.txn.retries.turns.needs import Needs, Turn
+from pytikv.client.txn.retries.turns.needs import MAX_TURNS, Needs, Turn
 from pytikv.client.txn.retries.turns.queues import Queues
 from pytikv.client.txn.retries.turns.tickets import Ticket
 from pytikv.client.txn.serializable.stretches import Stretch
@@ -18,14 +19,19 @@ from pytikv.rt.locks import mutex
 
 
 class Commit:
-    """One running commit. `written` are its sorted keys, of which some lie in `stretch`."""
+    """One running commit. `written` are its sorted keys, and `rows` those of them that are noted."""
 
-    ticket: Ticket | None = None
+    tickets: tuple[Ticket, ...] = ()
+    stretch: Stretch | None = None
+    """The first range that the commit has read and writes into."""
+    has_rival = False
+    """Whether an earlier commit was running at one of its rows or at its range."""
     is_over = False
 
-    def __init__(self, written: Sequence[bytes], stretch: Stretch) -> None:
+    def __init__(self, written: Sequence[bytes], is_optimistic: bool) -> None:
         self.written = written
-        self.stretch = stretch
+        # A pessimistic commit has its locks already.
+        self.rows = written[:MAX_TURNS] if is_optimistic else ()
 
 
 class Commits:
@@ -35,43 +41,54 @@ class Commits:
         self._queues = queues
         self._now = now
         self._mutex = mutex()
+        self._by_row: dict[bytes, Commit] = {}
         # Windows of time differ in their start, and the heads of a queue in their end.
         self._by_start: dict[bytes, Commit] = {}
         self._by_end: dict[bytes, Commit] = {}
 
-    def begin(self, written: Sequence[bytes], stretches: Sequence[Stretch]) -> Commit | None:
-        """Note a commit, or return None if it writes into none of its ranges."""
-        for stretch in stretches:
-            at = bisect_left(written, stretch.start)
-            if at < len(written) and (not stretch.end or written[at] < stretch.end):
-                break
-        else:
-            return None
-        commit = Commit(written, stretch)
-        for first in (self._by_start.setdefault(stretch.start, commit), self._by_end.setdefault(stretch.end, commit)):
+    def begin(self, commit: Commit, stretches: Sequence[Stretch]) -> None:
+        """Note a commit that has read some ranges."""
+        for key in commit.rows:
+            first = self._by_row.setdefault(key, commit)
             if first is not commit:
-                self._give_turn(first)
-        return commit
+                commit.has_rival = True
+                self._give_turn(first, Turn(key))
+        for stretch in stretches:
+            at = bisect_left(commit.written, stretch.start)
+            if at < len(commit.written) and (not stretch.end or commit.written[at] < stretch.end):
+                self._note_range(commit, stretch)
+                return
+
+    def _note_range(self, commit: Commit, stretch: Stretch) -> None:
+        commit.stretch = stretch
+        for first in (self._by_start.setdefault(stretch.start, commit), self._by_end.setdefault(stretch.end, commit)):
+            if first is not commit and first.stretch is not None:
+                commit.has_rival = True
+                self._give_turn(first, Turn(first.stretch.start, first.stretch.end))
 
     def end(self, commit: Commit) -> None:
         """Forget a commit. May be called again."""
         commit.is_over = True
-        start, end = commit.stretch.start, commit.stretch.end
-        if self._by_start.get(start) is commit:
-            del self._by_start[start]
-        if self._by_end.get(end) is commit:
-            del self._by_end[end]
-        if commit.ticket is not None:
-            self._queues.leave(commit.ticket, self._now())
+        for key in commit.rows:
+            if self._by_row.get(key) is commit:
+                del self._by_row[key]
+        if commit.stretch is not None:
+            start, end = commit.stretch.start, commit.stretch.end
+            if self._by_start.get(start) is commit:
+                del self._by_start[start]
+            if self._by_end.get(end) is commit:
+                del self._by_end[end]
+        for ticket in commit.tickets:
+            self._queues.leave(ticket, self._now())
 
-    def _give_turn(self, commit: Commit) -> None:
+    def _give_turn(self, commit: Commit, turn: Turn) -> None:
         with self._mutex:
-            if commit.ticket is not None:
+            if any(turn in ticket.needs.alone for ticket in commit.tickets):
                 return
-            turn = Turn(commit.stretch.start, commit.stretch.end)
-            commit.ticket = Ticket(Needs(alone=(turn,)))
-            commit.ticket.written = commit.written
-            self._queues.claim(commit.ticket, self._now())
+            ticket = Ticket(Needs(alone=(turn,)))
+            ticket.written = commit.written
+            commit.tickets += (ticket,)
+            self._queues.claim(ticket, self._now())
         # Another thread may have ended the commit before it had the ticket.
         if commit.is_over:
-            self._queues.leave(commit.ticket, self._now())
+            self._queues.leave(ticket, self._now())

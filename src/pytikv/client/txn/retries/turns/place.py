@@ -23,7 +23,7 @@ from pytikv.client.txn.retries.turns.needs import MAX_TURNS, Needs, Turn, needs_
 from pytikv.client.txn.retries.turns.queues import Queues
 from pytikv.client.txn.retries.turns.store_locks import TTL_MS, Rivals, StoreLocks
 from pytikv.client.txn.retries.turns.tickets import Ticket
-from pytikv.client.txn.retries.turns.waiting import Wait
+from pytikv.client.txn.retries.turns.waiting import Limits, Wait
 from pytikv.client.txn.serializable.conflicts import must_wait, owner_of, shown_owner
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state.lifecycle import Lifecycle
@@ -88,18 +88,18 @@ class Place:
         if self._ticket is not None:
             self._ticket.active_at = self._backend.rt.now()
 
-    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], commit: Commit | None) -> Turn | None:
+    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], commit: Commit) -> Turn | None:
         """Return the turn that a commit should wait for, or None if it may go on."""
         footprint = footprint_of(writes, stretches)
         if self._ticket is not None:
             self._note_changes(footprint)
             return next(filter(self._needs.covers, footprint.alone), None) if self._lacks_lock else None
 
-        footprint, own = footprint.bounded(), None if commit is None else commit.ticket
+        footprint = footprint.bounded()
         # A commit that changes none of its ranges puts no lock in the way of a check like its own.
         if all(turn.end is None for turn in footprint.alone):
             footprint = Needs(footprint.alone)
-        busy = self._queues.busy_turn(footprint, writes.buffer.sorted_keys(), own)
+        busy = self._queues.busy_turn(footprint, commit.written, commit.tickets)
         return busy or next(iter(self._rivals.among(footprint.alone, self._backend.rt.now())), None)
 
     def _note_changes(self, footprint: Needs) -> None:
@@ -189,24 +189,24 @@ class Place:
         cause = self._failures[0]
         return f"{cause}{shown_owner(owner_of(cause.start))}"
 
-    async def wait(self, until: float, attempt_s: float, pause_s: Callable[[float], float], *, is_last: bool) -> bool:
-        """Wait for the turns while their queues move. Return False if they have not come at `until`.
+    async def wait(self, limits: Limits, pause_s: Callable[[float], float]) -> bool:
+        """Wait for the turns while their queues move. Return False if they have not come in time.
 
-        `pause_s` makes a pause of a random number, for full queues. `is_last`: only one attempt is left.
+        If the queues are full, the call pauses instead, for `pause_s` of a random number.
         """
         backend, now = self._backend, self._backend.rt.now
         self.has_queued = False
         if not any(self._needs):
             return True
-        if is_last:
+        if limits.is_last:
             self._unused_limit = max(self._unused_limit, _MORE_EVIDENCE)
-        ticket = self._ticket or self._join(attempt_s)
+        ticket = self._ticket or self._join(limits.attempt_s)
         if ticket is None:
             await backend.rt.sleep(pause_s(backend.rt.rng.random()))
             return True
         # Behind a call that is stuck, half of the time must remain for the own work.
-        patience_s = min(max(PATIENCE_S, _PATIENCE_ATTEMPTS * attempt_s), (until - now()) / 2)
-        waiting = self._wait(ticket, Wait(backend, ticket, until, patience_s))
+        patience_s = min(max(PATIENCE_S, _PATIENCE_ATTEMPTS * limits.attempt_s), (limits.until - now()) / 2)
+        waiting = self._wait(ticket, Wait(backend, ticket, limits, patience_s))
         return await recorded_work(backend, "txn_turn", self._as_step(waiting))
 
     def _join(self, attempt_s: float) -> Ticket | None:

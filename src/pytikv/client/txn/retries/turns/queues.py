@@ -34,6 +34,7 @@ BUSY_PATIENCE: Final = 5
 """A holder that shows progress may keep its turn so many times longer than a silent one."""
 UNUSED_S: Final = 0.05
 """Unused turns that take less time than this cost less than another attempt of all waiters."""
+_LARGE_CROWD: Final = 256
 _NOISE_S: Final = 0.01
 _HEAD_START: Final = 1 << 60
 _rank_of: Final = operator.attrgetter("rank")
@@ -72,11 +73,11 @@ class Queues:
         with self._mutex:
             return set(self._contested(needs))
 
-    def busy_turn(self, needs: Needs, written: Sequence[bytes], own: Ticket | None) -> Turn | None:
+    def busy_turn(self, needs: Needs, written: Sequence[bytes], own: Sequence[Ticket]) -> Turn | None:
         """Return a turn at which a commit of these sorted keys conflicts with a running ticket, or None."""
         with self._mutex:
             for turn, holder in self._running.excluding(needs):
-                if holder is not own and _would_conflict(turn, needs, written, holder):
+                if holder not in own and _would_conflict(turn, needs, written, holder):
                     return turn
         return None
 
@@ -108,6 +109,16 @@ class Queues:
             for holder in self._holders_before(ticket):
                 if now - holder.active_at >= patience_s or now - holder.began >= BUSY_PATIENCE * patience_s:
                     self._remove(holder, now)
+
+    def dismiss_if_slow(self, ticket: Ticket, now: float, slow_s: float) -> None:
+        """Let a waiter go without a turn if a holder in its way has been running for `slow_s`."""
+        # In a large crowd the client itself is slow, and more attempts would make that worse.
+        if len(self.tickets) > _LARGE_CROWD:
+            return
+        with self._mutex:
+            if any(now - holder.began >= slow_s for holder in self._holders_before(ticket)):
+                self._remove(ticket, now)
+                ticket.wake()
 
     def pass_slower(self, ticket: Ticket, now: float, left_s: float) -> None:
         """Move a waiter to the front if a much slower call has its turn. Without turns it would win against that one.
@@ -234,7 +245,7 @@ class Queues:
         while heads:
             _, number, line = heapq.heappop(heads)
             head = line[0]
-            if head.line in self._lines_for(head):
+            if any(turn == head.line for turn in self._lines_for(head)):
                 continue
             self._unplace(head)
             self._place(head, now)

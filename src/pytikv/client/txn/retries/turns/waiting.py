@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final
+import math
+from typing import Final, NamedTuple
 
 from pytikv._interrupts import ignore_timeout
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -14,14 +15,27 @@ _LAST_LOOK: Final = 1 / 8
 """The part of its time that a waiter has left when it looks at the holders for the last time."""
 
 
-class Wait:
-    """One wait, which ends at `until`. It passes a holder that has shown no progress for `patience_s`."""
+class Limits(NamedTuple):
+    """What a call can afford when it waits."""
 
-    def __init__(self, backend: TxnBackend, ticket: Ticket, until: float, patience_s: float) -> None:
+    until: float
+    patient_until: float
+    """If the queue does not move at this time, the call goes on without a turn. Usually infinite."""
+    attempt_s: float
+    """How long its last attempt took."""
+    is_last: bool
+    """Whether only one attempt is left."""
+
+
+class Wait:
+    """One wait. It passes a holder that has shown no progress for `patience_s`."""
+
+    def __init__(self, backend: TxnBackend, ticket: Ticket, limits: Limits, patience_s: float) -> None:
         self._backend = backend
         self._ticket = ticket
         self._began = backend.rt.now()
-        self.until = until
+        self._patient_until = limits.patient_until
+        self.until = limits.until
         self.patience_s = patience_s
         self.is_interrupted = False
         """Whether the call has left the store's queue to see if it still needs its turn."""
@@ -34,6 +48,9 @@ class Wait:
             left_s = self.until - now
             if left_s <= 0:
                 return False
+            if now >= self._patient_until:
+                self._patient_until = math.inf
+                queues.dismiss_if_slow(ticket, now, (now - self._began) / 2)
             queues.pass_slower(ticket, now, left_s)
             if ticket.near.done():
                 queues.pass_stalled(ticket, now, self.patience_s)
@@ -43,7 +60,7 @@ class Wait:
                 event, pause_s = ticket.near, max(self.patience_s, now - self._began)
             pause_s = min(pause_s, max(left_s / 2, (self.until - self._began) * _LAST_LOOK))
             with ignore_timeout():
-                await rt.wait(event, min(now + pause_s, self.until))
+                await rt.wait(event, min(now + pause_s, self._patient_until, self.until))
         return True
 
     async def at_stores(self, rivals: Rivals, may_interrupt: bool) -> None:
@@ -78,7 +95,7 @@ class Wait:
             return not self.is_interrupted
 
         # The holders may be much slower than this call, which then has the other half of its time to overtake them.
-        await locks.take((now() + self.until) / 2, self.patience_s, keeps_waiting)
+        await locks.take(min((now() + self.until) / 2, self._patient_until), self.patience_s, keeps_waiting)
         locks.uses_left -= 1
         if locks.is_unreachable:
             rivals.note_outage(now())
