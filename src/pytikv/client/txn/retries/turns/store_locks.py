@@ -166,8 +166,12 @@ class StoreLocks:
 
     async def release(self) -> None:
         """Give the locks up now, or in the background if the store does not answer."""
+        with deadline(ANSWER_S):
+            await self._roll_back()
+
+    async def _roll_back(self) -> None:
         if self._locks is not None:
-            with contextlib.suppress(ClientClosed), deadline(ANSWER_S):
+            with contextlib.suppress(ClientClosed):
                 await self._locks.roll_back(waits=True)
 
     def release_later(self) -> None:
@@ -176,4 +180,4 @@ class StoreLocks:
             return
         self._locks.end_beat()
         with contextlib.suppress(ClientClosed):
-            engine.Background.of(self._backend).start((self.release, "release of a turn"))
+            engine.Background.of(self._backend).start((self._roll_back, "release of a turn"))
