@@ -32,6 +32,8 @@ def test_the_order_of_a_query_orders_its_groups_unless_it_chooses_rows(db, sales
     assert days(sales.select().order_by("day").group_by(Desc("day")), db) == [4, 3, 2, 1]
     with pytest.warns(QueryWarning, match="'price'.*call order_by after group_by"):
         assert days(sales.select().order_by(Desc("price")).group_by("day"), db) == [1, 2, 3, 4]
+    with pytest.warns(QueryWarning, match="'price'"):
+        assert days(sales.select().order_by(Desc("day"), "price").group_by("id", "day"), db) == [4, 3, 3, 2, 2, 1]
 
 
 def test_groups_are_ordered_by_a_total_and_limited(db, sales):

@@ -179,6 +179,18 @@ def test_another_path_takes_over_if_the_winner_meets_a_damaged_row(db, new_prefi
     assert outcome(query.all, db) == "raises"
 
 
+def test_a_damaged_row_in_a_page_does_not_start_a_scan_of_the_table(db, orders, monkeypatch):
+    monkeypatch.setattr("pytikv.model.queries.running.trial._FALLBACK_BYTES", 100)
+    orders.put_many(db, [Order(id, id // 600, "paid") for id in range(720)])
+    layout, seen = orders.rows.layout, []
+    db.run(lambda txn: txn.put(layout.row_key(layout.encoded(600)), b"damaged"))
+    monkeypatch.setattr(
+        Order, "__getattribute__", lambda row, name: seen.append(name) or object.__getattribute__(row, name)
+    )
+    assert outcome(orders.select(customer=1, status="paid").limit(20).page, db) == "raises"
+    assert 0 < seen.count("customer") < 300
+
+
 @pytest.mark.parametrize("built", ["customer", "status"])
 def test_an_index_that_is_not_built_changes_no_subquery(db, new_prefix, built):
     prefix = new_prefix()

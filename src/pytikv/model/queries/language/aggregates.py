@@ -153,10 +153,10 @@ def order_of_groups(
     if query.is_sliced:
         # This order chooses the rows.
         return ()
-    if query.order and query.order[0].field not in by_field:
+    leading = list(itertools.takewhile(lambda part: part.field in by_field, query.order))
+    if len(leading) < min(len(query.order), len(groups)):
         text = "is not in group_by, so it does not order the groups: call order_by after group_by"
-        warnings.warn(str(types.records.error(text, query.order[0].field)), QueryWarning, stacklevel=3)
-    leading = itertools.takewhile(lambda part: part.field in by_field, query.order)
+        warnings.warn(str(types.records.error(text, query.order[len(leading)].field)), QueryWarning, stacklevel=3)
     return tuple([Part(part.field, part.is_descending or by_field[part.field].is_descending) for part in leading])
 
 

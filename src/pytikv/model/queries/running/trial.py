@@ -19,7 +19,7 @@ from typing import Final, NoReturn
 
 from pytikv.client.txn.for_tables.access import backend_of, is_serializable
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.queries.planning.plans import FIRST_KEYS, Node
+from pytikv.model.queries.planning.plans import FIRST_KEYS, Node, Plan
 from pytikv.model.queries.running.loading import RowBatch
 from pytikv.model.queries.running.lockstep import PausedCall, paused_reads, send_cheapest
 from pytikv.model.queries.running.reads import Meter, Reads
@@ -34,7 +34,10 @@ _ROW_BYTES: Final = 200
 _SPARE_ROWS: Final = 16
 """A preferred option wins although it must fetch up to so many more rows than another one."""
 _FALLBACK_BYTES: Final = 8 << 20
-"""If a short option has failed, the others may cost this much. Otherwise one damaged row could start a scan of all."""
+"""After a failure that probably concerns the result, the other options may cost this much without finding a row.
+
+Otherwise one unreadable row could make each query scan the whole table before it raises.
+"""
 
 
 class _Option:
@@ -71,7 +74,7 @@ class Trial:
         self._given = _GivenRows(order)
         self._trips = 0
         self._errors: dict[int, RowError | SchemaError] = {}
-        self._has_short_failure = False
+        self._cost_limit: int | None = None
         self._start_options(0)
 
     @property
@@ -116,6 +119,8 @@ class Trial:
     def _new_rows(self, option: _Option, page: RowBatch) -> RowBatch:
         """Return the rows of a page that no option has given before."""
         option.rows_found += len(page.rows)
+        if self._cost_limit is not None:
+            self._cost_limit = max(self._cost_limit, option.call.cost + _FALLBACK_BYTES)
         page = self._given.add(option.meter, page)
         if not page.rows:
             return page
@@ -155,7 +160,7 @@ class Trial:
         """Start further options if they are due. Otherwise send the next requests."""
         if self._waiting and self._start_options(self._effort()):
             return
-        if self._has_short_failure and min(option.call.cost for option in self._running) > _FALLBACK_BYTES:
+        if self._cost_limit is not None and min(option.call.cost for option in self._running) > self._cost_limit:
             self._give_up()
         new = [option for option in self._running if not option.meter.requests]
         clock = backend_of(self._reads.txn).rt.now
@@ -178,7 +183,11 @@ class Trial:
 
     def _replace_failed(self, option: _Option) -> None:
         """Go on without an option. If it was the last one, those that have lost or not started begin anew."""
-        self._has_short_failure |= option.step.estimate().rows_left is not None
+        # The first plan is the one that the query would take without a trial.
+        is_first_plan = option.place == 0 and isinstance(self._nodes[0], Plan)
+        is_short = option.step.estimate().rows_left is not None
+        if isinstance(self._errors[option.place], RowError) and (is_first_plan or is_short):
+            self._cost_limit = option.call.cost + _FALLBACK_BYTES
         self._running.remove(option)
         if self._running:
             return
