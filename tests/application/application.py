@@ -5,12 +5,12 @@ from __future__ import annotations
 import collections
 import contextlib
 import dataclasses
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from pytikv import AsyncTransactionClient
 from pytikv.model.storage.tuples import encode
 from tests.application import limits
-from tests.application.client import CONFLICTS, Client
+from tests.application.client import CONFLICTS, Client, Runtime
 from tests.application.program import RECORD_CLASSES, Program
 from tests.application.truth.database import time_at
 from tests.application.truth.query import Query
@@ -58,12 +58,12 @@ class Application:
             with self.witness.installed():
                 yield
 
-    def client(self, name: str, db: AsyncTransactionClient, sleep: Callable[[float], Awaitable[None]]) -> Client:
+    def client(self, name: str, db: AsyncTransactionClient, rt: Runtime) -> Client:
         draw = Draw(self.seed, name)
         draw.schema, draw.limits = self.schema, self.limits
         draw.now = lambda: time_at(self.witness.latest_ts)
         return Client(
-            name, db, draw, self._program, self._old_program, self.witness, sleep, self._expected_errors, self.counts
+            name, db, draw, self._program, self._old_program, self.witness, rt, self._expected_errors, self.counts
         )
 
     def borders(self) -> list[bytes]:
@@ -89,7 +89,7 @@ class Application:
                     await client.job(self._builds.pop())
             await client.work(is_alone=self.clients == 1 and self._expected_errors == CONFLICTS)
             # A build waits for seconds, and should meet writers afterwards.
-            await client.sleep(client.draw.expovariate(5 if self._program is not self._old_program else 100))
+            await client.rt.sleep(client.draw.expovariate(5 if self._program is not self._old_program else 100))
 
     async def read_everything(self, client: Client) -> None:
         # The scan resolves all locks, so that the store has decided each commit.

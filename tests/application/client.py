@@ -5,8 +5,9 @@ from __future__ import annotations
 import collections
 import contextlib
 import dataclasses
+import functools
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from pytikv import AsyncTransaction, AsyncTransactionClient, errors
 from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
@@ -15,9 +16,10 @@ from tests.application.truth.answers import UNKNOWN, Call, Refusal
 from tests.application.truth.database import Database
 from tests.application.truth.schema import Table
 from tests.application.witness import Activity, Witness
-from tests.application.workload.aiming import fruitful_read, write_against
+from tests.application.workload.aiming import fruitful_read, read_and_rival, write_against
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, draw_job
+from tests.application.workload.pairs import scan_pairs, write_pairs
 from tests.application.workload.reads import draw_read, overlapping_reads
 from tests.application.workload.writes import draw_write, draw_write_in_transaction
 
@@ -38,6 +40,11 @@ _RELEASE = Call("release savepoint", Database.release_savepoint)
 _ROLLBACK = Call("rollback to savepoint", Database.roll_back_savepoint)
 
 
+class Runtime(Protocol):
+    async def sleep(self, seconds: float) -> None: ...
+    async def gather(self, *calls: Any) -> list[Any]: ...
+
+
 class _Savepoint(NamedTuple):
     steps: list[Call | _Savepoint]
     is_undone: bool
@@ -52,7 +59,7 @@ class Client:
     old_program: Program
     """The release before the new indexes were declared."""
     witness: Witness
-    sleep: Callable[[float], Awaitable[None]]
+    rt: Runtime
     expected_errors: tuple[type[Exception], ...]
     counts: collections.Counter[str]
 
@@ -60,6 +67,7 @@ class Client:
         """Do one drawn piece of work. `is_alone`: nothing else can write meanwhile."""
         kinds = {
             self.overtaken_transaction: 10,
+            self.crossed_transactions: 3,
             self.explicit_transaction: 3,
             self.retried_transaction: 3,
             self.snapshot: 2,
@@ -199,10 +207,29 @@ class Client:
 
         await self._transact(body)
 
+    async def crossed_transactions(self, table: Table) -> None:
+        """Commit two transactions at once, each of which writes what the other has read. Their checks meet locks."""
+        reads, writes = zip(*(read_and_rival(self.draw, table, self.witness.guess()) for _ in range(2)), strict=True)
+        ready = []
+
+        async def body(steps: list[Call], activity: Activity, txn: AsyncTransaction) -> None:
+            await self._steps(activity, steps, txn)
+            ready.append(txn)
+            # The wait has an end, because the other one may have failed or may need a lock of this one.
+            for _ in range(100):
+                if len(ready) < 2:
+                    await self.rt.sleep(0.003)
+
+        async def one(*steps: Call) -> None:
+            with self.surviving():
+                await self._transact(functools.partial(body, list(steps)))
+
+        await self.rt.gather(*map(one, reads, reversed(writes)))
+
     async def explicit_transaction(self, table: Table) -> None:
         async def body(activity: Activity, txn: AsyncTransaction) -> None:
             await self._steps(activity, self._draw_steps(table, 5), txn)
-            await self.sleep(self.draw.choice([0, 0.01, 0.1]))
+            await self.rt.sleep(self.draw.choice([0, 0.01, 0.1]))
 
         await self._transact(body)
 
@@ -275,6 +302,8 @@ class Client:
         for _ in range(draw.randint(1, most)):
             if draw.has("savepoints") and draw.chance(0.15):
                 steps.append(_Savepoint(self._draw_steps(table, 3), is_undone=draw.chance(0.7)))
+            elif draw.has("plain keys") and draw.chance(0.25):
+                steps += [draw.choice([scan_pairs, write_pairs])(draw) for _ in range(2)]
             else:
                 kind = draw.choice([draw_read, draw_write_in_transaction])
                 steps.append(kind(draw, table if draw.chance(0.7) else draw.table()))

@@ -43,6 +43,7 @@ class PlainRow(Properties):
     price: Decimal
     score: float | None
     code: str | None
+    weight: Any
     tags: list[str]
     note: str
     meta: dict[str, int]
@@ -81,6 +82,10 @@ async def take(rows: AsyncIterator[Any], most: int | None) -> list[Any]:
         if len(taken) == most:
             break
     return taken
+
+
+async def take_values(pairs: AsyncIterator[tuple[bytes, bytes]], most: int | None) -> list[bytes]:
+    return [value for _, value in await take(pairs, most)]
 
 
 async def write_in_loop(rows: AsyncIterator[Any], write: Callable[[], Awaitable[Any]]) -> tuple[list[Any], Any]:

@@ -111,21 +111,29 @@ class _AppRun(TxnRun):
 
     async def prepare(self, here: SimRuntime) -> None:
         async with await self.connect(here, timeout=_PATIENT_S) as db:
-            await self.app.fill(self.app.client("first", db, here.sleep))
+            await self.app.fill(self.app.client("first", db, here))
         if self._has_faults:
             self.start_background("gc", self._collect_garbage)
 
     async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
         late = LateRequests(rt, self.world.rng.child(f"late {number}"), self.options.late_share)
         db = await self.connect(rt, interceptors=(late.intercept,) if self.options.late_share else ())
-        await self.app.work(self.app.client(f"client {number}", db, rt.sleep))
+        await self.app.work(self.app.client(f"client {number}", db, rt))
         await attempt(db.close())
 
     async def finish(self, here: SimRuntime) -> None:
         async with await self.connect(here, timeout=_PATIENT_S) as db:
-            await self.app.read_everything(self.app.client("last", db, here.sleep))
+            await self.app.read_everything(self.app.client("last", db, here))
         records = commit_records(self.engines(), self.codec.decode_key)
         self.app.judge({start_ts: max(by_key.values()) for start_ts, by_key in records.items()})
+
+
+class _WithoutPauses:
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(0)
+
+    async def gather(self, *calls: Any) -> list[Any]:
+        return await asyncio.gather(*calls)
 
 
 async def run_at(url: str, seed: int, **options: Any) -> Application:
@@ -134,7 +142,7 @@ async def run_at(url: str, seed: int, **options: Any) -> Application:
 
     async def as_client(name: str, work: Any) -> None:
         async with await AsyncTransactionClient.connect(url, strict=True, timeout=_PATIENT_S, **options) as db:
-            await work(app.client(name, db, lambda seconds: asyncio.sleep(0)))
+            await work(app.client(name, db, _WithoutPauses()))
 
     try:
         with app.deployed():

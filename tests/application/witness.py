@@ -18,7 +18,7 @@ from pytikv.client.txn.for_tables.access import OwnTransaction
 from pytikv.client.txn.state.buffer import DELETED, UNCHANGED
 from pytikv.model import Table
 from tests.application.truth.answers import Call
-from tests.application.truth.database import Database, Stored
+from tests.application.truth.database import Database, empty
 from tests.application.truth.replay import Disagreement, Event, after
 from tests.application.truth.schema import Key, Schema
 from tests.application.workload.jobs import Job
@@ -47,7 +47,7 @@ class Witness:
         self.latest_ts = 0
         """Every call that begins now must see the commits up to this timestamp."""
         self._schema = schema
-        self._guessed: Stored = {name: {} for name in schema.tables}
+        self._guessed = empty(schema)
         self._layouts = {table.name: table.rows.layout for table in tables}
         self._activities: list[Activity] = []
         self._made: list[AsyncTransaction] = []

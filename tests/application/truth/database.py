@@ -4,16 +4,23 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
 from tests.application.truth.answers import Refused
 from tests.application.truth.schema import Index, Key, Reference, Row, Schema, Table, in_order, values_of
 
-Stored = dict[str, dict[Key, Row]]
+Stored = dict[str, dict[Any, Any]]
 """The rows of each table, also the expired ones. Nothing in it is ever changed in place, so it is a snapshot."""
+PAIRS = "pairs"
+"""The entry of `Stored` with the plain keys and their values."""
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _MS = datetime.timedelta(milliseconds=1)
 _LOGICAL_BITS = 18
+
+
+def empty(schema: Schema) -> Stored:
+    return {name: {} for name in (*schema.tables, PAIRS)}
 
 
 def time_at(ts: int) -> datetime.datetime:
@@ -33,6 +40,9 @@ class Database:
         self.now = time_at(start_ts)
         self.tolerated: set[str] = set()
         """The errors that the present call may raise, but need not."""
+        self.expiries: list[int] = []
+        """The timestamps before which the transaction must commit."""
+        self._initial = stored
         self._savepoints: list[Stored] = []
 
     # --- reading ------------------------------------------------------------------------------------------------------
@@ -47,6 +57,13 @@ class Database:
     def get(self, table: Table, key: Key) -> Row | None:
         row = self.stored[table.name].get(key)
         return row if row is not None and self.is_live(table, row) else None
+
+    def get_until_commit(self, table: Table, key: Key) -> Row | None:
+        """Like `get`. A row that the transaction has not written must not expire before the commit."""
+        row = self.get(table, key)
+        if row and row["until"] and row is self._initial[table.name].get(key):
+            self.expiries.append(ts_at(row["until"]))
+        return row
 
     def by(self, table: Table, index: Index, values: Key) -> Row | None:
         return next((row for row in self.rows(table) if values in index.entries(row)), None)
@@ -76,6 +93,9 @@ class Database:
                     raise Refused("ReferenceViolation")
                 self._replace(child, [row | {reference.fields[-1]: None} for row in orphans])
         return rows
+
+    def write_pairs(self, pairs: dict[bytes, bytes | None]) -> None:
+        self.stored = self.stored | {PAIRS: self.stored[PAIRS] | pairs}
 
     def remove(self, table: Table, keys: Iterable[Key]) -> None:
         """Take rows away without any rule."""

@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.application.truth.answers import AnyOrder
 from tests.application.truth.database import Database
-from tests.application.truth.schema import Index, Row, Table, in_order, names_in
+from tests.application.truth.schema import Index, Key, Row, Table, in_order, names_in
 
 PERMISSIONS = ("allow_scan", "allow_sort")
 
@@ -70,13 +70,16 @@ class Query:
         """Return the rows in order, before the offset and the limit."""
         rows = db.rows(self.table)
         if self.using:
-            rows = [row for row in rows if self.using.entries(row)]
+            rows = [row for row in rows if any(map(self._is_stored, self.using.entries(row)))]
         for condition in self.conditions:
             rows = list(filter(condition.bind(db), rows))
         # NaN cannot be sorted, but some endings need no order.
         if "score" in names_in(self.order) and any(row["score"] != row["score"] for row in rows):
             db.tolerated.add("RowError")
         return in_order(rows, self.order)
+
+    def _is_stored(self, entry: Key) -> bool:
+        return None not in entry or self.table.options.get("keys") != "text"
 
     def sliced(self, rows: list[Row]) -> list[Row]:
         return rows[self.offset :][: self.limit]

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from tests.application.truth.answers import AnyOrder, Call, Refusal, Refused
-from tests.application.truth.database import Database, Stored, ts_at
+from tests.application.truth.database import Database, Stored, empty, ts_at
 from tests.application.truth.schema import Key, Row, Schema
 
 _SHOWN_COMMITS = 4
@@ -58,7 +58,7 @@ class _Version(NamedTuple):
 class Replay:
     def __init__(self, schema: Schema) -> None:
         self._schema = schema
-        self._versions = [_Version(0, {name: {} for name in schema.tables}, ())]
+        self._versions = [_Version(0, empty(schema), ())]
 
     def check(self, history: list[Event]) -> None:
         """Raise `Disagreement` for the first wrong commit, or else for the first other event that is wrong."""
@@ -77,6 +77,8 @@ class Replay:
                 db = Database(self._schema, stored, event.start_ts)
                 if mismatch := _play(event, db):
                     break
+                if any(expiry <= ts for expiry in db.expiries):
+                    raise Disagreement("\n".join(["a row that this has read by key had expired:", *event.lines()]))
                 _drop_expired(db, stored, event)
                 stored = db.stored
             else:
@@ -101,7 +103,9 @@ class Replay:
         versions = self._versions[self._position(low) : self._position(high) + 1]
         moments = {max(low, version.ts) for version in versions}
         if event.start_ts is None:
-            times = {row["until"] for one in versions for rows in one.stored.values() for row in rows.values()}
+            times = {
+                row["until"] for one in versions for name in self._schema.tables for row in one.stored[name].values()
+            }
             moments |= {ts for ts in map(ts_at, times - {None}) if low < ts <= high}
         for ts in sorted(moments):
             yield Database(self._schema, self._versions[self._position(ts)].stored, event.start_ts or ts)

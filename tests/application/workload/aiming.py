@@ -8,9 +8,9 @@ from typing import Any
 from tests.application.truth.answers import AnyOrder, Call, Refused
 from tests.application.truth.database import Database
 from tests.application.truth.schema import Table
-from tests.application.workload import writes
+from tests.application.workload import pairs, writes
 from tests.application.workload.draw import Draw
-from tests.application.workload.reads import draw_read
+from tests.application.workload.reads import draw_read, get
 
 _TRIES = 15
 
@@ -33,6 +33,17 @@ def write_against(read: Call, draw: Draw, db: Database) -> Call:
         if _answer(write, changed) and repr(_answer(read, changed)) != before:
             break
     return write
+
+
+def read_and_rival(draw: Draw, table: Table, db: Database) -> tuple[Call, Call]:
+    """Draw a read, and a write for another transaction that touches the same data."""
+    if draw.has("plain keys") and draw.chance(0.5):
+        return pairs.scan_pairs(draw), pairs.write_pairs(draw)
+    if (rows := db.rows(table)) and draw.chance(0.5):
+        key = table.key_of(draw.choice(rows))
+        return get(draw, table, key), writes.update(draw, table, key)
+    read = fruitful_read(draw, table, db)
+    return read, write_against(read, draw, db)
 
 
 def _answer(call: Call, db: Database) -> Any:

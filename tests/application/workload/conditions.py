@@ -47,7 +47,7 @@ class Conditions:
 
     def _field(self) -> str:
         if self.draw.chance(0.25):
-            return self.draw.choice([*SORTABLE, "tags", "note", "meta['level']"])
+            return self.draw.choice([*SORTABLE, "weight", "tags", "note", "meta['level']"])
         paths = [self.table.key, *(index.parts for index in self.table.indexes)]
         return self.draw.skewed(names_in(self.draw.choice(paths)))
 

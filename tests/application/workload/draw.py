@@ -20,6 +20,7 @@ VALUES: dict[str, Sequence[Any]] = {
     "size": [1, None, 2, 3, 0, 4, -1, 7, 300],
     "price": [Decimal(text) for text in ("5", "0.1", "19.95", "-2.5", "0", "1000")],
     "score": [0.5, None, 0.1, -1.25, 2.0, 1e18],
+    "weight": [1, 2.5, None, 3, -0.5, 40],
     "note": ["", "a note", "long " * 60],
     "tag": ["red", "green", "blue", "grey", "pink"],
     "is_open": [True, False],
@@ -30,7 +31,7 @@ VALUES: dict[str, Sequence[Any]] = {
 """The first values of a field are the most common."""
 
 SCALARS = ("tenant", "id", "parent", "owner", "status", "size", "price", "score", "code")
-FIELDS = (*SCALARS, "tags", "note", "meta", "until", "revision")
+FIELDS = (*SCALARS, "weight", "tags", "note", "meta", "until", "revision")
 SORTABLE = (*SCALARS, "bucket", "is_open")
 _LIVES_MS = (None, 3_600_000, -5000, 20, 100, 400, 1500, 5000)
 
@@ -95,7 +96,8 @@ class Draw(random.Random):
             case "until":
                 life_ms = self.choice(_LIVES_MS) if "expires" in table.options else None
                 return life_ms and self.now() + datetime.timedelta(milliseconds=life_ms)
-            case "score" if self.has("NaN", 0.2) and self.chance(0.15):
+            # JSON has no such numbers.
+            case "score" if "codec" in table.options and self.has("NaN") and self.chance(0.15):
                 # A key cannot contain NaN.
                 is_indexed = any(field in index.fields for index in table.indexes)
                 return self.choice([math.inf, -math.inf, -0.0 if is_indexed else math.nan])

@@ -80,7 +80,7 @@ def _order(draw: Draw, table: Table) -> tuple[str, ...]:
 
 
 def _either_direction(draw: Draw, parts: Sequence[str]) -> tuple[str, ...]:
-    parts = [part for part in parts if "tags" not in part][: draw.choice([1, 3, 3])]
+    parts = [part for part in parts if part.lstrip("-") in SORTABLE][: draw.choice([1, 3, 3])]
     if draw.chance(0.5):
         return tuple(parts)
     return tuple(part[1:] if part.startswith("-") else f"-{part}" for part in parts)

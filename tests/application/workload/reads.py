@@ -29,15 +29,16 @@ def given(key: Key) -> object:
 # --- by key -----------------------------------------------------------------------------------------------------------
 
 
-def get(draw: Draw, table: Table) -> Call:
-    key, fields = draw.key(table), draw.some(FIELDS, 0, 2) or None
-    return Call(f"{table.name}.get(txn, {given(key)}, fields={fields})", lambda db: _part(db.get(table, key), fields))
+def get(draw: Draw, table: Table, key: Key = ()) -> Call:
+    key, fields = key or draw.key(table), draw.some(FIELDS, 0, 2) or None
+    source = f"{table.name}.get(txn, {given(key)}, fields={fields})"
+    return Call(source, lambda db: _part(db.get_until_commit(table, key), fields))
 
 
 def get_many(draw: Draw, table: Table) -> Call:
     keys, fields = [draw.key(table) for _ in range(draw.randrange(8))], draw.some(FIELDS, 0, 2) or None
     source = f"{table.name}.get_many(txn, {list(map(given, keys))}, fields={fields})"
-    return Call(source, lambda db: [_part(db.get(table, key), fields) for key in keys])
+    return Call(source, lambda db: [_part(db.get_until_commit(table, key), fields) for key in keys])
 
 
 def _part(row: Row | None, fields: tuple[str, ...] | None) -> Row | None:

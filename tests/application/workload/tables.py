@@ -14,6 +14,8 @@ _UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"))
 
 
 def draw_schema(draw: Draw) -> Schema:
+    if draw.has("text keys", 0.1):
+        return Schema({_NAMES[0]: _table_with_text_keys(draw)})
     names = _NAMES[: draw.choice([1, 2, 2, 3, 3])]
     tables = {}
     for above, name in zip((None, *names), names, strict=False):
@@ -24,6 +26,15 @@ def draw_schema(draw: Draw) -> Schema:
         ids = draw.choice([5, 10, 20] if is_parent else [8, 20, 45])
         tables[name] = Table(name, key, ids, indexes, references, _options(draw, is_parent))
     return Schema(tables)
+
+
+def _table_with_text_keys(draw: Draw) -> Table:
+    """Such a table has no references, shards or groups. Its ids have one digit, so they sort like their texts."""
+    wanted = [draw.some(["status", "size", "owner", "code", "bucket", "tags"], 1, 2) for _ in range(4)]
+    indexes = [Index(f"i{number}", fields) for number, fields in enumerate(dict.fromkeys(wanted))]
+    options = {"keys": "text", "expires": "until"} if draw.chance(0.3) else {"keys": "text"}
+    key = draw.choice([("id",), ("tenant", "id")])
+    return Table(_NAMES[0], key, 10, (Index("u0", ("code",), is_unique=True), *indexes), (), options)
 
 
 def _scope(draw: Draw) -> tuple[str, ...]:
@@ -57,6 +68,8 @@ def _indexes(draw: Draw) -> Iterator[Index]:
     wanted = [draw.some(SORTABLE, 1, draw.choice([1, 2, 3])) for _ in range(draw.randint(1, 5))]
     if draw.has("index of elements"):
         wanted.append(draw.choice([("tags",), ("tags", "size"), ("status", "tags")]))
+    if draw.has("index without a type", 0.3):
+        wanted.append(draw.choice([("weight",), ("weight", "size"), ("status", "weight")]))
     for number, fields in enumerate(dict.fromkeys(wanted)):
         is_new = draw.has("new indexes", 0.4) and draw.chance(0.4)
         yield Index(f"i{number}", draw.directed(fields), False, _covering(draw, fields), draw.chance(0.1), is_new)
@@ -74,8 +87,7 @@ def _options(draw: Draw, is_parent: bool) -> dict[str, Any]:
         options["shards"] = draw.choice([2, 3])
     if draw.chance(0.25):
         options["groups"] = draw.choice([{"text": ["note"]}, {"text": ["note"], "more": ["meta"]}])
-    # JSON has no NaN.
-    if draw.has("NaN", 0.2) or draw.chance(0.2):
+    if draw.chance(0.35):
         options["codec"] = "msgpack"
     if draw.chance(0.1):
         options["compress"] = True

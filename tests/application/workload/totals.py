@@ -15,14 +15,14 @@ from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import SCALARS, SORTABLE, Draw
 from tests.application.workload.queries import draw_fields, draw_query, only, values
 
-_NUMBERS = ("id", "size", "price", "score", "bucket", "is_open", "meta['level']")
+_NUMBERS = ("id", "size", "price", "score", "weight", "bucket", "is_open", "meta['level']")
 
 
 def _sum(numbers: list[Any], divisor: int | None = None) -> Any:
     if not numbers:
         return None
     # Floats are added exactly, and rounded once.
-    if isinstance(numbers[0], float) and all(map(math.isfinite, numbers)):
+    if float in map(type, numbers) and all(map(math.isfinite, numbers)):
         return float(sum(map(Fraction, numbers)) / (divisor or 1))
     total = sum(numbers)
     if total != total:
@@ -56,13 +56,19 @@ def _total(draw: Draw, table: Table) -> _Total:
     if draw.chance(0.15):
         return _Total(function, f"{c}.price * {c}.size - 1", _revenue)
     if draw.chance(0.05):
-        return _Total(function, f"({c}.id + {c}.tenant) / 4", lambda row: (row["id"] + row["tenant"]) / 4)
+        return _Total(function, f"{c}.tenant / {c}.id", _quotient)
     field, *_ = draw_fields(draw, table, _NUMBERS if function in ("Sum", "Avg") else SORTABLE)
     return _of_field(table, function, field)
 
 
 def _revenue(row: Row) -> Any:
     return None if row["size"] is None else row["price"] * row["size"] - 1
+
+
+def _quotient(row: Row) -> float:
+    if row["id"] == 0:
+        raise Refused("RowError")
+    return row["tenant"] / row["id"]
 
 
 def _ending(totals: Sequence[_Total]) -> str:
@@ -92,7 +98,7 @@ def count(draw: Draw, table: Table) -> Call:
 
 
 def count_by(draw: Draw, table: Table) -> Call:
-    query, field = draw_query(draw, table), draw_fields(draw, table, [*SORTABLE, "tags"])[0]
+    query, field = draw_query(draw, table), draw_fields(draw, table, [*SORTABLE, "weight", "tags"])[0]
 
     def expect(db):
         found = [value_of(row, field) for row in query.rows(db)]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from tests.application.truth.answers import AnyOrder, Call, Refused
-from tests.application.truth.database import Database, ts_at
+from tests.application.truth.database import Database, empty, ts_at
 from tests.application.truth.query import Query
 from tests.application.truth.schema import Key, Row, Table, values_of
 from tests.application.workload import reads
@@ -27,7 +27,7 @@ def draw_write_in_transaction(draw: Draw, table: Table) -> Call:
 
 def first_rows(draw: Draw) -> Iterator[Call]:
     """Yield the calls that fill the empty tables."""
-    db = Database(draw.schema, {name: {} for name in draw.schema.tables}, ts_at(draw.now()))
+    db = Database(draw.schema, empty(draw.schema), ts_at(draw.now()))
     for table in draw.schema.tables.values():
         for row in (draw.row(table) for _ in range(table.ids * 3 // 2)):
             before, db.tolerated = db.stored, set()
@@ -112,8 +112,8 @@ def _changes(draw: Draw, table: Table) -> _Changes:
     return _Changes(f"{{{field!r}: {table.name}.c.{field} + {added!r}}}", add)
 
 
-def update(draw: Draw, table: Table) -> Call:
-    key, changes = draw.key(table), _changes(draw, table)
+def update(draw: Draw, table: Table, key: Key = ()) -> Call:
+    key, changes = key or draw.key(table), _changes(draw, table)
     source = f"{table.name}.update(txn, {given(key)}, **{changes.source})"
     return Call(source, lambda db: next(iter(db.update(table, _found(db, table, [key]), changes.of)), None))
 

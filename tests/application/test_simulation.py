@@ -1,0 +1,93 @@
+"""The fixed seeds of the simulation, and proof that it notices faults."""
+
+import asyncio
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from pytikv.client.txn.serializable import read_log
+from pytikv.tools.simulation import simulate
+from tests.application import application
+from tests.application.runs import run_app, run_at
+from tests.simulate import KINDS
+from tests.support.seed_order import starting_at
+
+SEED_OF_A_HIDDEN_CONFLICT = 0
+
+
+@pytest.fixture
+def short_runs(monkeypatch):
+    monkeypatch.setattr(application, "_PIECES_OF_WORK", 5)
+
+
+@pytest.mark.usefixtures("short_runs")
+def test_a_short_run_agrees_with_the_truth():
+    outcome = run_app(0)
+    assert outcome.ok, outcome.describe()
+    assert outcome.counts()["answers"] > 5
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(60))
+def test_an_application_agrees_with_the_truth(seed):
+    outcome = run_app(seed)
+    assert outcome.ok, outcome.describe()
+
+
+@pytest.mark.long(on_tikv=True)
+@pytest.mark.parametrize("kind", ["served v1", "served v2"])
+def test_applications_agree_with_the_truth_in_real_time(new_place, kind):
+    place = new_place(kind)
+    first = 100 * place.options["api_version"]
+    for seed in range(first, first + (5 if place.is_real else 1)):
+        app = asyncio.run(run_at(place.url, seed, **place.options))
+        assert app.counts["commits"] > 5
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("short_runs")
+def test_a_seed_repeats_its_run():
+    first, second = run_app(3), run_app(3)
+    assert first.digest == second.digest
+    assert list(first.history_lines()) == list(second.history_lines())
+
+
+@pytest.mark.long
+def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch):
+    def fold_into_the_page(room):
+        page, _ = room._pages.popleft()
+        room._page_bytes -= page.size
+        page._folded = page.fold(room._folded)
+
+    monkeypatch.setattr(read_log._Room, "_fold_oldest", fold_into_the_page)
+    outcomes = map(run_app, starting_at(SEED_OF_A_HIDDEN_CONFLICT, 100))
+    failed = next(outcome for outcome in outcomes if not outcome.ok)
+    text = failed.describe()
+    assert re.search(r"(?s)^seed \d+.*KEPT_BYTES.* = Table\(.*commit_ts.*found: .*expected: ", text)
+    assert text.count("start_ts") <= 5 < len(failed.history)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("short_runs")
+def test_the_command_stops_at_an_unexpected_error_and_says_how_to_repeat_it(monkeypatch, capsys):
+    monkeypatch.setattr("pytikv.model.Select.all", lambda query, txn: 1 / 0)
+    assert simulate.main(["--kind", "app", "--jobs", "1", "--fail-fast", "--json"], kinds=KINDS, command="sim") == 1
+    out, err = capsys.readouterr()
+    assert json.loads(out)["seeds"] == 1
+    assert re.search(r"(?s)ZeroDivisionError.*\.all\(txn\)  # raised this.*replay: sim --kind app --seed 0", err)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("short_runs")
+def test_the_command_stops_when_its_cpu_time_is_used(monkeypatch, capsys):
+    monkeypatch.setattr(simulate.time, "process_time", iter(range(0, 1000, 10)).__next__)
+    assert simulate.main(["--kind", "app", "--jobs", "1", "--start", "7", "--cpu-seconds", "15"], kinds=KINDS) == 0
+    assert "stopped after 20 s of CPU; continue with --start 9" in capsys.readouterr().out
+
+
+def test_the_truth_shares_no_code_with_pytikv():
+    sources = [path.read_text() for path in Path(__file__).parent.glob("*/*.py")]
+    imported = set(re.findall(r"(?m)^ *(?:from|import) (pytikv|tests\.\w+(?:\.\w+)?)", "".join(sources)))
+    assert imported == {"tests.application.truth", "tests.application.workload"}
