@@ -193,14 +193,14 @@ class Client:
             if not txn.is_pessimistic and draw.chance(0.3):
                 await self._steps(activity, self._draw_steps(table, 2), txn)
             reads = self._draw_reads(table, draw.choice([1, 1, 1, 2]))
-            if draw.chance(0.3):
-                reads = overlapping_reads(draw, table) + reads[1:]
+            if draw.chance(0.4):
+                reads = overlapping_reads(draw, table)
             await self._steps(activity, reads, txn)
             if draw.chance(0.8):
-                await self.single(write_against(draw.choice(reads), draw, self.witness.guess()))
+                await self.single(write_against(reads, draw, self.witness.guess()))
             else:
                 await self.single_write(draw.table())
-            if draw.chance(0.4):
+            if draw.chance(0.3):
                 await self._steps(activity, self._draw_steps(table, 2), txn)
             if draw.chance(0.9):
                 await txn.put(self.program.names["prefix"] + b"report %d" % txn.start_ts, b"done")

@@ -36,7 +36,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         **dict.fromkeys(["MAX_TICKETS", "MAX_ROW_QUEUES", "MAX_RANGE_QUEUES"], _COUNT),
     },
     "client.txn.serializable": {
-        "KEPT_BYTES": (0, 200, 2000),
+        "KEPT_BYTES": (0, 100, 200, 1000),
         "WAVE_BYTES": _BYTES,
         **dict.fromkeys(["_JOINED_PAIRS", "_OWN_CHUNK", "_QUICK_RANGES", "_QUICK_KEYS"], _COUNT),
         "_SHARED_CONNECTION_REQUESTS": _COUNT,
@@ -56,7 +56,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_SMALL_BYTES": _BYTES,
     },
     "model.queries": {
-        "FIRST_KEYS": _COUNT,
+        "FIRST_KEYS": (1, 2, 3, 4),
         "FIRST_PAGE": _COUNT,
         "MAX_ARMS": _COUNT,
         "MAX_ENTRIES": _COUNT,

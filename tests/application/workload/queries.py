@@ -29,7 +29,7 @@ def draw_query(draw: Draw, table: Table) -> Query:
 def overlapping_queries(draw: Draw, table: Table) -> list[Query]:
     """Draw a query with several paths, and wider ones that read the same ranges, as a search with facets does."""
     narrow = _several_paths(draw, Conditions(draw, table))
-    queries = [narrow, *(Query(table, (condition,)) for condition in narrow.conditions)]
+    queries = [narrow, *(Query(table, (condition,)) for condition in narrow.conditions), narrow]
     if draw.chance(0.3):
         draw.shuffle(queries)
     return [_sliced(draw, query) if draw.chance(0.2) else query for query in queries]
@@ -44,8 +44,9 @@ def _any_conditions(draw: Draw, conditions: Conditions) -> Query:
 
 
 def _several_paths(draw: Draw, conditions: Conditions) -> Query:
-    fields = dict.fromkeys(names_in(_path(draw, conditions.table))[0] for _ in range(draw.randint(2, 3)))
-    return Query(conditions.table, tuple(map(conditions.on, fields)))
+    table = conditions.table
+    fields = sorted({table.key_fields[0], *(index.fields[0] for index in table.indexes if not index.is_partial)})
+    return Query(table, tuple(map(conditions.on, draw.some(fields, 2, draw.choice([2, 3])))))
 
 
 def _repetition(draw: Draw, conditions: Conditions) -> Query:

@@ -306,34 +306,6 @@ def test_a_serializable_transaction_depends_only_on_the_winner(db, new_prefix):
         read_beside(Order(1, -2, 7, "open", 0))
 
 
-@pytest.mark.usefixtures("short_races")
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4))])
-def test_a_serializable_transaction_notices_every_change_of_its_result(db, new_prefix, seed):
-    rng, orders = random.Random(seed), orders_table(new_prefix())
-    c = orders.c
-
-    def drawn(id):
-        return Order(1, id, rng.randrange(3), rng.choice("ab"), rng.randrange(9), rng.choice([None, None, 1]))
-
-    orders.put_many(db, [drawn(id) for id in range(20)])
-    others = orders.select(status="b", deleted=1).values("customer")
-    conditions = [c.customer == 1, (c.customer == 1) | (c.status == "a"), c.customer.in_(others), c.status == "a"]
-    for _ in range(25):
-        query = orders.select(*rng.sample(conditions, 2), deleted=None).allow_sort()
-        query = rng.choice([query, query.order_by(Desc("at")).limit(2), query.limit(3)])
-        txn = db.begin(isolation="serializable")
-        seen = sorted(query.values("id").all(txn))
-        txn.put(b"report", b"done")
-        with as_rival():
-            orders.put_many(db, [drawn(rng.randrange(22))])
-            has_changed = sorted(query.values("id").all(db)) != seen
-        try:
-            txn.commit()
-        except pytikv.ReadConflict:
-            continue
-        assert not has_changed, query
-
-
 def test_a_function_sees_each_row_once(db, orders):
     seen = []
     query = orders.select(lambda order: seen.append(order.id) or True, status="paid", deleted=None, tenant=1)
