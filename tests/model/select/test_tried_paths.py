@@ -89,6 +89,18 @@ def test_checkouts_of_large_customers_do_not_depend_on_a_short_busy_index(db, or
     assert orders.select(status="pending").count(db) == 3
 
 
+def test_neither_a_range_nor_plain_reads_take_the_head_start_from_a_transaction(db, orders):
+    orders.put_many(db, [Order(id, id % 2, "done") for id in range(220)])
+    unfinished = orders.select(orders.c.status > "done")
+    assert [unfinished.where(customer=at % 2).count(db) for at in range(10)] == [0] * 10
+    txn = db.begin(isolation="serializable")
+    assert unfinished.where(customer=1).count(txn) == 0
+    orders.insert(db, Order(300, 0, "pending"))
+    orders.insert(txn, Order(301, 1, "pending"))
+    txn.commit()
+    assert unfinished.count(db) == 2
+
+
 def test_a_row_that_the_winner_has_filtered_out_is_checked(db, orders):
     orders.put_many(db, [Order(id, id % 3, "done") for id in range(9)])
     txn = db.begin(isolation="serializable")

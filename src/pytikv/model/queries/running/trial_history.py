@@ -26,7 +26,7 @@ HEAD_START_BYTES: Final = 16_384
 _SHARED_RANGE_BYTES: Final = 256 << 10
 """A serializable transaction rather reads this much than depend on a range that many others use too."""
 _MAX_LOSSES: Final = 8
-"""If the preferred option has lost so often in a row, that effort is spared."""
+"""If the preferred option has lost in so many of these transactions in a row, that effort is spared."""
 _FULL_TRIAL_EVERY: Final = 256
 """Now and then all options start together, because the data changes."""
 _MAX_VALUES: Final = 64
@@ -52,6 +52,7 @@ class History:
         self.winner: int | None = None
         """The place of the option that has won last."""
         self._values: list[set[int]] = [set() for _ in range(options)]
+        self._was_serializable = False
         self._losses = 0
         self._lags = [0] * options
         self._slow_in_a_row = [0] * options
@@ -61,7 +62,9 @@ class History:
         """Take note of a new trial, and return the starts of its options, the most preferred one first."""
         varieties = self._varieties(options)
         places = sorted(range(len(options)), key=lambda place: -varieties[place])
-        self._losses = 0 if self.winner in (None, places[0]) else self._losses + 1
+        if self._was_serializable:
+            self._losses = 0 if self.winner in (None, places[0]) else self._losses + 1
+        self._was_serializable = is_serializable
         self._until_full_trial -= 1
         if tries_all or self._until_full_trial <= 0:
             self._until_full_trial, self._losses = _FULL_TRIAL_EVERY, 0
@@ -72,7 +75,7 @@ class History:
             # What a transaction conflicts with must not depend on one slow response.
             delays[places[0]] = 0
             for place in places[1:]:
-                if 0 < 2 * varieties[place] <= varieties[places[0]] and self._losses < _MAX_LOSSES:
+                if 2 * max(1, varieties[place]) <= varieties[places[0]] and self._losses < _MAX_LOSSES:
                     delays[place] += _SHARED_RANGE_BYTES
         least = min(delays)
         return [Start(place, delays[place] - least) for place in places]
