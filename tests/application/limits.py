@@ -85,7 +85,17 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_TRIAL_GROWTH": (1, 2),
         "_RATIO": _COUNT,
         **dict.fromkeys(["FREE_REQUESTS", "MAX_LISTED", "_MANY_GAPS", "_MAX_ELEMENT_SEARCHES", "_SPARE_ROWS"], _COUNT),
-        **dict.fromkeys(["_FULL_TRIAL_EVERY", "_MAX_HISTORIES", "_MAX_LOSSES", "_MAX_VALUES", "_SLOW_FACTOR"], _COUNT),
+        **dict.fromkeys(
+            [
+                "_FULL_TRIAL_EVERY",
+                "_MAX_HISTORIES",
+                "_MAX_LOSSES",
+                "_REQUESTS_FOR_A_QUERY",
+                "_MAX_VALUES",
+                "_SLOW_FACTOR",
+            ],
+            _COUNT,
+        ),
         **dict.fromkeys(
             ["HEAD_START_BYTES", "_SHARED_RANGE_BYTES", "REQUEST_BYTES", "_ROW_BYTES", "_TRIP_BYTES"], _BYTES
         ),

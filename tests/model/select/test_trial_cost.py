@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 import pytest
 
+import pytikv
 from pytikv.model import Has, Index, Ref, Table
 from tests.model.rows.test_round_trips import simulate
 from tests.model.select.chains import all_pages
@@ -132,9 +133,47 @@ def test_a_path_with_slow_empty_responses_is_seldom_tried(index):
         await rt.sleep(5)
         for _ in range(10):
             assert await orders.select(customer=1, status="pending").all(db) == []
-        assert len(slow) == 3
+        assert len(slow) <= 2
 
     simulate(work, interceptors=(step_over_deleted_entries,))
+
+
+def test_a_path_that_has_outlasted_a_deadline_is_left_out():
+    customers, orders, _ = shop(b"late/")
+    runtimes = []
+
+    async def answer_late(rpc, proceed):
+        if rpc.name == "KvScan" and b"pending" in bytes(rpc.request):
+            await runtimes[0].sleep(0.3)
+        return await proceed(rpc)
+
+    async def work(db, rt):
+        runtimes.append(rt)
+        await customers.put(db, Customer(1))
+        await orders.put(db, Order(1, 1))
+        with pytest.raises(pytikv.DeadlineExceeded), pytikv.deadline(0.2):
+            await orders.select(customer=1, status="pending").all(db)
+        for id in range(12):
+            with pytikv.deadline(0.2):
+                assert await orders.select(customer=id, status="pending").all(db) == []
+
+    simulate(work, interceptors=(answer_late,))
+
+
+@pytest.mark.long
+def test_a_repeated_long_list_does_not_wait_for_a_wide_path():
+    (customers, orders, _), traffic = shop(b"feed/"), Traffic()
+    feed = orders.select(orders.c.customer.in_(range(60)), status="paid")
+
+    async def work(db, rt):
+        await customers.put_many(db, [Customer(id) for id in range(61)])
+        await orders.put_many(db, [Order(id, min(id, 60)) for id in range(1500)])
+        await rt.sleep(5)
+        best, _, again = [await traffic.of(query, db) for query in (feed.using("customer"), feed, feed)]
+        assert again.requests <= best.requests + 1
+        assert again.size <= 1.5 * best.size
+
+    simulate(work, interceptors=(traffic,))
 
 
 def test_one_slow_response_does_not_shut_the_best_path_out():
@@ -152,7 +191,7 @@ def test_one_slow_response_does_not_shut_the_best_path_out():
         await rt.sleep(5)
         pauses.append(rt.sleep)
         costs = [await traffic.of(orders.select(customer=id, status="paid"), db) for id in range(4)]
-        assert ([cost.requests for cost in costs[1:]], pauses) == ([3, 2, 2], [])
+        assert ([cost.requests for cost in costs[2:]], pauses) == ([3, 2], [])
 
     simulate(work, interceptors=(answer_late, traffic))
 

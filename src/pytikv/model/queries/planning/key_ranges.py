@@ -171,10 +171,8 @@ class PlanBuilder(Generic[R]):
             columns = {one.field: at for at, one in enumerate(condition.fields) if not self._is_loose(one.field)}
             places = [at for at in range(len(lists)) if path.parts[at].field in columns]
             if len(places) > 1:
-                pick = operator.itemgetter(*[columns[path.parts[at].field] for at in places])
-                allowed = [set(lists[at]) for at in places]
-                rows = dict.fromkeys(map(pick, condition.rows))
-                return places, [row for row in rows if all(map(operator.contains, allowed, row))]
+                picked = tuple([columns[path.parts[at].field] for at in places])
+                return places, condition.combinations(picked, [lists[at] for at in places])
         return (), [()]
 
     def _is_loose(self, field: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import traceback
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -65,9 +66,17 @@ class Filter:
             try:
                 kept.append(condition.matches(read))
             except RowError as error:
-                errors.setdefault(page.encoded_keys()[len(kept)], error.with_traceback(None))
+                errors.setdefault(page.encoded_keys()[len(kept)], _without_frames(error))
                 kept.append(True)
         return page.only(kept)
+
+
+def _without_frames(error: RowError) -> RowError:
+    """Prepare an error for being kept. Its frames, and those of its cause, would keep the whole page in memory."""
+    if error.__cause__ is not None:
+        error.add_note("".join(traceback.format_tb(error.__cause__.__traceback__, -1)).rstrip())
+        error.__cause__.__traceback__ = None
+    return error.with_traceback(None)
 
 
 def _before_and_after_asking(

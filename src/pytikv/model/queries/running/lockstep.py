@@ -15,12 +15,15 @@ import functools
 import math
 import types
 from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.queries.running.reads import FREE_REQUESTS, Job, Meter, Reads
 
 T = TypeVar("T")
 Clock = Callable[[], float]
+
+_REQUESTS_FOR_A_QUERY: Final = 4
+"""Planning and running a small query takes about as long as so many requests of a single query."""
 
 
 class _Jobs(NamedTuple):
@@ -45,7 +48,7 @@ async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutin
         return [await queries[0](reads.through(reads.run, reads.read))]
     if reads.meter is not None and len(queries) > FREE_REQUESTS:
         # A cheaper option of the trial may end before these queries are even planned.
-        reads.meter.expect(len(queries))
+        reads.meter.expect(_REQUESTS_FOR_A_QUERY * len(queries))
         await reads.run([])
     running = [query(reads.through(_run, _read)) for query in queries]
     try:
@@ -81,8 +84,8 @@ class PausedCall(Generic[T]):
     """Calls a function again and again, and pauses it at each request. It must read through `paused_reads`."""
 
     def __init__(self, function: Callable[[], Coroutine[Any, Any, T]], meter: Meter | None = None) -> None:
-        self.took_s = math.inf
-        """The time of its quickest request, among those that were timed."""
+        self.took_s: float | None = None
+        """The time of its quickest request, among those that were timed. It is infinite until one is answered."""
         self._meter = meter or Meter(None)
         self._function = function
         self._call: Coroutine[Any, Any, T] | None = None
@@ -140,6 +143,8 @@ class PausedCall(Generic[T]):
     async def timed(self, job: Job, clock: Clock) -> None:
         """Run one of `jobs`, and note its time."""
         began = clock()
+        if self.took_s is None:
+            self.took_s = math.inf
         await job()
         self.took_s = min(self.took_s, clock() - began)
 

@@ -17,7 +17,7 @@ from pytikv.model.storage.stored_rows import Read
 Job = Callable[[], Coroutine[Any, Any, object]]
 Run = Callable[[Sequence[Job]], Awaitable[None]]
 
-REQUEST_BYTES: Final = 8192
+REQUEST_BYTES: Final = 2048
 """A request takes about as much of the client's time as so many bytes of rows."""
 FREE_REQUESTS: Final = 32
 """An option's first requests are not charged, because holding them back would cost round trips."""
@@ -29,10 +29,11 @@ class Meter:
     `outer` is the meter of the enclosing option, if the trial is nested in another trial.
     """
 
-    __slots__ = ("_expected", "_outer", "_received", "counts", "is_preferred", "requests")
+    __slots__ = ("_expected", "_free", "_outer", "_received", "counts", "is_preferred", "requests")
 
-    def __init__(self, outer: Meter | None) -> None:
+    def __init__(self, outer: Meter | None, free_requests: int = 0) -> None:
         self._outer = outer
+        self._free = max(FREE_REQUESTS, free_requests)
         self._received = 0
         self._expected = 0
         self.requests = 0
@@ -52,7 +53,7 @@ class Meter:
 
     def cost_with(self, requests: int) -> int:
         """Return the cost in bytes once some more requests are sent."""
-        charged = max(self._expected, self.requests + requests) - FREE_REQUESTS
+        charged = max(self._expected, self.requests + requests) - self._free
         return self._received + REQUEST_BYTES * max(0, charged)
 
     def is_void(self) -> bool:

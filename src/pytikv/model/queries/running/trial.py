@@ -124,7 +124,7 @@ class Trial:
         page = self._given.add(option.meter, page)
         if not page.rows:
             return page
-        self._history.winner = option.place
+        self._history.note_winner(option.place, option.call.cost, option.meter.requests)
         option.meter.counts = True
         if self._given.order is not None:
             # This option has found all earlier rows too.
@@ -140,7 +140,7 @@ class Trial:
         due = [start for start in self._waiting if start.delay <= effort]
         for start in due:
             self._waiting.remove(start)
-            meter = Meter(self._reads.meter)
+            meter = Meter(self._reads.meter, start.free_requests)
             meter.is_preferred = self._is_serializable and start.place == self._preference[0]
             step = self._make_step(self._nodes[start.place], paused_reads(self._reads, meter))
             self._meters.append(meter)
@@ -164,10 +164,12 @@ class Trial:
             self._give_up()
         new = [option for option in self._running if not option.meter.requests]
         clock = backend_of(self._reads.txn).rt.now
-        await send_cheapest(self._reads, [option.call for option in self._running], clock if new else None)
+        try:
+            await send_cheapest(self._reads, [option.call for option in self._running], clock if new else None)
+        finally:
+            # After a timeout too, so that the next query does not wait for the same option.
+            self._history.note_times({one.place: one.call.took_s for one in new if one.call.took_s is not None})
         self._trips += 1
-        if seconds := {option.place: option.call.took_s for option in new if option.meter.requests}:
-            self._history.note_times(seconds)
 
     # --- failing ------------------------------------------------------------------------------------------------------
 
@@ -218,7 +220,7 @@ class Trial:
             self._declare_winner(self._running[winner])
 
     def _declare_winner(self, option: _Option) -> None:
-        self._history.winner = option.place
+        self._history.note_winner(option.place, option.call.cost, option.meter.requests)
         self._waiting = []
         self._keep([option])
 

@@ -11,6 +11,7 @@ The history decides when each option starts, and which one wins if several are s
 
 from __future__ import annotations
 
+import math
 import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -43,14 +44,18 @@ class Start(NamedTuple):
 
     place: int
     delay: int
+    free_requests: int = 0
+    """The requests that the last winner needed. They have proved to be worth their cost."""
 
 
 class History:
     """The trials of one form of query. Threads may share it: a lost update only makes a later trial less informed."""
 
     def __init__(self, options: int) -> None:
-        self.winner: int | None = None
+        self._winner: int | None = None
         """The place of the option that has won last."""
+        self._was_cheap = False
+        self._free_requests: dict[int, int] = {}
         self._values: list[set[int]] = [set() for _ in range(options)]
         self._was_serializable = False
         self._losses = 0
@@ -63,12 +68,17 @@ class History:
         varieties = self._varieties(options)
         places = sorted(range(len(options)), key=lambda place: -varieties[place])
         if self._was_serializable:
-            self._losses = 0 if self.winner in (None, places[0]) else self._losses + 1
+            self._losses = 0 if self._winner in (None, places[0]) else self._losses + 1
         self._was_serializable = is_serializable
         self._until_full_trial -= 1
         if tries_all or self._until_full_trial <= 0:
             self._until_full_trial, self._losses = _FULL_TRIAL_EVERY, 0
+            self._free_requests = {}
             delays = [0] * len(options)
+            if self._was_cheap and not tries_all:
+                # A slow option could not gain as much as it costs to ask it again.
+                for place in self._behind_winner(places):
+                    delays[place] = self._lags[place]
         else:
             delays = self._delays(places)
         if is_serializable:
@@ -78,7 +88,7 @@ class History:
                 if 2 * max(1, varieties[place]) <= varieties[places[0]] and self._losses < _MAX_LOSSES:
                     delays[place] += _SHARED_RANGE_BYTES
         least = min(delays)
-        return [Start(place, delays[place] - least) for place in places]
+        return [Start(place, delays[place] - least, self._free_requests.get(place, 0)) for place in places]
 
     def _varieties(self, options: Sequence[Node]) -> list[int]:
         """Note the values that each option searches, and return how many different ones it has searched so far."""
@@ -91,25 +101,35 @@ class History:
         return found
 
     def _delays(self, places: Sequence[int]) -> list[int]:
-        delays, winner = list(self._lags), self.winner
-        if winner is not None:
-            for place in places[places.index(winner) + 1 :]:
-                delays[place] += HEAD_START_BYTES
+        delays = list(self._lags)
+        for place in self._behind_winner(places):
+            delays[place] += HEAD_START_BYTES
         return delays
+
+    def _behind_winner(self, places: Sequence[int]) -> Sequence[int]:
+        winner = self._winner
+        return () if winner is None else places[places.index(winner) + 1 :]
+
+    def note_winner(self, place: int, cost: int, requests: int) -> None:
+        """Take note of the option that leads or has won, and of what it has cost so far."""
+        self._winner, self._was_cheap = place, cost <= HEAD_START_BYTES
+        self._free_requests = {place: requests}
 
     def note_times(self, seconds: Mapping[int, float]) -> None:
         """Take note of how long the options at some places have waited for their first responses.
 
         Only requests that were sent together are compared, since a busy client or network delays them alike.
         """
-        least = min(seconds.values())
+        least = min(seconds.values(), default=math.inf)
+        if least == math.inf:
+            return
         for place, took in seconds.items():
             if took <= max(_SLOW_FACTOR * least, least + _LEAST_LAG_S):
                 self._lags[place] = self._slow_in_a_row[place] = 0
                 continue
             self._lags[place] = int(min(took - least, _MOST_LAG_S) * _BYTES_PER_S)
-            # One slow response may be an accident, so the next query measures again. Repeats are trusted longer.
-            trusted_for = 4 ** self._slow_in_a_row[place]
+            # One slow response may be an accident, so it is soon measured again. Repeats are trusted longer.
+            trusted_for = 2 * 4 ** self._slow_in_a_row[place]
             if trusted_for < _FULL_TRIAL_EVERY:
                 self._until_full_trial = min(self._until_full_trial, trusted_for)
                 self._slow_in_a_row[place] += 1
