@@ -80,6 +80,9 @@ def test_an_attribute_that_hides_a_nested_value_is_refused(db, posts, hidden, ad
     "changes",
     [
         lambda c: {"text": f"old.{c.text}"},
+        lambda c: {"text": f"deleted_{c.text}"},
+        lambda c: {"text": f"{c.text}_old"},
+        lambda c: {"text": f"1{c.text}2"},
         lambda c: {"text": str(c.id)},
         lambda c: {"text": "post-" + format(c.id)},
         lambda c: {"text": f"{c.id:>9}"},
@@ -125,7 +128,7 @@ def test_only_a_formatted_column_as_a_whole_word_is_refused(db, posts, write):
     write(posts, db, lambda: {"text": f"{posts.c.text!r} and {other.c.text}"})
     with ThreadPoolExecutor(1) as other_thread:
         formatted = other_thread.submit("by {}".format, posts.c.text).result()
-    for text in ["eric.text@example.org", "c.texts", "\x7fc.id", f"by {posts.c.tags!r}"]:
+    for text in ["eric.text@example.org", "c.texts", "éc.text", "\x7fc.id", f"by {posts.c.tags!r}"]:
         write(posts, db, lambda text=text: {"text": text})
         assert posts.get(db, 1).text == text
         with pytest.raises(RowError, match=r"is given 'by c\.text'"):

@@ -2,6 +2,7 @@
 
 Programs also format columns for labels and logs, so that gives a plain text. Users' texts may contain "c.email" too.
 So it counts only as a whole word, and only if this process has formatted that column of the updated table.
+Only letters continue a word, because programs join texts with underscores and digits, as in `f"deleted_{c.email}"`.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Any, Final
 
 from pytikv.model.records.values import Subject
 
-_FIELD_OF_COLUMN: Final = re.compile(r"\bc\.(?=(\w+))")
+_AFTER_C: Final = re.compile(r"(?<![^\W\d_])c\.(?=(\w+))")
 _CONTAINERS: Final = (dict, list, tuple, set, frozenset)
 
 _formatted: Final[dict[str, set[str]]] = {}
@@ -30,7 +31,13 @@ def has_formatted_column(table: str, value: object) -> bool:
     fields = _formatted.get(table)
     if fields is None:
         return False
-    return any(field in fields for text in _texts_in(value) for field in _FIELD_OF_COLUMN.findall(text))
+    names = (name for text in _texts_in(value) for name in _AFTER_C.findall(text))
+    # The copy is for other threads, which may format a column meanwhile.
+    return any(_starts_with_word(name, field) for name in names for field in tuple(fields))
+
+
+def _starts_with_word(text: str, word: str) -> bool:
+    return text.startswith(word) and not text[len(word) : len(word) + 1].isalpha()
 
 
 def _texts_in(value: object) -> Iterator[str]:
