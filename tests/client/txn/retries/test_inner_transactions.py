@@ -20,6 +20,7 @@ from pytikv.model.references import guards
 from tests.support.cases import each_pair, each_value
 from tests.support.every_call import done, inside
 from tests.support.retrying import LEVELS, MODES, STORES, STRICTNESS, TWINS, WAYS, places, play
+from tests.support.rivals import as_rival
 
 __all__ = ["places"]
 
@@ -202,6 +203,47 @@ def test_an_inner_transaction_may_create_a_missing_key(places, helper, twin, way
         assert (program.attempts, await program.number(b"balance")) == (2, 11)
 
     play(script, places["embedded"], twin, way, strict=strict)
+
+
+@each_pair(TWINS, MODES, INNER_MODES)
+def test_a_repeated_inner_insert_raises_key_exists(places, twin, pessimistic, inner_locks):
+    async def script(program):
+        def create(inner):
+            return inner.insert(program.prefix + b"balance", b"10")
+
+        async def order(txn):
+            await done(txn.get(program.prefix + b"balance"))
+            with contextlib.suppress(pytikv.KeyExists):
+                await done(program.db.run(create, pessimistic=inner_locks))
+            await program.add(txn, b"balance", 1)
+
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", f".*{REPEATED}")
+            await program.retried(order, pessimistic=pessimistic)
+        assert (program.attempts, await program.number(b"balance")) == (2, 11)
+
+    play(script, places["embedded"], twin, strict=True)
+
+
+@TWINS
+def test_an_inner_update_is_not_blamed_if_a_rival_changes_a_count(places, twin):
+    async def script(program):
+        accounts = accounts_of(program)
+        await done(accounts.put(program.db, Account(1, 0)))
+
+        async def order(txn):
+            count = await done(accounts.select().count(txn))
+            await done(program.db.run(accounts.put, Account(1, program.attempts)))
+            if count == 1:
+                with as_rival():
+                    await done(accounts.put(program.db, Account(2, 0)))
+            await program.add(txn, b"count", count)
+
+        with pytest.warns(UserWarning, match=REPEATED):
+            await program.retried(order)
+        assert await program.number(b"count") == 2
+
+    play(script, places["embedded"], twin, strict=True)
 
 
 @TWINS

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.calls.current import current_deadline
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.state.buffer import LOCKED, LOCKED_SHARED, UNCHANGED, UNWRITTEN, WriteBuffer
+from pytikv.client.txn.state.buffer import LOCKED, LOCKED_SHARED, MUST_NOT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
 from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.errors import KeyExists, KeyLocked, LockTimeout, TikvError, WriteConflict, format_key
 from pytikv.introspection.tasks import is_waiting_for
@@ -160,6 +160,9 @@ class Nest:
             conflicts = member._nest().earlier_conflicts
             if not conflicts.keys or not _have_same_data(member._backend, backend):
                 continue
+            # The store refuses a repeated insert itself, and the program may expect that KeyExists.
+            if any(flags & MUST_NOT_EXIST and key in conflicts.keys for key, _, flags in buffer.items()):
+                continue
             key = next(filter(conflicts.covers, _changed_keys(buffer)), None)
             if key is not None:
                 raise _repeated_conflict(key)
@@ -191,7 +194,9 @@ class Nest:
         written = frozenset(self._written)
         keys = written.intersection([error.key, *prewritten])
         bounds = getattr(error, "key_range", None)
-        if bounds is not None and (scanned := {key for key in written if _is_within(key, *bounds)}):
+        # Other writes in the range may not matter to the scan, as with an update and a count. A long scan names no key.
+        suspects = written if error.key is None else written.intersection([error.key])
+        if bounds is not None and (scanned := {key for key in suspects if _is_within(key, *bounds)}):
             return Conflicts(keys | scanned, frozenset([bounds]))
         return Conflicts(keys)
 
