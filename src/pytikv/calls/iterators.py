@@ -15,6 +15,7 @@ import functools
 import inspect
 import io
 import logging
+import operator
 import warnings
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar
@@ -51,7 +52,7 @@ class _Items(list[T]):
 class UsedIterators:
     """The iterators that the attempts of one call have used."""
 
-    __slots__ = ("_earlier", "_may_be_empty", "_present", "_report", "_reported", "committed")
+    __slots__ = ("_begun", "_earlier", "_may_be_empty", "_present", "_report", "_reported", "committed")
 
     def __init__(self, report: Callable[..., None]) -> None:
         """`report(error, text=...)` gets a partly read generator's error. It raises that, or warns with the text."""
@@ -60,6 +61,8 @@ class UsedIterators:
         self._present: dict[int, _Use] = {}
         self.committed: dict[int, object] = {}
         """The iterators whose items stay stored if the attempt fails."""
+        self._begun: set[int] = set()
+        """The generators from which the program had taken items before a call read the rest."""
         self._report = report
         self._may_be_empty = False
         self._reported: set[type] = set()
@@ -69,6 +72,8 @@ class UsedIterators:
         earlier = self._earlier.get(id(iterator))
         if earlier is not None and earlier.items is None:
             raise _used_up(iterator)
+        if inspect.isgenerator(iterator) and inspect.getgeneratorstate(iterator) == inspect.GEN_SUSPENDED:
+            self._begun.add(id(iterator))
         self._present.setdefault(id(iterator), _Use(iterator, None))
 
     def end_use(self, iterator: object, items: int) -> None:
@@ -99,6 +104,8 @@ class UsedIterators:
         for given in filter(_is_source, args):
             if id(given) not in self.committed:
                 self._check_argument(given)
+            elif id(given) in self._begun:
+                self._report_reuse(given)
 
     def _check_argument(self, given: object) -> None:
         use = self._earlier.get(id(given))
@@ -116,11 +123,15 @@ class UsedIterators:
         harm = "The items that the failed attempt has taken from it may not come again"
         error = InvalidArgument(f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}")
         text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"
-        if inspect.isgenerator(iterator) or inspect.isasyncgen(iterator):
+        is_generator = inspect.isgenerator(iterator) or inspect.isasyncgen(iterator)
+        if is_generator and id(iterator) not in self.committed:
             self._report(error, text=text)
         else:
-            # A right program may rewind the iterator, or only take new ids from it.
+            # A right program may rewind the iterator, skip a header, or only take new ids from it.
             warnings.warn(text, stacklevel=1)
+            # Python shows a warning only once, but each such call may have lost rows.
+            if _looks_spent(iterator):
+                logger.warning(text)
 
 
 def take_all(values: Iterable[T]) -> list[T]:
@@ -164,6 +175,13 @@ def _is_source(given: object) -> bool:
         # A file is an iterator even if it is open only for writing.
         return not given.closed and given.readable()
     return isinstance(given, (Iterator, AsyncIterator))
+
+
+def _looks_spent(iterator: object) -> bool:
+    """Tell whether an iterator is an advanced CSV reader, or a built-in one that is exhausted."""
+    if type(iterator).__module__ in ("csv", "_csv"):
+        return bool(getattr(iterator, "line_num", 0))
+    return type(iterator).__module__ == "builtins" and operator.length_hint(iterator, 1) == 0
 
 
 def _is_new_generator(iterator: object) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import csv
 import dataclasses
 import functools
 import inspect
@@ -483,6 +484,38 @@ def test_an_advanced_argument_is_reported_once_and_only_a_generator_is_refused(p
         assert program.attempts == 1 if raises else (program.attempts, len(caught)) == (3, 1)
 
     play(script, places["embedded"], twin, strict=strict)
+
+
+@pytest.mark.parametrize(("source", "lines"), [(iter, 2), (csv.reader, 2), (csv.DictReader, 2), (itertools.cycle, 0)])
+def test_each_call_that_is_retried_with_spent_rows_is_logged(places, source, lines, caplog):
+    async def script(program):
+        async def work(txn, rows):
+            next(rows, None)
+            await program.lose(txn)
+
+        for _ in range(2):
+            program.attempts = 0
+            with doubt(strict=False):
+                await program.retried(work, source(["a"]))
+
+    play(script, places["embedded"], strict=True)
+    assert sum("may not come again" in line for line in caplog.messages) == lines
+
+
+@TWINS
+def test_a_generator_of_which_only_the_rest_is_committed_gives_a_warning(places, twin):
+    async def script(program):
+        scene = await scene_of(program)
+
+        async def work(txn, rows):
+            next(rows, None)
+            await in_an_inner_block(scene, rows)
+            await program.lose(txn)
+
+        with doubt(strict=False):
+            await program.retried(work, generator(scene.pairs))
+
+    play(script, places["embedded"], twin, strict=True)
 
 
 def test_a_file_for_output_is_no_source(places, tmp_path):
