@@ -3,7 +3,7 @@
 A workload has some groups of calls that may conflict, and bystanders that write next to them. As a program, this prints
 the results of more seeds than the tests run:
 
-    python -m tests.client.txn.retries.turns.mixes FIRST_SEED COUNT
+    python -m tests.client.txn.retries.turns.mixes FIRST_SEED COUNT [steady]
 """
 
 from __future__ import annotations
@@ -33,10 +33,11 @@ class Shop:
 
 
 class Work:
-    """The kinds of calls. Each reads, awaits `think`, and writes. Calls conflict only within their `topic`."""
+    """The kinds of calls. Each reads, awaits `think`, and writes. Most conflict only within their `topic`."""
 
     def __init__(self):
         self.shops = Table("shop", Shop, key="id")
+        self._shards = random.Random(0)
 
     async def add(self, txn, topic, number, think):
         count = int(await txn.get(b"row/%d" % topic) or 0)
@@ -74,6 +75,28 @@ class Work:
         await think()
         await txn.put(b"own/%d" % number, b"%d" % taken)
 
+    async def window(self, txn, topic, number, think):
+        day = 10 + random.Random(number).randrange(90)
+        taken = len([pair async for pair in txn.scan(b"stay/%c" % (day - 7), b"stay/%c" % (day + 7))])
+        await think()
+        await txn.put(b"stay/%c/%d" % (day, number), b"%d" % taken)
+
+    async def shard(self, txn, topic, number, think):
+        await self.add(txn, 100 + self._shards.randrange(8), number, think)
+
+    async def basket(self, txn, topic, number, think):
+        keys = [b"item/%d" % item for item in random.Random(number).sample(range(50), 3)]
+        await txn.batch_get(keys)
+        await think()
+        await txn.batch_put(dict.fromkeys(keys, b"%d" % number))
+
+    async def bid(self, txn, topic, number, think):
+        offer = number + random.Random(number).randrange(60)
+        highest = int(await txn.get(b"bid/%d" % topic) or 0)
+        await think()
+        if offer > highest:
+            await txn.put(b"bid/%d" % topic, b"%d" % offer)
+
     async def order(self, txn, topic, number, think):
         await self.shops.get(txn, topic, fields=["tax"])
         await think()
@@ -98,6 +121,7 @@ class Request(NamedTuple):
     pessimistic: bool = False
     deadline_s: float | None = None
     is_bystander: bool = False
+    attempts: int | None = None
 
 
 class Result(NamedTuple):
@@ -112,6 +136,7 @@ FAMILIES = [
     ("book", "book", "book_last", "report", "create"),
     ("order", "order", "visit", "set_tax"),
 ]
+STREAMS = ["window", "shard", "basket", "bid"]
 TIMEOUT_S = 8.0
 
 
@@ -128,6 +153,23 @@ def generated(seed):
         for number in range(count):
             times = {"at_s": first_s + number * gap_s, "think_s": think_s * rng.uniform(0.9, 1.1)}
             requests.append(like._replace(client=rng.choice(homes), **times))
+    return requests + _bystanders(rng, clients)
+
+
+def steady(seed):
+    """Return a stream of requests that conflict in changing pairs, at a rate that plain retries can serve."""
+    rng, kind = random.Random(seed), STREAMS[seed % len(STREAMS)]
+    clients, think_s, at_once = rng.choice([1, 1, 3]), rng.choice([0.06, 0.3]), rng.uniform(2, 5)
+    like = Request(kind, pessimistic=rng.random() < 0.3, attempts=3 if kind == "bid" else None)
+    requests = []
+    for number in range(60):
+        times = {"at_s": number * think_s / at_once, "think_s": think_s * rng.uniform(0.9, 1.1)}
+        requests.append(like._replace(client=rng.randrange(clients), **times))
+    return requests + _bystanders(rng, clients)
+
+
+def _bystanders(rng, clients):
+    requests = []
     for number in range(6):
         kind, client = rng.choice(["add", "book"]), rng.randrange(clients)
         requests.append(Request(kind, 4 * rng.random(), 0, 10 + number, client, rng.random() < 0.4, None, True))
@@ -164,7 +206,8 @@ async def _serve(rt, db, work, request, number):
     began, attempts, has_failed = rt.now(), 0, False
     try:
         with pytikv.deadline(request.deadline_s) if request.deadline_s else contextlib.nullcontext():
-            await db.run(getattr(work, request.kind), request.topic, number, think, pessimistic=request.pessimistic)
+            options = {"pessimistic": request.pessimistic, "attempts": request.attempts}
+            await db.run(getattr(work, request.kind), request.topic, number, think, **options)
     except (pytikv.TransactionError, pytikv.DeadlineExceeded):
         has_failed = True
     return Result(request, rt.now() - began, attempts, has_failed)
@@ -183,8 +226,9 @@ def slowest_bystander_s(results):
 
 
 if __name__ == "__main__":
-    first, count = map(int, sys.argv[1:])
+    first, count = map(int, sys.argv[1:3])
+    workload = steady if sys.argv[3:] == ["steady"] else generated
     print("seed; then with and without turns: failed calls, mean seconds, seconds of the slowest bystander")
     for seed in range(first, first + count):
-        both = play(generated(seed)), play(generated(seed), turns=False)
+        both = play(workload(seed)), play(workload(seed), turns=False)
         print(seed, *(f"{figure(one):7.3g}" for figure in (failures, mean_s, slowest_bystander_s) for one in both))

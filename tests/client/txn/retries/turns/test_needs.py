@@ -43,8 +43,23 @@ def test_a_range_knows_its_keys_and_the_ranges_that_share_one():
 
 
 def test_ranges_that_differ_only_in_their_borders_have_one_lock():
-    same = [Turn(b"seat/", b"seat0"), Turn(b"seat/", b"seat/\xff"), Turn(b"seat/1", b"seat/7")]
+    same = [
+        Turn(b"seat/", b"seat0"),
+        Turn(b"seat/", b"seat/\xff"),
+        Turn(b"seat/", b"seat/7"),
+        Turn(b"seat/1", b"seat0"),
+    ]
     [key] = set(map(lock_key, same))
     assert key.startswith(TURN_PREFIX)
     assert lock_key(Turn(b"seat0", b"seat1")) != key
     assert len(lock_key(Turn(b"k" * 5000))) == len(key)
+
+
+def test_windows_have_one_lock_only_if_they_are_nearly_the_same():
+    starts_by_key = {}
+    for start in range(1000, 4000, 10):
+        window = Turn(b"day/" + start.to_bytes(2), b"day/" + (start + 600).to_bytes(2))
+        starts_by_key.setdefault(lock_key(window), []).append(start)
+    spans = [starts[-1] - starts[0] for starts in starts_by_key.values()]
+    assert all(600 / 8 <= span <= 600 / 4 for span in spans[1:-1])
+    assert len(spans) > 2

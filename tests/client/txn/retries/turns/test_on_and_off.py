@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.client.txn.retries.turns.mixes import Request, failures, generated, mean_s, play, slowest_bystander_s
+from tests.client.txn.retries.turns.mixes import Request, failures, generated, mean_s, play, slowest_bystander_s, steady
 from tests.support.crowds import TRIP_S
 
 ALONE_S = 10 * TRIP_S
@@ -28,6 +28,31 @@ def test_generated_workloads():
         reports_s = sum(request.think_s + 2 * ALONE_S for request in requests if request.kind == "report")
         assert slowest_bystander_s(on) <= slowest_bystander_s(off) + 2 * TRIP_S + reports_s, seed
     assert more_failures <= 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(8))
+def test_generated_streams(seed):
+    on, off = play(steady(seed)), play(steady(seed), turns=False)
+    assert failures(on) <= failures(off)
+    assert mean_s(on) <= 1.5 * mean_s(off)
+    assert slowest_bystander_s(on) <= slowest_bystander_s(off) + 2 * TRIP_S
+
+
+@pytest.mark.long
+def test_a_last_attempt_is_not_dismissed_by_a_short_run_of_unused_turns():
+    kinds = ["book", *["book_last"] * 12, *["book"] * 4]
+    assert failures(play([Request(kind, at / 500, 0.06, attempts=2) for at, kind in enumerate(kinds)])) == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("think_s", "client", "slow_deadline_s", "quick_deadline_s"),
+    [(0.55, 0, 2, 2), (0.9, 1, 5, 5), (0.8, 0, None, 1), (1.5, 0, None, 2)],
+)
+def test_a_slow_call_commits_among_quick_ones_that_can_wait_for_it(think_s, client, slow_deadline_s, quick_deadline_s):
+    quick = [Request("add", at / 4, client=client, deadline_s=quick_deadline_s) for at in range(40)]
+    assert failures(play([Request("add", 0.3, think_s, deadline_s=slow_deadline_s), *quick])) == 0
 
 
 @pytest.mark.long(after=1)

@@ -28,7 +28,11 @@ def excludes(one, other):
         itertools.product(one.needs.alone, other.needs.alone + other.needs.shared),
         itertools.product(one.needs.shared, other.needs.alone),
     )
-    return any(itertools.starmap(meet, pairs))
+    return any(a == b or (meet(a, b) and (writes_into(one, b) or writes_into(other, a))) for a, b in pairs)
+
+
+def writes_into(ticket, turn):
+    return ticket.needs.written is None or any(map(turn.has, ticket.needs.written))
 
 
 def runs(ticket):
@@ -38,7 +42,8 @@ def runs(ticket):
 def random_ticket(rng, turns):
     chosen = rng.sample(turns, rng.randint(1, 3))
     alone = rng.randint(0, len(chosen))
-    return Ticket(Needs(tuple(chosen[:alone]), tuple(chosen[alone:])), rng.choice([0, 5]))
+    written = rng.choice([None, sorted(turn.start for turn in chosen[:alone])])
+    return Ticket(Needs(tuple(chosen[:alone]), tuple(chosen[alone:]), written), rng.choice([0, 5]))
 
 
 def play(seed, turns):

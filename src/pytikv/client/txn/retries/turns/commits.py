@@ -85,8 +85,8 @@ class Commits:
         with self._mutex:
             if any(turn in ticket.needs.alone for ticket in commit.tickets):
                 return
-            ticket = Ticket(Needs(alone=(turn,)))
-            ticket.written = commit.written
+            ticket = Ticket(Needs(alone=(turn,), written=commit.written))
+            ticket.is_committing = True
             commit.tickets += (ticket,)
             self._queues.claim(ticket, self._now())
         # Another thread may have ended the commit before it had the ticket.

@@ -18,7 +18,7 @@ def footprint_of(writes: TransactionWrites, stretches: Sequence[Stretch]) -> Nee
     buffer = writes.buffer
     written = [key for key in buffer.sorted_keys() if buffer.written(key) is not None]
     ranges = needs_of_ranges(stretches, written, lambda key: buffer.get(key).found)
-    return Needs(rows + ranges.alone, ranges.shared)
+    return Needs(rows + ranges.alone, ranges.shared, written)
 
 
 def _rows_of(writes: TransactionWrites) -> tuple[Turn, ...]:

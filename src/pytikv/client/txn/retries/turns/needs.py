@@ -65,6 +65,8 @@ class Needs(NamedTuple):
 
     alone: tuple[Turn, ...] = ()
     shared: tuple[Turn, ...] = ()
+    written: Sequence[bytes] | None = None
+    """Its sorted keys. None: it may write anywhere in the ranges that it needs alone."""
 
     def each(self) -> Iterator[tuple[Turn, bool]]:
         """Yield each turn, and whether it is needed alone."""
@@ -77,7 +79,11 @@ class Needs(NamedTuple):
         """Return all rows and the first ranges, because each range is compared with all others."""
         rows = [turn for turn in self.alone if turn.end is None]
         ranges = [turn for turn in self.alone if turn.end is not None]
-        return Needs((*rows, *ranges[:MAX_RANGES]), self.shared[:MAX_RANGES])
+        return Needs((*rows, *ranges[:MAX_RANGES]), self.shared[:MAX_RANGES], self.written)
+
+    def writes_into(self, turn: Turn) -> bool:
+        """Tell whether the transaction may write into a range that overlaps one of its own."""
+        return self.written is None or bool(turn.keys_in(self.written))
 
     def covers(self, turn: Turn) -> bool:
         """Tell whether these turns keep others away from a row or from a part of a range."""
@@ -135,4 +141,5 @@ def needs_after(failures: Sequence[Turn], footprint: Needs, contested: Collectio
     turns += [turn for turn, _ in footprint.bounded().each() if turn in contested or failed.covers(turn)]
     turns = list(dict.fromkeys(turns))[:MAX_TURNS]
     changed = set(footprint.alone)
-    return Needs(tuple(filter(changed.__contains__, turns)), tuple([turn for turn in turns if turn not in changed]))
+    alone = tuple([turn for turn in turns if turn in changed])
+    return Needs(alone, tuple([turn for turn in turns if turn not in changed]), footprint.written)

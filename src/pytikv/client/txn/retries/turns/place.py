@@ -37,6 +37,8 @@ _QUICK_RETRIES: Final = 3
 """So often a call retries at once if it has failed in its turn. After that, the turn evidently does not help."""
 _MORE_EVIDENCE: Final = 8
 """A call that was dismissed in vain waits for so many times more unused turns the next time."""
+_LAST_UNUSED_S: Final = 3.0
+"""A call with one attempt left fails if it is dismissed in vain, so it also waits through this time of unused turns."""
 
 
 class Turns:
@@ -94,12 +96,15 @@ class Place:
         if self._ticket is not None:
             self._note_changes(footprint)
             return next(filter(self._needs.covers, footprint.alone), None) if self._lacks_lock else None
+        # Turns have not helped this call.
+        if not self._quick_retries:
+            return None
 
         footprint = footprint.bounded()
         # A commit that changes none of its ranges puts no lock in the way of a check like its own.
         if all(turn.end is None for turn in footprint.alone):
             footprint = Needs(footprint.alone)
-        busy = self._queues.busy_turn(footprint, commit.written, commit.tickets)
+        busy = self._queues.busy_turn(footprint, commit.tickets)
         return busy or next(iter(self._rivals.among(footprint.alone, self._backend.rt.now())), None)
 
     def _note_changes(self, footprint: Needs) -> None:
@@ -142,6 +147,9 @@ class Place:
             if is_changed:
                 self._plan_locks(self._ticket, cause, writes, attempt_s)
             return self._retry_in_turn(self._ticket)
+        # A call that writes other rows in each attempt, such as a random shard, would only block its turns.
+        if is_changed and 0 < len(self._unused) == len(self._needs.alone):
+            self._quick_retries = 0
         if not self._quick_retries:
             self.give_up_turn()
             return True
@@ -204,6 +212,8 @@ class Place:
         if ticket is None:
             await backend.rt.sleep(pause_s(backend.rt.rng.random()))
             return True
+        if limits.is_last:
+            ticket.unused_limit_s = _LAST_UNUSED_S
         # Behind a call that is stuck, half of the time must remain for the own work.
         patience_s = min(max(PATIENCE_S, _PATIENCE_ATTEMPTS * limits.attempt_s), (limits.until - now()) / 2)
         waiting = self._wait(ticket, Wait(backend, ticket, limits, patience_s))

@@ -32,8 +32,6 @@ MAX_RANGE_QUEUES: Final = 512
 ABANDONED_S: Final = 60.0
 BUSY_PATIENCE: Final = 5
 """A holder that shows progress may keep its turn so many times longer than a silent one."""
-UNUSED_S: Final = 0.05
-"""Unused turns that take less time than this cost less than another attempt of all waiters."""
 _LARGE_CROWD: Final = 256
 _NOISE_S: Final = 0.01
 _HEAD_START: Final = 1 << 60
@@ -73,11 +71,11 @@ class Queues:
         with self._mutex:
             return set(self._contested(needs))
 
-    def busy_turn(self, needs: Needs, written: Sequence[bytes], own: Sequence[Ticket]) -> Turn | None:
-        """Return a turn at which a commit of these sorted keys conflicts with a running ticket, or None."""
+    def busy_turn(self, needs: Needs, own: Sequence[Ticket]) -> Turn | None:
+        """Return a turn at which a commit conflicts with a running ticket, or None."""
         with self._mutex:
             for turn, holder in self._running.excluding(needs):
-                if holder not in own and _would_conflict(turn, needs, written, holder):
+                if holder not in own and _would_conflict(turn, needs, holder):
                     return turn
         return None
 
@@ -90,8 +88,7 @@ class Queues:
             count, seconds = 0, 0.0
             if unused and ticket in self.tickets:
                 count, seconds = ticket.unused[0] + 1, ticket.unused[1] + now - ticket.began
-            if seconds >= UNUSED_S:
-                self._dismiss(Needs(alone=tuple(unused)), count, now)
+                self._dismiss(Needs(alone=tuple(unused)), count, seconds, now)
 
             # The heir may wake in another thread, so it gets the locks before the turn.
             self._forget(ticket)
@@ -123,19 +120,20 @@ class Queues:
     def pass_slower(self, ticket: Ticket, now: float, left_s: float) -> None:
         """Move a waiter to the front if a much slower call has its turn. Without turns it would win against that one.
 
-        The holder loses its turn if it takes longer than the waiter has left.
+        The holder loses its turn if the rest of its attempt takes longer than the waiter has left.
         """
         with self._mutex:
             for holder in self._holders_before(ticket):
-                takes_s = max(holder.attempt_s, now - holder.began)
-                if takes_s <= 2 * ticket.attempt_s + _NOISE_S:
+                ran_s = now - holder.began
+                if max(holder.attempt_s, ran_s) <= 2 * ticket.attempt_s + _NOISE_S:
                     continue
                 if ticket.rank > 0:
                     self._unplace(ticket)
                     ticket.rank -= _HEAD_START
                     self._place(ticket, now)
                     self._advance(ticket, now)
-                if takes_s >= left_s:
+                # A holder that is overdue is expected to be late by as much again.
+                if abs(holder.attempt_s - ran_s) >= left_s:
                     holder.was_too_slow = True
                     self._remove(holder, now)
 
@@ -163,9 +161,13 @@ class Queues:
             return []
         return self._running.tickets_excluding(ticket.needs)
 
-    def _dismiss(self, unused: Needs, count: int, now: float) -> None:
+    def _dismiss(self, unused: Needs, count: int, seconds: float, now: float) -> None:
         """Let the waiters go without a turn. Like the last `count` holders, they may no longer write there."""
-        while waiters := [one for one in self._next.tickets_excluding(unused) if one.unused_limit <= count]:
+
+        def has_seen_enough(waiter: Ticket) -> bool:
+            return count >= waiter.unused_limit and seconds >= waiter.unused_limit_s
+
+        while waiters := list(filter(has_seen_enough, self._next.tickets_excluding(unused))):
             for waiter in waiters:
                 self._remove(waiter, now)
                 waiter.wake()
@@ -253,13 +255,12 @@ class Queues:
                 heapq.heappush(heads, (line[0].rank, number, line))
 
 
-def _would_conflict(turn: Turn, needs: Needs, written: Sequence[bytes], holder: Ticket) -> bool:
+def _would_conflict(turn: Turn, needs: Needs, holder: Ticket) -> bool:
     """Tell whether a commit and a holder that meet at a turn cannot both succeed."""
     if turn.end is None:
         return True
-    if holder.written is not None:
-        # The holder is committing too, so its keys are known.
-        return bool(turn.keys_in(holder.written))
+    if holder.is_committing:
+        return holder.needs.writes_into(turn)
     if turn not in needs.alone:
         return False
-    return any(held.end is not None and held.keys_in(written) for held, _ in holder.needs.each())
+    return any(held.end is not None and needs.writes_into(held) for held, _ in holder.needs.each())

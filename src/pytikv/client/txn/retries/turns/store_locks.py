@@ -6,13 +6,15 @@ the lock on to the next few calls of its client, which saves round trips. The st
 The lock belongs to no real transaction, and is always rolled back. So it leaves no data, and no read waits for it. It
 has no heartbeat: the lock of a client that is dead or stuck expires after `TTL_MS`.
 
-All releases must agree on the keys, which lie in the last region. That region may be down while the transaction's own
-are healthy. So a request gets little time, and after a failure the client does without these locks for a while.
+Clients share a turn only if they agree on its key. The keys lie in the last region. That region may be down
+while the transaction's own are healthy. So a request gets little time, and after a failure the client does
+without these locks for a while.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import logging
 import math
 import zlib
@@ -45,10 +47,22 @@ _LOOK_S: Final = 0.5
 _SHORTEST_WAIT_S: Final = 0.05
 
 
+@functools.lru_cache(2 * MAX_WARM)
 def lock_key(turn: Turn) -> bytes:
     """Return the key whose lock stands for a turn. If two turns get the same key, that only costs time."""
     prefix = turn.prefix()
-    return TURN_PREFIX + b"%08x%04x" % (zlib.crc32(prefix), len(prefix))
+    name = prefix + _cell_of(turn, prefix)
+    return TURN_PREFIX + b"%08x%04x" % (zlib.crc32(name), len(prefix))
+
+
+def _cell_of(turn: Turn, prefix: bytes) -> bytes:
+    """Return the rough position of a window inside a prefix. Windows at the same position share most of their keys."""
+    if not turn.end or turn.start == prefix or not turn.end.startswith(prefix):
+        return b""
+    start, end = (int.from_bytes(key[len(prefix) :].ljust(16, b"\0")[:16]) for key in (turn.start, turn.end))
+    # A cell has an eighth to a quarter of the window's width.
+    cell_bits = max(0, (end - start).bit_length() - 3)
+    return b"%d/%d" % (cell_bits, start >> cell_bits)
 
 
 class Rivals:
@@ -94,7 +108,8 @@ class Rivals:
     def _matching(self, turn: Turn) -> list[Turn]:
         if turn.end is None:
             return [turn] if turn in self.until else []
-        return [known for known in self.until if known.end is not None and known.overlaps(turn)]
+        near = [known for known in self.until if known.end is not None and known.overlaps(turn)]
+        return [known for known in near if known == turn or lock_key(known) == lock_key(turn)]
 
 
 class StoreLocks:

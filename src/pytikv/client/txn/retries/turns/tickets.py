@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Generic, TypeVar
+from collections.abc import Iterator
+from typing import Final, Generic, TypeVar
 
 from pytikv.client.txn.retries.turns.needs import Needs, Turn
 from pytikv.client.txn.retries.turns.store_locks import StoreLocks
 from pytikv.rt.shared import SharedFuture
 
 T = TypeVar("T")
+
+UNUSED_S: Final = 0.05
+"""Unused turns that take less time than this cost less than another attempt of all waiters."""
 
 
 class Ticket:
@@ -31,13 +34,14 @@ class Ticket:
     was_too_slow = False
     """Whether the holder has lost its turn to a quicker call that could not wait."""
     unused_limit = 1
-    """After so many unused turns in a row, the call stops waiting."""
+    unused_limit_s = UNUSED_S
+    """After so many unused turns in a row, which have taken so long, the call stops waiting."""
     unused: tuple[int, float] = (0, 0.0)
     """How many turns directly before this one were unused, and how many seconds they took."""
     locks: StoreLocks | None = None
     """The locks at the stores that the call has taken, or that the call before has passed on with the turn."""
-    written: Sequence[bytes] | None = None
-    """The sorted keys of a running commit that has got a free turn (`commits`)."""
+    is_committing = False
+    """Whether the ticket stands for a running commit that has got a free turn (`commits`)."""
 
     def __init__(self, needs: Needs, attempt_s: float = 0.0) -> None:
         self.needs = needs
@@ -95,9 +99,11 @@ class Claims:
             entries = self._alone.meeting(turn)
             if is_alone:
                 entries += self._shared.meeting(turn)
-            for _, tickets in entries:
+            for held, tickets in entries:
                 for ticket in tickets:
-                    yield turn, ticket
+                    # Two ranges may overlap only where neither transaction writes.
+                    if held == turn or needs.writes_into(held) or ticket.needs.writes_into(turn):
+                        yield turn, ticket
 
     def tickets_excluding(self, needs: Needs) -> list[Ticket]:
         """Return each ticket of `excluding` once."""
