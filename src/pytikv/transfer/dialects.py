@@ -66,15 +66,47 @@ def choose_dialect(files: Sequence[Signs], given: Given, note: Note) -> Dialect 
         return _with_escapes(files, given)
     if found := _detected(files, given, note):
         return found
-    for file in files if len(files) > 1 else ():
-        if given.delimiter is None and _detected([file], given, lambda _: None):
-            raise InvalidArgument(
-                f"{file.name} looks like the dump of a database, but other files do not: load them separately, or "
-                f"pass escapes='backslash'; {_AS_IT_IS}"
-            )
     if doubt := doubt_about(files, given):
         note(doubt)
     return None
+
+
+def choose_dialects(files: Sequence[Signs], given: Given, note: Note) -> dict[str, Dialect | None]:
+    """Like `choose_dialect`, by the name of each file. Files that do not fit a dump among them decide without it."""
+    dump = None if given.escapes else next((file for file in files if _evident([file], given)), None)
+    others = {file.name: file for file in files if dump and not _fits(file, dump, given)}
+    alike = [file for file in files if file.name not in others]
+    dialect = choose_dialect(alike, given, note)
+    chosen = dict.fromkeys([file.name for file in alike], dialect)
+    if dump is None:
+        return chosen
+    if place := _first(alike, lambda file: 0 if _evident([file], given) else file.escape):
+        note(f"{place} is unescaped like {dump.name}: if another program wrote it, load the files separately")
+    if others:
+        advice = "pass escapes='backslash'" if dialect and dialect.has_quotes else "pass format='dump'"
+        more = f" (files that are not: {len(others):,})" if len(others) > 1 else ""
+        note(
+            f"{dump.name} is read as the dump of a database, but {next(iter(others))} is not{more}, because of its "
+            f"quotes or backslashes: if all files are dumps, {advice}"
+        )
+        chosen |= choose_dialects(list(others.values()), given, note)
+    return chosen
+
+
+def _evident(files: Sequence[Signs], given: Given) -> Dialect | None:
+    """Return the dialect of files that are dumps beyond doubt."""
+    try:
+        return _detected(files, given, lambda _: None)
+    except InvalidArgument:
+        return None
+
+
+def _fits(file: Signs, dump: Signs, given: Given) -> bool:
+    alone, together = _evident([dump], given), _evident([dump, file], given)
+    if alone is None or together is None or alone.has_quotes != together.has_quotes:
+        return False
+    # `INTO OUTFILE` with quotes encloses every text.
+    return not (alone.has_quotes and file.bare_escape) or _evident([file], given) is not None
 
 
 def _first(files: Sequence[Signs], line_of: Callable[[Signs], int]) -> str:

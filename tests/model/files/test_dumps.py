@@ -170,11 +170,20 @@ def test_bytea_intervals_and_arrays(db, kind, name):
 @pytest.mark.parametrize(
     ("field", "text"),
     [("wait", "1 mon 2 days"), ("wait", "-1 days 02:00:00"), ("data", "\\x0"), ("grid", "{1,2}"), ("flags", "{NULL}")]
-    + [("tags", text) for text in ("{a", "{a,}", "{a}b", '{"a":1}', "{'a', 'b'}", "[0:0]={a}", "{" * 20)],
+    + [("tags", text) for text in ("{a", "{a,}", "{a}b", '{"a":1}', "{'a', 'b'}", "{'a'}", "[0:0]={a}", "{" * 20)],
 )
 def test_a_value_that_its_field_cannot_hold_is_refused(field, text):
     with pytest.raises(RowError, match=field):
         TextRows(Table("typed", CLASSES["dataclass"], key="id").rows.records).value(field, text)
+
+
+@pytest.mark.parametrize("hint", [list, list[int | str]])
+def test_an_array_needs_one_type_for_its_items(hint):
+    cls = dataclasses.make_dataclass("Loose", [("id", int), ("items", hint)])
+    texts = TextRows(Table("loose", cls, key="id").rows.records)
+    assert texts.value("items", '[1,"2"]') == [1, "2"]
+    with pytest.raises(RowError, match="one type for the items"):
+        texts.value("items", "{1,2}")
 
 
 # --- folders ----------------------------------------------------------------------------------------------------------
@@ -191,7 +200,6 @@ ALIKE = {
     "escapes": ('id,text\n1,"a\\\\b"\n', 'id,text\n2,"24\\" wide"\n', Note(1, "a\\b")),
     "numbers": ("id;price\n1;1.250\n", "price;id\n2,5;2\n", Note(1, price=Decimal(1250))),
     "dates": ("id,day\n1,03/04/2026\n", "id,day\n2,03/25/2026\n", Note(1, day=date(2026, 3, 4))),
-    "two clear formats": ("id,price\n1,1.5\n", "id;price\n2;2,5\n", Note(1, price=Decimal("1.5"))),
     "json": ('{"id": 1, "price": "1.250"}', '{"id": 2, "price": "2,5"}', Note(1, price=Decimal(1250))),
 }
 
@@ -199,8 +207,9 @@ ALIKE = {
 @pytest.mark.parametrize("case", ALIKE)
 def test_a_later_file_shows_how_the_first_is_written(db, notes, tmp_path, case):
     *texts, first = ALIKE[case]
-    assert load(db, notes, write(tmp_path, *texts, suffix="jsonl" if case == "json" else "csv")).rows == 2
-    assert notes.get(db, 1) == first
+    report = load(db, notes, write(tmp_path, *texts, suffix="jsonl" if case == "json" else "csv"))
+    assert (report.rows, notes.get(db, 1)) == (2, first)
+    assert re.search("text dump" if case == "null" else r" 0\.\w+.* 1\.\w+: .*separately", "\n".join(report.notes))
 
 
 @pytest.mark.long
@@ -211,17 +220,39 @@ def test_workers_read_the_files_alike(new_place, notes, tmp_path):
         assert notes.get(db, 1) == Note(1, "", Decimal(1250))
 
 
+APART = {
+    "separators": {"a.csv": "id,price\n1,1.250\n", "b.csv": "id;price\n2;3,5\n"},
+    "formats": {"a.jsonl": '{"id": 1, "price": "1.250"}', "b.csv": 'id,price\n2,"3,5"\n'},
+    "marks": {"a.csv": "id;price\n1;1.250\n2;1.5\n", "b.csv": "id;price\n3;2,5\n", "c.csv": "id;price\n4;1.250\n"},
+    "another column": {"a.csv": "id;price\n1.0;1.250\n", "b.csv": "id;price\n2;3,5\n"},
+    "orders": {"a.csv": "id,day\n1,03/04/2026\n2,03/25/2026\n", "b.csv": "id,day\n3,03/04/2026\n4,25/03/2026\n"},
+    "quotes": {"a.tsv": "id\ttext\n1\t\\N\n2\ta\\nb\n", "b.tsv": 'id\ttext\n3\t"Rain"\n'},
+    "paths": {"a.tsv": "id\ttext\n1\t\\N\n2\ta\\nb\n", "b.tsv": "id\ttext\n3\tC:\\windows\n"},
+    "bare escapes": {"a.csv": 'id,text\n1,"24\\" wide"\n', "b.csv": "id,text\n2,\\\\server\n"},
+}
+
+
+@pytest.mark.parametrize("case", APART)
+def test_files_of_different_programs_are_read_as_they_are_alone(db, notes, tmp_path, case):
+    for name, text in APART[case].items():
+        (tmp_path / name).write_text(text)
+    said = "\n".join(load(db, notes, tmp_path).notes)
+    assert notes.select().all(db) == [row for name in APART[case] for row in read(tmp_path / name)[0]]
+    if case not in ("separators", "formats", "another column"):
+        assert re.search(r"a\..sv.* b\..sv", said)
+
+
 @pytest.mark.parametrize(
-    ("first", "second", "message"),
+    "texts",
     [
-        ("id\ttext\n1\t\\N\n", 'id\ttext\n2\t"Rain"\n', r"line 2 of 1.csv has a cell in quotes.*format='dump'"),
-        ("id\ttext\n1\t\\N\n", "id\ttext\n2\tC:\\windows\n", "0.csv looks like the dump.*escapes='none'"),
-        ("id;price\n1;1.250\n2;1.5\n", "id;price\n3;2,5\n", "'1.5' in 0.csv and '2,5' in 1.csv.*decimal="),
+        ("id,day\n1,03/25/2026\n", "id,day\n2,03/04/2026\n", "id,day\n3,25/03/2026\n"),
+        ("id,day\n1,03/25/2026\n", "id,day\n2,03.04.2026\n"),
+        ("id,price\n1,1.5\n", "id;price\n2;1,250\n"),
     ],
 )
-def test_files_that_disagree_are_refused_before_the_first_write(db, notes, tmp_path, first, second, message):
-    with pytest.raises(InvalidArgument, match=message):
-        load(db, notes, write(tmp_path, first, second))
+def test_a_file_that_stays_ambiguous_is_refused_before_the_first_write(db, notes, tmp_path, texts):
+    with pytest.raises(InvalidArgument, match=r"1\.csv.*separately"):
+        load(db, notes, write(tmp_path, *texts))
     assert notes.select().count(db) == 0
 
 

@@ -62,3 +62,19 @@ class Bookmark:
         while self._later and self._later[0].rows <= rows:
             self._mark = self._later.popleft()
         return {"options": self._options, "facts": dict(self.facts), "mark": list(self._mark)}
+
+
+def differing_options(first: Mapping[str, Any], second: Mapping[str, Any]) -> set[str]:
+    """Compare two results of `Bookmark.at`, and return the options in which they give some text another meaning."""
+    before, after = first["facts"], second["facts"]
+    options = set()
+    if "dialect" in before and "dialect" in after and before["dialect"] != after["dialect"]:
+        options.add("escapes")
+    for column in before.get("forms", {}).keys() & after.get("forms", {}).keys():
+        marks, orders = zip(before["forms"][column], after["forms"][column], strict=True)
+        # A column without a mark is read with a point, and one without an order has no ambiguous date.
+        if marks.count(",") == 1:
+            options.add("decimal")
+        if set(orders) == {"dmy", "mdy"}:
+            options.add("date_format")
+    return options

@@ -28,7 +28,6 @@ class ColumnForm:
         self.name = name
         self._doubtful = ""
         self._clear: dict[str, str] = {}  # an example of each format
-        self._places: dict[str, str] = {}
         self.has_dates = has_dates
         self.pointed = ""
         """A value such as `1.250`. Its point is taken for a decimal mark, unless the column has a decimal comma."""
@@ -53,22 +52,24 @@ class ColumnForm:
             if len(found) == 1:
                 self._clear.setdefault(next(iter(found)), text.strip())
 
-    def add(self, other: ColumnForm, file: str) -> None:
-        """Take the values of one file of a folder into account."""
-        self._doubtful = self._doubtful or other._doubtful
-        self.pointed = self.pointed or other.pointed
-        for reading, example in other._clear.items():
-            self._clear.setdefault(reading, example)
-        for example in (other._doubtful, *other._clear.values()):
-            self._places.setdefault(example, f" in {file}")
+    @property
+    def shown(self) -> Mapping[str, str]:
+        """An example of each format that the values have shown."""
+        return self._clear
 
     @property
-    def is_mixed_but_clear(self) -> bool:
-        """Whether the values have two formats, and each value shows which one is its own."""
-        return len(self._clear) > 1 and not self._doubtful and not self.pointed
+    def is_ambiguous(self) -> bool:
+        """Whether some value cannot be read, because no other one shows its format."""
+        return bool(self._doubtful) and not self._clear
 
-    def _shown(self, example: str) -> str:
-        return repr(example) + self._places.get(example, "")
+    @property
+    def example(self) -> str:
+        """A value that shows or needs a format, or an empty text."""
+        return next(iter(self._clear.values()), self._doubtful or self.pointed)
+
+    def follow(self, other: ColumnForm) -> None:
+        """Take the format that the column has in another file."""
+        self._clear = dict(other.shown)
 
     def check_stream(self) -> None:
         """Raise UnclearColumn if a value that is read by itself has another meaning in this column."""
@@ -80,24 +81,22 @@ class ColumnForm:
         """Return the format that fits all values. Raises UnclearColumn if there is none, or more than one."""
         which = WHICH_ORDER if self.has_dates else WHICH_MARK
         if len(self._clear) > 1:
-            examples = " and ".join(map(self._shown, self._clear.values()))
+            examples = " and ".join(map(repr, self._clear.values()))
             raise UnclearColumn(f"column {self.name!r} mixes two formats, as in {examples}: {which}")
         if self._clear:
             (one,) = self._clear
             return Form(order=one) if self.has_dates else Form(decimal=one)  # type: ignore[arg-type]  # `one` is of the kind that `has_dates` says
         if self._doubtful:
-            raise UnclearColumn(
-                f"column {self.name!r} contains {self._shown(self._doubtful)}, which is ambiguous: {which}"
-            )
+            raise UnclearColumn(f"column {self.name!r} contains {self._doubtful!r}, which is ambiguous: {which}")
         return ANY_FORM
 
 
-def _look_at(pieces: Pieces, looks: Sequence[tuple[int, ColumnForm]]) -> None:
-    for piece in pieces if looks else ():
-        if isinstance(piece, BadRow):
-            continue
-        for at, look in looks:
-            look.look([cells[at] for cells in piece[1] if isinstance(cells[at], str)])
+def pointed_note(column: ColumnForm) -> str:
+    """Return the remark for a column in which nothing shows what `1.250` means."""
+    return (
+        f"column {column.name!r} contains {column.pointed!r}, whose point is read as a decimal mark: "
+        "it may separate thousands, so pass decimal='point' or decimal='comma'"
+    )
 
 
 class ColumnForms:
@@ -114,42 +113,33 @@ class ColumnForms:
 
     def of_file(self, pieces: Pieces, note: Note) -> dict[str, Form]:
         """Return the format of each column. The rows are read only if a format must be detected."""
-        _look_at(pieces, self._looks)
-        return self._decided(note)
+        self.look(pieces)
+        forms = self.decided()
+        for column in self.undecided():
+            note(pointed_note(column))
+        return forms
 
     @property
-    def is_complete(self) -> bool:
-        """Whether there is no format to detect."""
-        return not self._looks
+    def columns(self) -> list[ColumnForm]:
+        """The columns whose formats must be detected."""
+        return [look for _, look in self._looks]
 
-    def look_at_file(self, name: str, columns: Sequence[str], pieces: Pieces) -> None:
-        """Take one file of a folder into account, which has its own `columns`."""
-        shared = [look for _, look in self._looks if look.name in columns]
-        own = [(columns.index(look.name), ColumnForm(look.name, has_dates=look.has_dates)) for look in shared]
-        _look_at(pieces, own)
-        for look, (_, of_file) in zip(shared, own, strict=True):
-            look.add(of_file, name)
+    def look(self, pieces: Pieces) -> None:
+        """Take the rows of a file into account."""
+        for piece in pieces if self._looks else ():
+            if isinstance(piece, BadRow):
+                continue
+            for at, look in self._looks:
+                look.look([cells[at] for cells in piece[1] if isinstance(cells[at], str)])
 
-    def of_files(self, note: Note) -> dict[str, list[str | None]]:
-        """Return the formats for all files, as `to_json` does. Files may differ in a column that leaves no doubt."""
-        self._looks = [(at, look) for at, look in self._looks if not look.is_mixed_but_clear]
-        return self.to_json(self._decided(note))
+    def undecided(self) -> list[ColumnForm]:
+        """Return the columns with a value whose meaning the file has not shown."""
+        marks = {mark for one in self.columns if not one.has_dates for mark in one.shown}
+        return [one for one in self.columns if one.is_ambiguous or (one.pointed and not one.shown and marks != {"."})]
 
-    def take(self, decided: Mapping[str, Any]) -> None:
-        """Treat the result of `of_files` as given."""
-        self.given |= {name: Form(*form)._replace(zone=self._zone) for name, form in decided.items()}
-        self._looks = [(at, look) for at, look in self._looks if look.name not in decided]
-
-    def _decided(self, note: Note) -> dict[str, Form]:
-        found = {look.name: look.form()._replace(zone=self._zone) for _, look in self._looks}
-        marks = {form.decimal for form in found.values() if form.decimal}
-        for _, look in self._looks:
-            if marks != {"."} and look.pointed and found[look.name].decimal is None:
-                note(
-                    f"column {look.name!r} contains {look.pointed!r}, whose point is read as a decimal mark: "
-                    "it may separate thousands, so pass decimal='point' or decimal='comma'"
-                )
-        return self.given | found
+    def decided(self) -> dict[str, Form]:
+        """Return the format of each column, after `look`."""
+        return self.given | {one.name: one.form()._replace(zone=self._zone) for one in self.columns}
 
     def to_json(self, forms: Mapping[str, Form]) -> dict[str, list[str | None]]:
         """Return what `of_file` has detected, as values of JSON."""

@@ -3,7 +3,7 @@
 A text file is one part. A Parquet file is cut at its row groups. The position of a part is its count of rows, bad ones
 included. Its `notes` have the row of its file at which it begins (`first`), the rows of all earlier Parquet files
 (`before`), its share of the file's size (`bytes`), the size and time of the file (`stamp`), and the
-`bookmark` of a text file.
+`bookmark` of a text file. In a folder, the first bookmark has what `folder_survey` has decided for the file.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.cutting import MAX_PARTS
 from pytikv.jobs.parts import Part
+from pytikv.model.files.bookmarks import differing_options
 from pytikv.model.files.folder_survey import survey_folder
 from pytikv.model.files.frame_rows import ParquetRows
 from pytikv.model.files.parquet_folders import (
@@ -33,16 +34,14 @@ from pytikv.model.files.parquet_folders import (
 )
 from pytikv.model.files.releases import Release
 from pytikv.model.files.row_source import (
-    NO_SURVEY,
     Numbered,
     OpenedRows,
     Reading,
-    Survey,
     checked_format,
     file_texts,
     open_file,
 )
-from pytikv.transfer.csv_rows import BadRow
+from pytikv.transfer.csv_rows import BadRow, Note
 
 PART_ROWS = 50_000
 """Small row groups are joined until a part has this many rows."""
@@ -82,7 +81,6 @@ class FileSet:
     is_many: bool
     name: str
     """Identifies the source in a progress file."""
-    survey: Survey = dataclasses.field(default=NO_SURVEY, repr=False, compare=False)
 
     @property
     def has_own_lines(self) -> bool:
@@ -131,8 +129,7 @@ def find_files(name: str, reading: Reading, release: Release) -> tuple[FileSet, 
     # A text file is corrected in place, so only its name counts. Its `stamp` shows the change.
     known = files if is_parquet else [file._replace(size_bytes=0) for file in files]
     is_many, place = len(files) > 1, f"{top} (files {fingerprint(known)})"
-    survey = survey_folder(files, file_texts(release, reading), reading) if is_many and not is_parquet else NO_SURVEY
-    return FileSet(top, reading, is_folder, is_parquet, is_many, place, survey), files
+    return FileSet(top, reading, is_folder, is_parquet, is_many, place), files
 
 
 class PartReader:
@@ -144,9 +141,10 @@ class PartReader:
         self._parquet = ParquetRows(self._texts, partitions_above(str(files.top)), names_files=files.is_many)
 
     def parts(self, files: Sequence[SourceFile]) -> list[Part]:
-        """Return the parts of a new load. Raises InvalidArgument if the columns of a Parquet file do not fit."""
+        """Return the parts of a new load. Raises InvalidArgument if the files are ambiguous or do not fit."""
         if not self._files.is_parquet:
-            return [_part(number, file, 0, file.size_bytes) for number, file in enumerate(files)]
+            whole = [_part(number, file, 0, file.size_bytes) for number, file in enumerate(files)]
+            return self._surveyed(whole, files, self._texts.note) if self._files.is_many else whole
         groups = self._parquet.check(files)
         least = max(PART_ROWS, sum(map(sum, groups)) // MAX_PARTS)
         parts: list[Part] = []
@@ -158,6 +156,25 @@ class PartReader:
                 parts.append(_part(len(parts), file, end - first, share, first=first, before=before))
             before += rows
         return parts
+
+    def _surveyed(self, parts: Sequence[Part], files: Sequence[SourceFile], note: Note) -> list[Part]:
+        facts = survey_folder(files, self._texts, self._files.reading, note)
+        surveyed = []
+        for part in parts:
+            bookmark = self._files.reading.bookmark()
+            bookmark.facts.update(facts[part.name])
+            surveyed.append(part._replace(notes={**part.notes, "bookmark": bookmark.at(0)}))
+        return surveyed
+
+    def redetected(self, earlier: Part, new: Part) -> set[str]:
+        """Return the options for which a file now gets other values than an earlier run has detected."""
+        if "bookmark" not in earlier.notes:
+            return set()
+        if not self._files.is_many and earlier.notes["stamp"] != new.notes["stamp"]:
+            # The load makes the remarks and raises the errors when it opens the file.
+            with contextlib.suppress(InvalidArgument):
+                (new,) = self._surveyed([new], [self._files.file(new.name)], lambda _: None)
+        return differing_options(earlier.notes["bookmark"], new.notes["bookmark"]) if "bookmark" in new.notes else set()
 
     @contextlib.contextmanager
     def open(self, part: Part, start: int, stop: int | None = None) -> Iterator[OpenedRows]:
@@ -173,9 +190,7 @@ class PartReader:
         with contextlib.ExitStack() as stack:
             with self._naming(file):
                 reading, held = self._files.reading, part.notes.get("bookmark")
-                opened = stack.enter_context(
-                    open_file(self._texts, str(file.path), reading, start, held, self._files.survey)
-                )
+                opened = stack.enter_context(open_file(self._texts, str(file.path), reading, start, held))
             found = opened.rows if stop is None else itertools.islice(opened.rows, stop - start)
             if self._files.is_folder:
                 found = self._numbered(file, found, self._files.first_line(part))

@@ -28,6 +28,8 @@ _INTERVAL: Final = re.compile(r"(?:([+-]?\d+) days?(?: |\Z))?(?:([+-]?)(\d+):([0
 _MONTHS: Final = re.compile(r"[+-]?\d+ (?:year|mon)")
 _TOKEN: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"|[^{},"\\]+|.', re.DOTALL)
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
+_PYTHON_SET: Final = re.compile(r"\{b?'[^']*'\}")
+"""pandas writes a set of one text like this. Read as an array, the text would keep its quotes."""
 _MAX_DIMENSIONS: Final = 6
 
 
@@ -71,7 +73,7 @@ def _iso_of_interval(text: str) -> str:
 
 
 def _json_of_array(write: Callable[[_Element], str], text: str) -> str:
-    if not text.startswith("{"):
+    if not text.startswith("{") or _PYTHON_SET.fullmatch(text):
         return text
     tokens = iter(_TOKEN.findall(text, 1))
     try:
@@ -136,11 +138,20 @@ def _writer(hint: Any, json_of: Callable[[Any], str], depth: int) -> Callable[[_
 def _scalar_writer(field: Field, json_of: Callable[[Any], str]) -> Translate:
     if dict in (field.classes or ()):
         return _checked_json
+    classes = set(field.classes or (object,)) - {type(None)}
+    if object in classes or (str in classes and len(classes) > 1):
+        return _refuse_untyped
     translate = None if _item_hints(field.hint) else translator(field, json_of)
     if translate is not None:
         return lambda text: json.dumps(translate(text))
     read = plain_reader(field, Form(decimal=".")) or str
     return lambda text: json_of(read(text))
+
+
+def _refuse_untyped(text: str) -> str:
+    raise ValueError(
+        f"an array does not show whether {text!r} is a text: declare one type for the items, or write JSON"
+    )
 
 
 def _checked_json(text: str) -> str:

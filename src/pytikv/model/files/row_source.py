@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from pytikv._dates import datetime
 from pytikv.calls.iterators import note_committed
@@ -31,7 +31,6 @@ from pytikv.model.records.hints import reachable
 from pytikv.transfer.csv_head import Head
 from pytikv.transfer.csv_rows import BadRow, Note, Piece
 from pytikv.transfer.dialects import Dialect, Given
-from pytikv.transfer.dump_signs import delimiter_in
 from pytikv.transfer.dump_text import as_plain_csv, converted, dialect_of
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.json_rows import read_objects
@@ -66,21 +65,9 @@ class Reading(NamedTuple):
         """The options that choose the dialect of CSV. Raises InvalidArgument."""
         return Given(self.format, self.delimiter, self.escapes, self.null, has_header=not self.columns)
 
-
-class Survey(NamedTuple):
-    """What was decided for all files of a folder: a dialect for each separator, and the formats of columns."""
-
-    dialects: Mapping[str, Dialect | None]
-    forms: Mapping[str, Any]
-
-    def dialect_of(self, source: Source, given: Given, note: Note) -> Dialect | None:
-        """Return the dialect of a file. One that the survey has not seen decides for itself."""
-        if self.dialects and (delimiter := given.delimiter or delimiter_in(source)) in self.dialects:
-            return self.dialects[delimiter]
-        return dialect_of(source, given, note)
-
-
-NO_SURVEY: Final = Survey({}, {})
+    def bookmark(self, held: Mapping[str, Any] | None = None) -> Bookmark:
+        """Return the bookmark of a reader with these options."""
+        return Bookmark(held, ascii(tuple(self)))
 
 
 class OpenedRows(NamedTuple):
@@ -156,13 +143,12 @@ def open_file(
     reading: Reading,
     skip: int,
     held: Mapping[str, Any] | None,
-    survey: Survey = NO_SURVEY,
 ) -> AbstractContextManager[OpenedRows]:
     """Open a text file or a workbook without its first `skip` rows. These are passed without converting them.
 
     `held` is a bookmark of the unchanged file, or None.
     """
-    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, skip, held, survey)
+    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, skip, held)
 
 
 @contextlib.contextmanager
@@ -173,7 +159,6 @@ def _opened_file(
     reading: Reading,
     skip: int = 0,
     held: Mapping[str, Any] | None = None,
-    survey: Survey = NO_SURVEY,
 ) -> Iterator[OpenedRows]:
     for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
         if column in texts.fields:
@@ -181,7 +166,7 @@ def _opened_file(
     if format in WORKBOOKS:
         yield _sheet_rows(texts, name, format, reading, skip)
         return
-    bookmark = Bookmark(held, ascii(tuple(reading)))
+    bookmark = reading.bookmark(held)
     facts = bookmark.facts
     source = open_source(name, facts.get("encoding", reading.encoding), may_escape_quotes=facts.get("escapes"))
     with contextlib.closing(source):
@@ -189,10 +174,10 @@ def _opened_file(
         if source.note:
             texts.note(source.note)
         if format == "jsonl":
-            with contextlib.closing(_json_rows(texts, source, skip, bookmark, survey)) as rows:
+            with contextlib.closing(_json_rows(texts, source, skip, bookmark)) as rows:
                 yield OpenedRows(rows, source.size_bytes, source.position, bookmark)
         else:
-            found = _csv_rows(texts, source, reading, skip, bookmark, survey)
+            found = _csv_rows(texts, source, reading, skip, bookmark)
             yield OpenedRows(found, source.size_bytes, source.position, bookmark)
 
 
@@ -245,22 +230,22 @@ def csv_pieces(
     return read_csv(source, texts.wanted, note, reading.delimiter, reading.columns, texts.nulls, optional, after_line)
 
 
-def _plain_csv(source: Source, given: Given, bookmark: Bookmark, survey: Survey, note: Note) -> Source:
+def _plain_csv(source: Source, given: Given, bookmark: Bookmark, note: Note) -> Source:
     if source.again is None:
         return as_plain_csv(source, given, note)
     if "dialect" not in bookmark.facts:
-        bookmark.facts["dialect"] = list(survey.dialect_of(source, given, note) or ())
+        bookmark.facts["dialect"] = list(dialect_of(source, given, note) or ())
     held = bookmark.facts["dialect"]
     return converted(source, Dialect(*held) if held else None, given)
 
 
 def _csv_rows(
-    texts: TextRows[Any], source: Source, reading: Reading, skip: int, bookmark: Bookmark, survey: Survey
+    texts: TextRows[Any], source: Source, reading: Reading, skip: int, bookmark: Bookmark
 ) -> Iterator[Numbered | BadRow]:
     def pieces_of(again: Source) -> Pieces:
         return csv_pieces(texts, again, reading, lambda _: None)[1]
 
-    source = _plain_csv(source, reading.given, bookmark, survey, texts.note)
+    source = _plain_csv(source, reading.given, bookmark, texts.note)
     if source.null is not None:
         texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
     start = bookmark.before(skip)
@@ -270,7 +255,6 @@ def _csv_rows(
     texts.note_missing(head.columns)
     records = _without_first(_empty_keys(texts).watched(head, pieces), skip - start.rows)
     detector = ColumnForms(texts.records, head.columns, texts.given)
-    detector.take(survey.forms)
     if source.again is None:
         return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given))
     forms = _forms_of(source, detector, bookmark, pieces_of, texts.note)
@@ -306,11 +290,9 @@ def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, 
 
 
 def _json_rows(
-    texts: TextRows[Any], source: Source, skip: int, bookmark: Bookmark, survey: Survey
+    texts: TextRows[Any], source: Source, skip: int, bookmark: Bookmark
 ) -> Generator[Numbered | BadRow, None, None]:
     detector = ColumnForms(texts.records, texts.fields, texts.given)
-    # Most files of JSON need no formats, so only one that does reports the columns that the survey has left open.
-    detector.take({name: form for name, form in survey.forms.items() if any(form)})
 
     def pieces_of(again: Source) -> Pieces:
         objects = (found for found in read_objects(again.text) if not isinstance(found, BadRow))

@@ -156,7 +156,7 @@ class ParallelLoad:
             return self._progress
         schema = self._load.table.schema
         shaping = (schema.fingerprint, self._files, tuple(self._load.options.defer_fields))
-        identity = digest((shaping, [(part.name, part.notes) for part in self._parts]))
+        identity = digest((shaping, [(part.name, _without_bookmark(part)) for part in self._parts]))
         name = self._label.name
         has_rows = any(job.units for job in await jobs_in(self._db, [RESERVED]) if job.label.name == name)
         restart = self._terms.restart(f"run `pytikv jobs cancel {name}`", has_rows=has_rows)
@@ -317,6 +317,11 @@ class ParallelLoad:
             self._load.note(f"rows with a duplicate key: {report.duplicates:,}. Of those with one key, any one is kept")
         self._load.ending.conclude()
         return report
+
+
+def _without_bookmark(part: Part) -> dict[str, Any]:
+    """Return the notes that identify a part. Its first bookmark follows from the files and the options."""
+    return {name: value for name, value in part.notes.items() if name != "bookmark"}
 
 
 def _to_reread(number: int, part: Part, known: Coverage) -> Part:
