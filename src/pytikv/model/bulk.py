@@ -43,7 +43,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import os
-from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, overload
@@ -216,7 +216,7 @@ def load(
         OSError: The file cannot be read.
     """
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet, escapes)
-    options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency)
+    options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency, null)
     return _load(db, table, rows, reading, options, _Course(checkpoint, split, on_progress, executor, rate))
 
 
@@ -246,10 +246,10 @@ def _load(db: Any, table: Table[Any], rows: Any, reading: Reading, options: Load
 
     source = row_source(shared.release, rows, reading)
 
-    def resume(path: Path, terms: LoadTerms) -> KeptStream:
+    async def resume(path: Path, terms: LoadTerms) -> KeptStream:
         parts = PartSource.of_stream(source)
-        ledger = LoadLedger(path, table.schema.place, source.name, terms, shared.note)
-        return KeptStream(parts, ledger, ledger.find(parts.parts), table.rows)
+        ledger = LoadLedger(path, shared, source.name, terms)
+        return KeptStream(parts, ledger, await ledger.find(parts.parts), table.rows)
 
     return _load_in_caller(db, shared, reading, course, source, resume)
 
@@ -266,7 +266,7 @@ def _load_in_caller(
     reading: Reading,
     course: _Course,
     source: RowStream,
-    resume: Callable[[Path, LoadTerms], KeptStream],
+    resume: Callable[[Path, LoadTerms], Awaitable[KeptStream]],
     replaced_job: str = "",
 ) -> Any:
     """Load `source`, or with a progress file, what `resume` leaves of it."""
@@ -276,13 +276,17 @@ def _load_in_caller(
             await forget_job(shared.db, replaced_job)
         if course.progress_file is None:
             return Loader(shared, source, None, course.split, course.on_progress, course.rate)
+        terms = None
         try:
             terms = await _read_terms(shared, reading)
+            state = await resume(course.progress_file, terms)
         except TikvError as error:
+            # A progress file that does not fit is a wrong argument. Errors of the store belong in the report.
+            if terms is not None and isinstance(error, InvalidArgument):
+                raise
             shared.report.error = error
             shared.ending.conclude()
             return None
-        state = resume(course.progress_file, terms)
         return Loader(shared, state.source, state, course.split, course.on_progress, course.rate, terms.fence)
 
     async def run() -> LoadReport:
@@ -319,9 +323,9 @@ def _load_files(db: Any, shared: Load, name: str, reading: Reading, course: _Cou
     reader, place = PartReader(files, shared.release), shared.table.schema.place
     parts = PartSource.of_files(files, reader, reader.parts(found))
 
-    def resume(path: Path, terms: LoadTerms) -> KeptStream:
-        ledger = LoadLedger(path, place, files, terms, shared.note)
-        earlier = ledger.find(parts.parts, keeps_last=shared.options.keep_last, by_number=not files.is_folder)
+    async def resume(path: Path, terms: LoadTerms) -> KeptStream:
+        ledger = LoadLedger(path, shared, files, terms)
+        earlier = await ledger.find(parts.parts, by_number=not files.is_folder)
         return KeptStream(parts, ledger, earlier, shared.table.rows)
 
     # This load takes the place of one that workers have left unfinished.
@@ -340,8 +344,8 @@ def _load_in_parallel(db: Any, shared: Load, rows: Any, reading: Reading, course
         assert course.executor is not None
         terms, ledger = await _read_terms(shared, reading), None
         if course.progress_file is not None:
-            ledger = LoadLedger(course.progress_file, shared.table.schema.place, files, terms, shared.note)
-            ledger.find(parts)
+            ledger = LoadLedger(course.progress_file, shared, files, terms)
+            await ledger.find(parts)
         job = ParallelLoad(
             shared, terms, files, parts, ledger, course.executor, course.split, course.on_progress, course.rate
         )

@@ -3,13 +3,15 @@
 import dataclasses
 import json
 import uuid
-from datetime import datetime
+from datetime import date, datetime
+from decimal import Decimal
 
 import pytest
 
 from pytikv.errors import IncompleteWrite, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
+from pytikv.model.loading import earlier_rows
 from tests.model.loading.test_continued import WAYS, options_for, small_steps, strict
 from tests.model.loading.test_workers import Stop, stop_at
 
@@ -92,3 +94,103 @@ def test_a_progress_file_names_its_format_and_its_store(strict, tmp_path):
     with type(strict).connect("embedded://:memory:") as other:
         report = load(other, events, source, checkpoint=progress)
     assert (report.rows, "in another store" in "".join(report.notes)) == (30, True)
+
+
+@dataclasses.dataclass
+class Parcel:
+    id: str
+    day: date
+    kg: Decimal
+    tag: str = dataclasses.field(default_factory=lambda: uuid.uuid4().hex)
+
+
+parcels = Table("restarted_parcel", Parcel, key=("id", "day"))
+HEAD = "id;day;kg;tag\n"
+PARCELS = HEAD + "".join(f"p{id:02};2027-01-01;1.250;NA\n" for id in range(30))
+
+
+@pytest.fixture(autouse=True)
+def small_samples(monkeypatch):
+    monkeypatch.setattr(earlier_rows, "_COMPARED_ROWS", 10)
+    monkeypatch.setattr(earlier_rows, "_SAMPLE_STEPS", 3)
+
+
+def interrupted(db, tmp_path, options, text=PARCELS):
+    source = tmp_path / "in.csv"
+    source.write_text(text)
+    with pytest.raises(Stop):
+        load(db, parcels, source, on_progress=stop_at(20), **options)
+    return source
+
+
+def weights(db):
+    return [row.kg for row in parcels.select().all(db)]
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("change", [{"decimal": "comma"}, {"delimiter": ";", "escapes": "none"}])
+def test_an_option_that_keeps_the_keys_is_accepted(strict, tmp_path, way, change):
+    with options_for(way, tmp_path) as options:
+        load(strict, parcels, interrupted(strict, tmp_path, options), **change, **options)
+    assert weights(strict) == [Decimal("1250" if "decimal" in change else "1.25")] * 30
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("id", ["p03", "p19"])
+def test_one_key_that_would_change_is_found(strict, tmp_path, way, id):
+    with options_for(way, tmp_path) as options:
+        source = interrupted(strict, tmp_path, options, PARCELS.replace(id, r"a\\b"))
+        with pytest.raises(InvalidArgument, match="may have other keys now"):
+            load(strict, parcels, source, escapes="backslash", **options)
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("is_folder", [True, False])
+@pytest.mark.parametrize("is_in_key", [False, True])
+def test_a_correction_changes_what_earlier_rows_mean(strict, tmp_path, way, is_folder, is_in_key):
+    table, folder = Table("restarted_weight", Parcel, key=("id", "kg")) if is_in_key else parcels, tmp_path / "in"
+    folder.mkdir()
+    (folder / "a.csv").write_text(PARCELS)
+    last = folder / "b.csv"
+    last.write_text((HEAD if is_folder else PARCELS) + "q;soon;3,5;x\n")
+    source = folder if is_folder else last
+    with options_for(way, tmp_path) as options:
+        with pytest.raises(IncompleteWrite):
+            load(strict, table, source, **options)
+        last.write_text(last.read_text().replace("soon;3,5", "2027-01-01;3.5"))
+        if is_in_key:
+            with pytest.raises(InvalidArgument, match=r"decimal is now detected.*other keys"):
+                load(strict, table, source, **options)
+            table.truncate(strict)
+        assert "again" in "".join(load(strict, table, source, **options).notes)
+    assert [row.kg for row in table.select().all(strict)] == [Decimal("1.25")] * 30 + [Decimal("3.5")]
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("way", WAYS)
+def test_a_load_starts_again_in_an_emptied_table(strict, tmp_path, way):
+    with options_for(way, tmp_path) as options:
+        source = interrupted(strict, tmp_path, options)
+        parcels.select().allow_scan().delete_in_steps(strict)
+        assert "were deleted" in "".join(load(strict, parcels, source, **options).notes)
+    assert len(weights(strict)) == 30
+
+
+def test_a_few_deleted_rows_stay_deleted_and_are_reported(strict, tmp_path):
+    with options_for("caller", tmp_path) as options:
+        source = interrupted(strict, tmp_path, options)
+        parcels.delete(strict, ("p00", date(2027, 1, 1)))
+        assert "were deleted" in "".join(load(strict, parcels, source, **options).notes)
+    assert len(weights(strict)) == 29
+
+
+def test_the_word_for_null_is_not_kept_as_a_generated_value(strict, tmp_path):
+    with options_for("caller", tmp_path) as options:
+        source = interrupted(strict, tmp_path, options)
+        with pytest.raises(IncompleteWrite, match=r"reset_fields=\['tag'\]"):
+            load(strict, parcels, source, null="NA", **options)
+        load(strict, parcels, source, null="NA", reset_fields=["tag"], **options)
+    assert len({row.tag for row in parcels.select().all(strict)}) == 30

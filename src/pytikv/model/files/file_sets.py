@@ -56,6 +56,11 @@ def rows_of(part: Part) -> int:
     return part.counts.get("rows", 0)
 
 
+def extent_of(part: Part) -> tuple[str, int, int]:
+    """Return what identifies a part in all runs of a load."""
+    return part.name, part.notes.get("first", 0), part.size
+
+
 def advanced(part: Part, opened: OpenedRows, rows: int, *, is_done: bool, **counts: int) -> Part:
     """Return a part after some more of its `opened` rows."""
     part = part.moved(None, is_done=is_done, rows=rows, **counts)

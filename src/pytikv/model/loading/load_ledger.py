@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.ledgers import FileLedger, State, terms_of
 from pytikv.jobs.parts import Label, Part, Record, totals
-from pytikv.model.files.file_sets import FileSet, acknowledged_rows, rows_of
-from pytikv.model.loading.kept_keys import KeyFile
+from pytikv.model.files.file_sets import FileSet, PartReader, acknowledged_rows, extent_of, rows_of
+from pytikv.model.loading.earlier_rows import EarlierRows
+from pytikv.model.loading.kept_keys import KeyFile, StepKeys
+from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.load_terms import LoadTerms, restart_note
 from pytikv.model.storage.job_ledgers import label_of
 from pytikv.model.storage.place import Place
 from pytikv.transfer.checkpoint import Checkpoint, changed_input_note
-from pytikv.transfer.csv_rows import Note
 
 MAX_STALE_LINES = 1000
 """The file is written anew when it has this many more lines than twice the number of parts."""
@@ -46,7 +48,9 @@ class LoadLedger(FileLedger):
     It also continues from the progress file of pytikv 0.3.0 and earlier, which has one row count for all parts.
     """
 
-    def __init__(self, path: Path, place: Place, source: FileSet | str, terms: LoadTerms, note: Note) -> None:
+    def __init__(self, path: Path, load: Load, source: FileSet | str, terms: LoadTerms) -> None:
+        self._load, place = load, load.table.schema.place
+        self._reader = PartReader(source, load.release) if isinstance(source, FileSet) else None
         self._top = str(source.top) if isinstance(source, FileSet) else None
         name = source.name if isinstance(source, FileSet) else source
         super().__init__(path, load_label(place, self._top or name), f"{name} into table {place.name!r}", terms.fence)
@@ -55,7 +59,7 @@ class LoadLedger(FileLedger):
         """The record of the earlier run that `find` has found, even if this one starts again."""
         self._terms = terms
         self.keys = KeyFile(path)
-        self._note = note
+        self._note = load.note
         self._found: State | None = None
         self._written = State(Record(self.label, self.identity), [])
         self._appended = 0
@@ -65,13 +69,13 @@ class LoadLedger(FileLedger):
         """The record that this run writes."""
         return terms_of(self)._replace(notes={"began_ts": self._terms.began_ts(self.earlier)})
 
-    def find(self, new: list[Part], *, keeps_last: bool = False, by_number: bool = False) -> list[Part] | None:
+    async def find(self, new: list[Part], *, by_number: bool = False) -> list[Part] | None:
         """Return the parts with the progress of an earlier run, or None. Raises InvalidArgument.
 
         `new` has the parts that a new load would have. A file that has changed is loaded again, or with `by_number`,
         continued after the same number of rows.
         """
-        parts = self._of_ledger(new, keeps_last, by_number) if _is_ledger(self._path) else self._of_checkpoint(new)
+        parts = await self._of_ledger(new, by_number) if _is_ledger(self._path) else self._of_checkpoint(new)
         if parts is not None:
             self.keys.trim(parts)
             self.earlier = self.earlier or Record(self.label)
@@ -101,7 +105,7 @@ class LoadLedger(FileLedger):
         super().remove()
         self.keys.remove()
 
-    def _of_ledger(self, new: list[Part], keeps_last: bool, by_number: bool) -> list[Part]:
+    async def _of_ledger(self, new: list[Part], by_number: bool) -> list[Part]:
         state = self.read()
         assert state is not None
         if state.record.identity != self.identity:
@@ -110,28 +114,45 @@ class LoadLedger(FileLedger):
                 "choose another file"
             )
         self.earlier = state.record
-        restart = self._terms.restart("that file", has_rows=any(map(rows_of, state.parts)))
-        if reason := self._reason_to_restart(state.record, restart):
+        written = EarlierRows(self._load, state.parts, self._steps)
+        restart, reread = await self._terms.changes(state.record, written, self._reader, new, "that file")
+        if reason := self._reason_to_restart(state.record, restart) or await self._deletion(written):
             self._note(restart_note(reason))
             return self._after(0, new)
-        if not by_number or _stamps(state.parts) == _stamps(new):
-            return self._of_unchanged_files(state.parts, new, keeps_last)
-        rows = acknowledged_rows(state.parts)
+        if reread or not by_number or _stamps(state.parts) == _stamps(new):
+            return self._of_unchanged_files(state.parts, new, reread)
+        return self._of_changed_file(state.parts, new)
+
+    async def _steps(self) -> AsyncIterator[StepKeys]:
+        for step in self.keys.read():
+            yield step
+
+    async def _deletion(self, written: EarlierRows) -> str:
+        """Return a reason to start again if most rows are gone. The application may have deleted a few on purpose."""
+        sample = await written.sample()
+        if sample.are_most_deleted:
+            return "its rows were deleted"
+        if sample.are_some_deleted:
+            self._note(f"some rows of the earlier run were deleted since: to get them back, load without {self._path}")
+        return ""
+
+    def _of_changed_file(self, old: list[Part], new: list[Part]) -> list[Part]:
+        rows = acknowledged_rows(old)
         if rows:
             self._note(changed_input_note(rows, self._path))
-        parts, bad = self._after(rows, new), totals(state.parts)["bad"]
+        parts, bad = self._after(rows, new), totals(old)["bad"]
         return [part._replace(counts={**part.counts, "bad": bad}) for part in parts[:1]] + parts[1:]
 
-    def _of_unchanged_files(self, old: list[Part], new: list[Part], keeps_last: bool) -> list[Part]:
-        held = {_extent(part): part for part in old if rows_of(part)}
+    def _of_unchanged_files(self, old: list[Part], new: list[Part], reread: Mapping[int, str]) -> list[Part]:
+        held = {extent_of(part): part for part in old if rows_of(part)}
         parts = []
         for part in new:
-            earlier = held.get(_extent(part))
-            if earlier is not None and earlier.notes["stamp"] != part.notes["stamp"]:
-                self._note(f"{part.name} has changed since the earlier run, and is loaded again")
+            earlier = held.get(extent_of(part))
+            if earlier is not None and (remark := _reload_note(earlier, part, reread)):
+                self._note(remark)
                 earlier = None
                 # The rows of later files must still replace those of this one.
-                if keeps_last:
+                if self._load.options.keep_last:
                     held.clear()
             if earlier is not None and earlier.number != part.number:
                 # The keys are kept by the numbers of the parts.
@@ -156,8 +177,12 @@ class LoadLedger(FileLedger):
         return parts
 
 
-def _extent(part: Part) -> tuple[str, int, int]:
-    return part.name, part.notes.get("first", 0), part.size
+def _reload_note(earlier: Part, part: Part, reread: Mapping[int, str]) -> str:
+    if earlier.number in reread:
+        return f"{reread[earlier.number]}, so it is loaded again"
+    if earlier.notes["stamp"] != part.notes["stamp"]:
+        return f"{part.name} has changed since the earlier run, and is loaded again"
+    return ""
 
 
 def _stamps(parts: list[Part]) -> list[object]:

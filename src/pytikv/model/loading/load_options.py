@@ -26,6 +26,7 @@ class LoadOptions:
     max_errors: int
     max_bytes: int
     concurrency: int
+    null: str | None = None
 
 
 @dataclasses.dataclass
@@ -45,6 +46,11 @@ class Load:
         self.release.note_undroppable()
         self.losses = Losses(self.db, rows, self.release, keep_last=options.keep_last)
         self.ending = Ending(self.table.name, self.report, self.losses, self.deferred, strict)
+
+    def row_key(self, unsharded_key: bytes) -> bytes:
+        """Return the key in the store for a key that the load has kept."""
+        layout = self.table.rows.layout
+        return layout.row_key(unsharded_key[len(layout.unsharded_key(b"")) :])
 
     def errors_left(self, bad_before: int) -> int:
         """Return how many bad rows this run may skip after those of earlier runs. Raises InvalidArgument."""

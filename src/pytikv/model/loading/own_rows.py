@@ -33,7 +33,7 @@ async def with_stored_values(load: Load, taken: Sequence[Taken], began_ts: int) 
             is_plain = not isinstance(operation.row, NewRow)
             new = rows.codec.decode([value_of(operation)]) if is_plain else operation.row.record
             for path in resets.of_row(old, new, one.given):
-                new = _keeping(old, new, path.split("."), load.table.name)
+                new = _keeping(old, new, path.split("."), load)
             operation = rows.writer.put_operation(new, None, True)
         operations.append(operation)
     return operations
@@ -52,24 +52,27 @@ async def _written_since(load: Load, row_keys: list[bytes], ts: int) -> dict[byt
     }
 
 
-def _keeping(old: Any, new: Any, path: list[str], table: str) -> Any:
+def _keeping(old: Any, new: Any, path: list[str], load: Load) -> Any:
     """Return `new` with the value that `old` has in a field, if the class generates that field."""
     kind: Any = type(new)
     if type(old) is not kind:
         return new
     if kind in (list, tuple) and len(old) == len(new):
-        return kind(_keeping(before, after, path, table) for before, after in zip(old, new, strict=True))
+        return kind(_keeping(before, after, path, load) for before, after in zip(old, new, strict=True))
     if kind is dict:
-        return {key: _keeping(old.get(key), value, path, table) for key, value in new.items()}
+        return {key: _keeping(old.get(key), value, path, load) for key, value in new.items()}
     if not is_record(kind):
         return new
-    records, (name, *inner) = records_of(kind, table), path
+    records, (name, *inner) = records_of(kind, load.table.name), path
     if name not in records.fields:
         return new
     value = records.get(old, name)
     if inner:
-        value = _keeping(value, records.get(new, name), inner, table)
+        value = _keeping(value, records.get(new, name), inner, load)
     elif records.fields[name].constant and records.fields[name].constant[0] == records.get(new, name):
         # No attempt of this load has written another value than the default.
+        return new
+    elif str(value) == load.options.null:
+        # The class has not generated this value. A run with another `null` has read it from the source.
         return new
     return records.with_field(new, name, value)

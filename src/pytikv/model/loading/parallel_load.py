@@ -10,11 +10,12 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 from concurrent.futures import Executor
-from typing import Any, Final, cast
+from typing import Any, cast
 
 from pytikv.calls.outcome import settle
-from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import InvalidArgument, TikvError
+from pytikv.jobs.continuing import Restart
 from pytikv.jobs.crews import check_workers
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
@@ -22,9 +23,10 @@ from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
 from pytikv.jobs.parts import Part, totals
 from pytikv.jobs.slots import RESERVED
-from pytikv.jobs.stored import StoreLedger, forget_job, jobs_in
+from pytikv.jobs.stored import StoreLedger, forget_job
 from pytikv.model.errors import shown
 from pytikv.model.files.file_sets import FileSet, PartReader, acknowledged_rows, rows_of
+from pytikv.model.loading.earlier_rows import EarlierRows
 from pytikv.model.loading.kept_keys import Coverage, StepKeys, stored_keys
 from pytikv.model.loading.load_ledger import LoadLedger, digest, load_label
 from pytikv.model.loading.load_options import Load
@@ -33,15 +35,13 @@ from pytikv.model.loading.load_steps import LONGEST_STEP_S, LoadSteps, Step
 from pytikv.model.loading.load_terms import LoadTerms, restart_note
 from pytikv.model.loading.part_stream import PartSource, PartStream
 from pytikv.model.loading.presplit import borders_of, sample_of
-from pytikv.model.loading.shared_keys import Shared, SharedKeys, unpack_keys
+from pytikv.model.loading.shared_keys import Shared, SharedKeys
 from pytikv.model.storage.job_ledgers import stored_ledger
 from pytikv.model.storage.layout import given_key
 from pytikv.settings import strictness
 
 STEP_ROWS = 1_000_000
 """The most rows of a step, whose keys a worker keeps in memory."""
-_SAMPLE_KEYS: Final = 16
-"""How many rows of each earlier step must still exist."""
 
 
 class _Stop(Exception):
@@ -106,9 +106,8 @@ class ParallelLoad:
         self._keys = SharedKeys()
         self._has_stopped = False
         self._has_shared_key = False
-        self._missing = set[bytes]()
         self._bad_before = 0
-        """The rows that earlier runs have skipped. So many keys may be missing."""
+        """The rows that earlier runs have skipped."""
         self._began_s = backend_of(self._db).rt.now()
 
     async def run(self) -> LoadReport:
@@ -157,12 +156,23 @@ class ParallelLoad:
         schema = self._load.table.schema
         shaping = (schema.fingerprint, self._files, tuple(self._load.options.defer_fields))
         identity = digest((shaping, [(part.name, _without_bookmark(part)) for part in self._parts]))
-        name = self._label.name
-        has_rows = any(job.units for job in await jobs_in(self._db, [RESERVED]) if job.label.name == name)
-        restart = self._terms.restart(f"run `pytikv jobs cancel {name}`", has_rows=has_rows)
+        restart = await self._restart()
         ledger = await stored_ledger(self._db, schema.place, self._label, identity, restart)
         ledger.options = self._terms.options
         return ledger
+
+    async def _restart(self) -> Restart:
+        """Return when this call may discard the job in the store. Raises InvalidArgument."""
+        name, snapshot = self._label.name, await self._db.snapshot(cache=False)
+        record = await RESERVED.read_record(snapshot, name)
+        if record is None:
+            return Restart()
+        written = self._stored_rows(snapshot, State(record, await RESERVED.read_parts(snapshot, record.run)))
+        reader, how = PartReader(self._files, self._load.release), f"run `pytikv jobs cancel {name}`"
+        return (await self._terms.changes(record, written, reader, self._parts, how)).restart
+
+    def _stored_rows(self, snapshot: Reader, state: State) -> EarlierRows:
+        return EarlierRows(self._load, state.parts, lambda: stored_keys(snapshot, state.record.run))
 
     async def _forget(self) -> None:
         if self._progress is not None:
@@ -194,13 +204,11 @@ class ParallelLoad:
             for step in self._progress.keys.read():
                 self._recall(step, known)
         else:
-            snapshot = await self._db.snapshot(cache=False)
-            async for step in stored_keys(snapshot, found.record.run):
+            written = self._stored_rows(await self._db.snapshot(cache=False), found)
+            if (await written.sample()).are_some_deleted:
+                raise _RowsDeleted
+            async for step in written.steps():
                 self._recall(step, known)
-                sample = set(map(self._row_key, _spread(unpack_keys(step.keys.packed))))
-                self._missing |= sample - (await snapshot.batch_get(sample)).keys()
-                if len(self._missing) > self._bad_before:
-                    raise _RowsDeleted
         if self._has_stopped:
             raise _Stop
         return known
@@ -270,12 +278,8 @@ class ParallelLoad:
         if self._has_stopped:
             raise _Stop
 
-    def _row_key(self, unsharded_key: bytes) -> bytes:
-        layout = self._load.table.rows.layout
-        return layout.row_key(unsharded_key[len(layout.unsharded_key(b"")) :])
-
     def _report_shared(self, part: int, shared: Shared) -> None:
-        key = self._load.table.rows.layout.key_of_row(self._row_key(shared.key))
+        key = self._load.table.rows.layout.key_of_row(self._load.row_key(shared.key))
         names = " and ".join(dict.fromkeys(self._parts[number].name for number in sorted((shared.earlier, part))))
         text = (
             f"the source has several rows with the key {shown(given_key(key))}, in {names}, and any of them may be "
@@ -327,11 +331,6 @@ def _without_bookmark(part: Part) -> dict[str, Any]:
 def _to_reread(number: int, part: Part, known: Coverage) -> Part:
     notes = {**part.notes, "number": part.number, "acknowledged": rows_of(part)}
     return Part(number, name=part.name, size=part.size, counts={"rows": known.rows[part.number]}, notes=notes)
-
-
-def _spread(keys: list[bytes]) -> list[bytes]:
-    """Return some keys at even distances, with the first and the last."""
-    return keys[:: len(keys) // _SAMPLE_KEYS + 1] + keys[-1:]
 
 
 def _bytes_read(part: Part) -> int:
