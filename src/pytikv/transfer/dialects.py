@@ -77,7 +77,7 @@ def choose_dialects(files: Sequence[Signs], given: Given, note: Note) -> dict[st
     others = {file.name: file for file in files if dump and not _fits(file, dump, given)}
     alike = [file for file in files if file.name not in others]
     dialect = choose_dialect(alike, given, note)
-    chosen = dict.fromkeys([file.name for file in alike], dialect)
+    chosen: dict[str, Dialect | None] = dict.fromkeys([file.name for file in alike], dialect)
     if dump is None:
         return chosen
     if place := _first(alike, lambda file: 0 if _evident([file], given) else file.escape):
