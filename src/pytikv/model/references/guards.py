@@ -22,7 +22,14 @@ from typing import Final
 
 from pytikv.calls.blocks import surrounding_transactions
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import backend_of, conditions_of, has_given_start, has_written, shared_service
+from pytikv.client.txn.for_tables.access import (
+    backend_of,
+    call_of,
+    conditions_of,
+    has_given_start,
+    has_written,
+    shared_service,
+)
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WriteConflict
 from pytikv.model.storage.place import GUARDS, Place
@@ -66,7 +73,7 @@ class _Connection:
     def __init__(self, backend: TxnBackend) -> None:
         self._numbers = itertools.count(backend.rt.rng.randrange(MANY))
         self._holders: list[Callable[[], AsyncTransaction | None]] = [lambda: None] * FEW
-        self._slots: weakref.WeakKeyDictionary[AsyncTransaction, int] = weakref.WeakKeyDictionary()
+        self._slots: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()
         self.contended: set[bytes] = set()
         """The marks to write. Losing one only costs another conflict."""
 
@@ -78,10 +85,12 @@ class _Connection:
         taken: set[int] = set()
         # An outer transaction gets its slot now, because it may add its own child later.
         for one in (*reversed(outer[: FEW - 1]), txn):
-            if one not in self._slots:
-                self._slots[one] = self._next_slot(one, taken)
-            taken.add(self._slots[one] % FEW)
-        return self._slots[txn]
+            # A retry keeps its slot, because it has waited for its turn at that guard.
+            call = call_of(one)
+            if call not in self._slots:
+                self._slots[call] = self._next_slot(one, taken)
+            taken.add(self._slots[call] % FEW)
+        return self._slots[call_of(txn)]
 
     def _next_slot(self, txn: AsyncTransaction, taken: Container[int]) -> int:
         """Skip the slots that an open transaction has among the few, unless all are in use."""

@@ -278,6 +278,11 @@ def has_writes(txn: Reader) -> bool:
     return isinstance(txn, AsyncTransaction) and len(txn._buffer) > 0
 
 
+def call_of(txn: AsyncTransaction) -> object:
+    """Return an object that is the same for all attempts of one call."""
+    return txn._writes.retry or txn
+
+
 def has_written(txn: AsyncTransaction, key: bytes) -> bool:
     """Tell whether a transaction has written or deleted a key."""
     return txn._buffer.written(key) is not None

@@ -11,7 +11,7 @@ import pytikv
 from pytikv.client.txn.retries.escalation import ask_for_locks, run_escalating
 from pytikv.client.txn.retries.turns import queues
 from pytikv.client.txn.retries.turns.store_locks import TURN_PREFIX
-from pytikv.model import Table
+from pytikv.model import Ref, Table, apply
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.crowds import Counted, add_one, in_simulation, take_seat
 from tests.support.rivals import as_rival
@@ -64,6 +64,19 @@ async def test_writers_of_a_field_that_the_range_was_not_read_for_do_not_queue(s
     assert together_s < 6 * alone_s
     # A check gives way if yet another writer locks a row while it is looking past the locks that it has met.
     assert counted.attempts <= 14
+
+
+@pytest.mark.long
+@in_simulation
+async def test_a_child_retries_at_the_guard_whose_turn_it_has(sim):
+    teams, db = Table("team", Player, key="id"), await sim.connect(strict=True)
+    players = Table("player", Player, key="id", index=["team"], refs={"team": Ref(teams)})
+    await apply(db, [teams, players])
+    await teams.put(db, Player(1, 1))
+    await players.put(db, Player(1, -1))
+
+    await sim.rt.gather(*(db.run(players.insert, Player(1, id), attempts=3) for id in range(200)))
+    assert await players.select(team=1).count(db) == 201
 
 
 @pytest.mark.parametrize("rival", ["run", "begin"])
