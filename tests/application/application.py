@@ -92,9 +92,7 @@ class Application:
             await client.rt.sleep(client.draw.expovariate(5 if self._program is not self._old_program else 100))
 
     async def read_everything(self, client: Client) -> None:
-        # The scan resolves all locks, so that the store has decided each commit.
-        async for _ in client.db.snapshot().scan_prefix(self._prefix):
-            pass
+        await client.resolve_locks()
         for table in self.schema.tables.values():
             await client.single(all_of(Query(table)))
             await client.job(Job(table, f"check({table.name}, txn)"))

@@ -76,7 +76,7 @@ class Client:
             self.any_job: 0.7,
         }
         if is_alone and not any("expires" in table.options for table in self.draw.schema.tables.values()):
-            kinds[self.weaker_transaction] = 12
+            kinds[self.lone_transaction] = 12
         with self.surviving():
             await self.draw.kind(kinds)(self.draw.table())
 
@@ -233,13 +233,25 @@ class Client:
 
         await self._transact(body)
 
-    async def weaker_transaction(self, table: Table) -> None:
-        """While nothing else changes the rows, all isolation levels give the same answers."""
+    async def lone_transaction(self, table: Table) -> None:
+        """While nothing else changes the rows, all isolation levels give the same answers, and no check fails."""
+        steps = self._draw_steps(table, 3) + self._draw_reads(table, 3)
+        isolation = self.draw.choice(["RC", "RC", "SI", "serializable", "serializable"])
 
         async def body(activity: Activity, txn: AsyncTransaction) -> None:
-            await self._steps(activity, self._draw_steps(table, 3) + self._draw_reads(table, 3), txn)
+            await self._steps(activity, steps, txn)
 
-        await self._transact(body, isolation=self.draw.choice(["RC", "RC", "SI"]))
+        for _ in range(3):
+            with contextlib.suppress(errors.ReadConflict):
+                return await self._transact(body, isolation=isolation)
+            # The check may have met a lock that an earlier transaction was still removing.
+            await self.resolve_locks()
+        raise AssertionError(f"a transaction keeps conflicting although it runs alone: {steps}")
+
+    async def resolve_locks(self) -> None:
+        """Read all keys, so that the store has decided each earlier commit."""
+        async for _ in self.db.snapshot().scan_prefix(self.program.names["prefix"]):
+            pass
 
     async def retried_transaction(self, table: Table) -> None:
         options, steps = self._draw_options(), self._draw_steps(table, 3)
@@ -264,8 +276,13 @@ class Client:
             with self.surviving():
                 await txn.rollback()
             raise
+        if self.draw.chance(0.07):
+            await txn.rollback()
+            activity.is_not_applied = True
+            self.witness.succeed(activity)
+            return
         with self._ending([activity]):
-            await (txn.commit() if self.draw.chance(0.93) else txn.rollback())
+            await txn.commit()
 
     def _begin(self, title: str, txn: AsyncTransaction) -> Activity:
         activity = self.witness.begin(f"{self.name}: {title}")
@@ -285,6 +302,7 @@ class Client:
             if attempts:
                 attempts[-1].is_not_applied = error.outcome is errors.Outcome.NOT_APPLIED
             raise
+        attempts[-1].event.is_acknowledged = True
         self.witness.succeed(attempts[-1])
 
     def _draw_options(self) -> dict[str, bool]:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from pytikv import AsyncTransaction
 from pytikv.client.txn.serializable import read_log
 from pytikv.tools.simulation import simulate
 from tests.application import application
@@ -67,6 +68,19 @@ def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch)
     text = failed.describe()
     assert re.search(r"(?s)^seed \d+.*KEPT_BYTES.* = Table\(.*commit_ts.*found: .*expected: ", text)
     assert text.count("start_ts") <= 5 < len(failed.history)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("short_runs")
+def test_some_seed_finds_a_commit_that_silently_rolls_back(monkeypatch):
+    commit = AsyncTransaction.commit
+
+    def lose(txn):
+        is_explicit = txn._writes.retry is None and txn._options.isolation == "serializable"
+        return txn.rollback() if is_explicit else commit(txn)
+
+    monkeypatch.setattr(AsyncTransaction, "commit", lose)
+    assert any("its writes are lost" in run_app(seed).describe() for seed in range(30))
 
 
 @pytest.mark.long

@@ -54,6 +54,11 @@ class Database:
         """Return the live rows in the order of the key."""
         return in_order([row for row in self.stored[table.name].values() if self.is_live(table, row)], table.key)
 
+    def visible(self) -> list[Any]:
+        """Return everything that a reader can see."""
+        pairs = {key: value for key, value in self.stored[PAIRS].items() if value}
+        return [pairs, *map(self.rows, self.schema.tables.values())]
+
     def get(self, table: Table, key: Key) -> Row | None:
         row = self.stored[table.name].get(key)
         return row if row is not None and self.is_live(table, row) else None

@@ -28,6 +28,8 @@ class Event:
     commit_ts: int | None = None
     window: tuple[int, int] | None = None
     """Without a commit, the answers must fit one state between these timestamps. None: they need not."""
+    is_acknowledged: bool = False
+    """Whether its client was told that its writes are stored."""
     written: dict[str, dict[Key, bool]] = dataclasses.field(default_factory=dict)
     """The rows that its commit has stored (True) or deleted (False)."""
     missed: Callable[[list[Database]], list[Row]] | None = None
@@ -91,9 +93,13 @@ class Replay:
             raise Disagreement(f"{event.title} has finished, but missed {_cut(repr(rows))}")
         mismatches = []
         for db in self._states(event):
-            mismatches.append(_play(event, db))
-            if mismatches[-1] is None:
+            before = db.visible()
+            if mismatch := _play(event, db):
+                mismatches.append(mismatch)
+            elif not event.is_acknowledged or db.visible() == before:
                 return
+        if not mismatches:
+            raise Disagreement("\n".join(["this has succeeded, but its writes are lost:", *event.lines()]))
         nearest = max(mismatches, key=lambda mismatch: mismatch.step)
         raise Disagreement(self._shortened(event, nearest, event.window[1]))
 

@@ -113,6 +113,9 @@ class Conditions:
     def either(self) -> RowFunction:
         return _joined("|", self._inner().some(2, 3))
 
+    def either_equal(self, fields: list[str]) -> RowFunction:
+        return _joined("|", list(map(self.equal, fields)))
+
     def both(self) -> RowFunction:
         return _joined("&", self._inner().some(2, 2))
 

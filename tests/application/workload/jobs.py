@@ -90,10 +90,11 @@ def delete_in_steps(draw: Draw, table: Table) -> Job:
         return [key for key in keys if db.get(table, key)]
 
     source = _perhaps_once(draw, f"{query}.delete_in_steps", f"txn, {_pace(draw)}")
-    refusals = ()
-    if any(one.on_delete == "restrict" for each in draw.schema.tables.values() for one in each.references):
+    refusals, changed = (), _changed_by_delete(draw.schema, table)
+    references = [one for name in changed for one in draw.schema.references_to(draw.schema.tables[name])]
+    if any(one.on_delete == "restrict" for one in references):
         refusals += ("ReferenceViolation",)
-    if any(f"Has({name}." in source for name in _changed_by_delete(draw.schema, table)):
+    if any(f"Has({name}." in source for name in changed):
         refusals += ("InvalidArgument",)
     return Job(table, source, step, _always(query.rows), refusals)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.application.truth.answers import UNKNOWN, AnyText, Call, Refused
+from tests.application.truth.answers import AnyText, Call, Refused
 from tests.application.truth.query import Query, RowFunction
 from tests.application.truth.schema import Key, Row, Table, in_order
 from tests.application.workload import totals
@@ -108,13 +108,21 @@ def exists(draw: Draw, table: Table) -> Call:
 def explain(draw: Draw, table: Table) -> Call:
     """The truth knows no paths, so this only must not fail."""
     query = _formed_query(draw, table)
-    return Call(f"explain({query}, txn)", lambda db: UNKNOWN, lacks=query.lacks)
+
+    def expect(db):
+        # It runs the query, and so may meet the same errors.
+        query.answer(db, query.rows(db))
+        return [AnyText(), AnyText()]
+
+    return Call(f"explain({query}, txn)", expect, lacks=query.lacks)
 
 
 def failing_property(draw: Draw, table: Table) -> Call:
     """A property's error is raised only if the result depends on its row, whichever path wins."""
     others = draw_query(draw, table).but(limit=draw.choice([None, 1, 3]), lacks=())
-    conditions = list(others.conditions)
+    # Functions are evaluated last, so they do not keep the property from raising.
+    conditions = [one for one in others.conditions if not one.source.startswith("lambda")]
+    others = others.but(conditions=tuple(conditions))
     conditions.insert(draw.randint(0, len(conditions)), RowFunction.of(f"{table.name}.c.share < 99", bool))
 
     def expect(db):

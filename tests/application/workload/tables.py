@@ -73,6 +73,11 @@ def _indexes(draw: Draw) -> Iterator[Index]:
     for number, fields in enumerate(dict.fromkeys(wanted)):
         is_new = draw.has("new indexes", 0.4) and draw.chance(0.4)
         yield Index(f"i{number}", draw.directed(fields), False, _covering(draw, fields), draw.chance(0.1), is_new)
+    # A union over these two has an order, like that of the messages that somebody has sent or received.
+    if draw.has("twin indexes", 0.3):
+        order = draw.directed(draw.some(["size", "price"], 1, 2))
+        for field in draw.some(["status", "owner", "tenant"], 2, 2):
+            yield Index(f"twin_{field}", (field, *order))
 
 
 def _covering(draw: Draw, fields: tuple[str, ...]) -> tuple[str, ...]:

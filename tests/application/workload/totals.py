@@ -55,6 +55,8 @@ def _total(draw: Draw, table: Table) -> _Total:
         return _Total("Count", "", lambda row: 1)
     if draw.chance(0.15):
         return _Total(function, f"{c}.price * {c}.size - 1", _revenue)
+    if draw.chance(0.25):
+        return _of_field(table, draw.choice(["Sum", "Avg"]), draw.choice(["score", "weight"]))
     if draw.chance(0.05):
         return _Total(function, f"{c}.tenant / {c}.id", _quotient)
     field, *_ = draw_fields(draw, table, _NUMBERS if function in ("Sum", "Avg") else SORTABLE)
@@ -119,7 +121,11 @@ def extremes(draw: Draw, table: Table) -> Call:
     fields = draw.choice([table.key_fields, *(index.fields for index in table.indexes if "tags" not in index.fields)])
     *fixed, field = fields[: draw.randint(1, len(fields))]
     conditions = Conditions(draw, table)
-    query = Query(table, (*map(conditions.in_list, fixed), *conditions.some(0, 1)))
+    searched = [draw.choice([conditions.equal, conditions.in_list])(name) for name in fixed]
+    if (twins := [index for index in table.indexes if index.name.startswith("twin")]) and draw.chance(0.6):
+        searched, field = [conditions.either_equal([index.fields[0] for index in twins])], twins[0].fields[1]
+    functions = [conditions.function()] if draw.chance(0.4) else []
+    query = Query(table, (*searched, *conditions.some(0, 1), *functions))
     totals = [_of_field(table, function, field) for function in draw.some(["Min", "Max"], 1, 2)]
     return Call(f"{query}{_ending(totals)}", lambda db: _computed(totals, query.rows(db)))
 
