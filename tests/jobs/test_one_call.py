@@ -9,6 +9,8 @@ from concurrent.futures import Executor, Future
 import pytest
 
 from pytikv.backup import backup
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, core_of, snapshot_at
 from pytikv.errors import InvalidArgument
 from pytikv.introspection import code_digests
 from pytikv.jobs import JobCancelled, WorkerFailed, fence, worker
@@ -16,10 +18,11 @@ from pytikv.jobs.slots import RESERVED
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Index
 from pytikv.model.bulk import load
+from pytikv.model.catalog.leases import Leases
 from pytikv.model.export import export
 from pytikv.model.storage import walk
 from tests.jobs.counting import call, stored_jobs
-from tests.jobs.orders import ROWS, orders, raise_by_one
+from tests.jobs.orders import ROWS, Order, orders, raise_by_one
 from tests.jobs.test_engine import Inline
 from tests.jobs.test_table_jobs import elsewhere, filled, place, raised, served
 
@@ -79,6 +82,27 @@ def test_a_lost_task_writes_nothing_after_its_call_and_only_a_safe_repeat_is_adv
     assert (raised(served), len(stored_jobs(served))) == ([0] * ROWS, job != "unnamed")
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("name", [None, "nightly"])
+def test_a_check_whose_call_has_ended_repairs_nothing(served, monkeypatch, name):
+    table, executor = orders(index=["customer"]), Losing()
+    table.build_index(served, "customer")
+    entries = [key for key, _ in served.snapshot().scan(*table.rows.layout.index_range("customer"))]
+    served.run(lambda txn: txn.batch_delete(entries))
+    before = served.current_timestamp()
+    with monkeypatch.context() as patch:
+        patch.setattr(fence, "LEASE_S", 0)
+        with pytest.raises(WorkerFailed):
+            table.check(served, repair=True, executor=executor, name=name)
+    parcel, order = executor.turns[0]
+    with monkeypatch.context() as patch:
+        # The task has taken its snapshot before the call ended.
+        patch.setattr(AsyncTransactionClient, "snapshot", lambda db: snapshot_at(backend_of(db), before))
+        ended = worker.pytikv_turn(parcel, order)
+    worker.release(parcel)
+    assert (type(ended.error), table.check(served).found) == (JobCancelled, ROWS)
+
+
 class NeverRunning(Executor):
     """Runs each task in a thread. As in Dask, its future can be cancelled until the task has ended."""
 
@@ -120,6 +144,39 @@ def test_other_threads_read_the_table_while_the_function_or_on_progress_waits(se
 
     orders().select().allow_scan().backfill(served, change, batch=10, jobs=4, on_progress=read)
     assert raised(served) == [1] * ROWS
+
+
+@pytest.mark.long
+def test_other_threads_read_the_table_while_the_condition_of_an_index_waits(served):
+    def is_wanted(order):
+        return order.id % 10 or elsewhere(raised, served) is not None
+
+    table = orders(index=[Index("customer", where=is_wanted)])
+    table.build_index(served, "customer", batch=10, jobs=4)
+    assert table.check(served, batch=10, jobs=4).entries == ROWS
+    # A step then renews its view of the catalog, with requests that all threads share.
+    Leases.of(backend_of(core_of(served)), table.schema.place.catalog_key).revoke()
+    assert table.select().allow_scan().delete_in_steps(served, batch=10, jobs=4, name="all").changed == ROWS
+
+
+@pytest.mark.long
+def test_the_lanes_of_a_backfill_read_unique_entries_at_the_same_time(place):
+    under_way, counts = [], []
+
+    async def count(rpc, proceed):
+        under_way.append(rpc.name)
+        counts.append(under_way.count("KvBatchGet"))
+        try:
+            return await proceed(rpc)
+        finally:
+            under_way.remove(rpc.name)
+
+    table = orders(unique=["customer"])
+    with place.connect(interceptors=[count]) as db:
+        table.put_many(db, [Order(at, at, []) for at in range(ROWS)])
+        counts.clear()
+        table.select().allow_scan().backfill(db, lambda row: {"customer": row.id + ROWS}, batch=10, jobs=4)
+    assert max(counts) > 1
 
 
 # --- the workers' code ------------------------------------------------------------------------------------------------

@@ -53,6 +53,7 @@ class Job:
         ts: That timestamp. None: the one of the continued job, or else now.
         notes: What a new job remembers in its record.
         writes: Whether the work writes to the store, so that an error of a worker leaves the outcome undetermined.
+        checks_at_end: Whether the fence is checked once more before `finish`.
         turn_s: The length of a turn. Choose longer turns if a part is costly to resume, as in the middle of a
             compressed file. The workers then also take that long to stop.
         on_progress: Is called in the caller with the tally: after each of its own steps, and each turn of a worker.
@@ -77,6 +78,7 @@ class Job:
     ts: int | None = None
     notes: Mapping[str, Any] = dataclasses.field(default_factory=dict)
     writes: bool = True
+    checks_at_end: bool = True
     turn_s: float = TURN_S
     on_progress: Callable[[Tally], object] | None = None
     on_result: Callable[[Any], object] | None = None
@@ -144,7 +146,7 @@ class Job:
                 parts = await self._do_parts(rt, hands, await self._begin(found))
             if barrier is not None:
                 await barrier.check()
-            if self.ledger.fence.scope is not None:
+            if self.checks_at_end and self.ledger.fence.scope is not None:
                 await self.ledger.fence.check(backend_of(self.clients[0]), self.record.ts)
             if self.finish is not None:
                 await self.finish(parts)

@@ -8,6 +8,7 @@ A check allows commits for `LEASE_S`, as measured by PD's timestamps, so a suspe
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -32,11 +33,14 @@ class Scope(NamedTuple):
 
     `has_files` is set if the job moves rows to or from files. Only then does a truncation or another store count as
     another life. A job that works on the stored rows finds that they are gone.
+
+    `related` are the other tables whose rows the steps rely on. They must be whole, but may begin a new life.
     """
 
     table: str
     keys: tuple[bytes, bytes]
     has_files: bool = False
+    related: tuple[Scope, ...] = ()
 
 
 class Fence(NamedTuple):
@@ -53,10 +57,13 @@ class Fence(NamedTuple):
         """
         if self.scope is None:
             return self
-        table, keys, has_files = self.scope
+        table, keys, has_files, related = self.scope
         snapshot = snapshot_at(backend, ts)
-        unfinished, restored = await restore_state(snapshot, [keys])
+        unfinished, restored = await restore_state(snapshot, [keys], [one.keys for one in related])
         if unfinished:
+            # The error should name the table that is incomplete.
+            for one in related:
+                await Fence(one).check(backend, snapshot.ts)
             raise RestoreUnfinished(f"table {table!r} is incomplete, because of {unfinished}: finish that first")
         note = await read_note(snapshot, table) if has_files or self.call else TableNote()
         if self.call in note.revoked:
@@ -65,6 +72,10 @@ class Fence(NamedTuple):
         if reason := changed_life(self.life, life):
             raise JobCancelled(f"the job on table {table!r} has stopped, because {reason} while it ran")
         return self._replace(life=life)
+
+    def relying_on(self, related: Iterable[Scope]) -> Fence:
+        """Return the fence with `Scope.related`."""
+        return self if self.scope is None else self._replace(scope=self.scope._replace(related=tuple(related)))
 
     async def revoke(self, db: AsyncTransactionClient) -> None:
         """Let all later checks of this call fail."""

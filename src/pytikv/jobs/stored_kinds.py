@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -12,7 +13,7 @@ from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.detached import run_detached
 from pytikv.jobs.fence import Fence
 from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
-from pytikv.jobs.parts import Label, Record
+from pytikv.jobs.parts import Label, Part, Record
 from pytikv.jobs.slots import RECEIPTS, RESERVED, Directory, Slot, change, encode
 from pytikv.jobs.stored import StoreLedger, end_job, forget_job, jobs_in
 from pytikv.jobs.table_notes import note_directory
@@ -21,6 +22,10 @@ from pytikv.types import Timestamp
 UNNAMED: Final = "unnamed"
 """The kind of the jobs of `CallLedger`."""
 _ABANDONED_S: Final = 24 * 3600
+_SAME_CALL: Final = (
+    "repeat that call, with fixed values in its conditions. A job with another name would also change the rows that "
+    "are done"
+)
 
 
 class OnceLedger(StoreLedger):
@@ -43,7 +48,7 @@ class OnceLedger(StoreLedger):
     def _continues(self, record: Record) -> bool:
         name = self.label.name
         if not record.is_cancelled:
-            advice = Restart("repeat that call, or choose another name", with_other_identity=False)
+            advice = Restart(_SAME_CALL, with_other_identity=False)
             reason_to_restart(record._replace(life=None), terms_of(self), advice, f"job {name!r} is {record.state}")
         self._directory.still_running(record, name, record.run)
         return True
@@ -113,14 +118,25 @@ class ReceiptLedger(MemoryLedger):
         super().__init__(label, fence=fence)
         self._db = db
         self._run = run
+        self._steps = 0
+        self._receipts: set[bytes] = set()
 
     def slot(self, number: int) -> Slot:
         """See `Ledger.slot`."""
         return Slot(self.label.name, self._run, number, RECEIPTS)
 
+    def note(self, part: Part) -> None:
+        """See `Ledger.note`."""
+        self._steps += 1
+        if part.counts.get("changed"):
+            self._receipts.add(self.slot(part.number).key)
+
     async def close(self) -> None:
-        """See `CallLedger.close`."""
-        await self.abandon()
+        """See `CallLedger.close`. A call of a single step saves the search for the receipts of killed calls."""
+        if self._steps > 1:
+            await self.abandon()
+        elif self._receipts:
+            await self._try(lambda txn: txn.batch_delete(self._receipts))
 
     async def abandon(self) -> None:
         """See `Ledger.abandon`. This also removes what killed calls have left long ago."""
@@ -130,4 +146,7 @@ class ReceiptLedger(MemoryLedger):
             found = {key: RECEIPTS.decode_part(key, value) async for key, value in txn.scan_prefix(RECEIPTS.head)}
             await txn.batch_delete([key for key in found if key.startswith(own) or found[key].updated_ts < long_ago])
 
+        await self._try(delete)
+
+    async def _try(self, delete: Callable[[AsyncTransaction], Awaitable[object]]) -> None:
         await run_detached(backend_of(self._db).rt, lambda: run_own(self._db, delete, isolation="SI", causal=True))

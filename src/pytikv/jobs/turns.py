@@ -83,9 +83,11 @@ class Turn:
         """Whether the work function must return. It may also return earlier, after at least one step."""
         return self._is_over or self.part.is_done
 
-    def alone(self, *, takes_locks: bool = False) -> contextlib.AbstractAsyncContextManager[None]:
-        """Return the context in which a step calls a function of the program; see `Gate.alone`."""
-        return contextlib.nullcontext() if self._gate is None else self._gate.alone(takes_locks=takes_locks)
+    def calling_program(self, *, takes_locks: bool) -> contextlib.AbstractAsyncContextManager[None]:
+        """Return the context in which a step calls a function of the program; see `Gate`."""
+        if self._gate is None:
+            return contextlib.nullcontext()
+        return self._gate.alone(takes_locks=True) if takes_locks else self._gate.among_readers()
 
     def advance(self, part: Part, units: int, *results: Any) -> None:
         """Report a step that is committed or written: the part after it, and the units that count for the rate.

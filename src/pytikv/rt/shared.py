@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from contextvars import ContextVar
 from functools import partial
 from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar, cast
@@ -127,6 +128,23 @@ async def settle_with(future: SharedFuture[T], work: Callable[[], Awaitable[T]])
             future.set_exception(ClientClosed("the client was closed"))
 
 
+may_stall: Final = ContextVar("pytikv_may_stall", default=False)
+"""Set while the program's code may block this thread during an await. A background task then leads in its place."""
+_HANDOVER_S: Final = 1.0
+
+
+async def _in_background(rt: Runtime, work: Callable[[], Awaitable[T]], deadline: float) -> T:
+    """Return the result of `work`, which ends at `deadline`."""
+
+    async def run(result: SharedFuture[T]) -> None:
+        may_stall.set(False)
+        await settle_with(result, work)
+
+    result = SharedFuture[T]()
+    rt.spawn(run(result), name="shared request")
+    return await rt.wait(result, deadline + _HANDOVER_S)
+
+
 class SingleFlight:
     """Runs at most one load for each key at a time. Callers that arrive meanwhile share its result."""
 
@@ -141,6 +159,8 @@ class SingleFlight:
         If that load's leader runs out of time or is cancelled, a follower runs its own factory. All other errors are
         raised in all callers. Raises TimeoutError at `deadline` (a value of `rt.now()`).
         """
+        if may_stall.get():
+            return await _in_background(self._rt, partial(self.run, key, factory, deadline), deadline)
         while True:
             own: SharedFuture[Any] = SharedFuture()
             try:
@@ -249,6 +269,8 @@ class Combiner(Generic[Item, Result]):
 
     async def submit(self, item: Item, deadline: float) -> Result:
         """Return the result for `item`. Raises what `flush` raised, or TimeoutError at `deadline`."""
+        if self._has_threads and may_stall.get():
+            return await _in_background(self._rt, partial(self.submit, item, deadline), deadline)
         turn: Any = None
         try:
             try:

@@ -105,8 +105,8 @@ def test_the_trips_of_pages_counts_and_writes():
     assert trips == {name: 2 if "count" in name else 3 for name in trips} | {
         "feed": 5,
         "update by an index": 4,
-        # Of these, nine look for a restore, and four keep a lost commit from changing rows twice.
-        "backfill of keys": 18,
+        # Of these, three look for a restore, and three keep a lost commit from changing rows twice.
+        "backfill of keys": 11,
     }
 
 

@@ -266,8 +266,8 @@ def on_whole_table(
     """Like `in_client`, as an operation of a table. One that `writes` raises RestoreUnfinished."""
     if writes and isinstance(db, _CLIENTS):
         check_write(backend_of(core_of(db)), operation, table.name)
-    # A sweep has a stricter guard, and its callers expect that guard's error.
-    if writes and operation != "sweep":
+    # A sweep has a stricter guard, and its callers expect that guard's error. The others read the fence themselves.
+    if writes and operation not in ("sweep", "backfill", "delete_in_steps"):
         work = functools.partial(_unless_half_restored, table, work)
     return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args)))
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -40,9 +40,11 @@ def directory_of(place: Place) -> Directory:
     return Directory(place.jobs_head, place.head, table_label(place))
 
 
-async def fence_of(db: AsyncTransactionClient, place: Place) -> Fence:
-    """Return the fence for the present life of a table. Raises RestoreUnfinished."""
-    return await read_fence(db, scope_of(place))
+async def fence_of(
+    db: AsyncTransactionClient, place: Place, ts: int | None = None, related: Iterable[Place] = ()
+) -> Fence:
+    """Return the fence for the life of a table at a timestamp (None: now). Raises RestoreUnfinished."""
+    return await read_fence(db, scope_of(place)._replace(related=tuple(map(scope_of, related))), ts)
 
 
 @contextlib.asynccontextmanager
@@ -89,11 +91,11 @@ async def named_ledger(
     return lasting
 
 
-async def call_ledger(db: AsyncTransactionClient, place: Place, operation: str, *, has_workers: bool = False) -> Ledger:
-    """Return the ledger of a job without a name whose steps must not be repeated."""
-    ts = await db.current_timestamp()
+def call_ledger(
+    db: AsyncTransactionClient, place: Place, operation: str, fence: Fence, ts: int, *, has_workers: bool = False
+) -> Ledger:
+    """Return the ledger of a job without a name whose steps must not be repeated. `ts` is unique to its call."""
     label = label_of(place, operation, f".{int(ts):x}", f"table {place.name}")._replace(kind=UNNAMED)
-    fence = await read_fence(db, scope_of(place), ts)
     if has_workers:
         return CallLedger(db, label, "", fence=fence)
     return ReceiptLedger(db, label, fence, int(ts))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import functools
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -19,8 +19,8 @@ from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Label, Part
 from pytikv.jobs.stored_kinds import OnceLedger
 from pytikv.jobs.turns import Work
-from pytikv.model.storage.job_ledgers import fence_of
-from pytikv.model.storage.passes import Inspection, Keep, Look, Looking, Pass, Stepping
+from pytikv.model.storage.job_ledgers import fence_of, scope_of
+from pytikv.model.storage.passes import Inspection, Keep, Look, Looking, Pass, Repair, Stepping
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import (
     FinishedBefore,
@@ -89,7 +89,8 @@ class Walk:
     """Walks over the pairs of some key ranges at one pace.
 
     `read` replaces the scan with which a step gets its pairs. `small` is passed to `Steps`. A walk without a ledger
-    stops if the table at `place` is restored.
+    stops if the table at `place` is restored. Any walk stops while one of the `related` tables is half restored.
+    `calls_program` sets `Pass.calls_program` for all passes.
     """
 
     def __init__(
@@ -99,6 +100,8 @@ class Walk:
         on_progress: OnProgress | None = None,
         *,
         place: Place | None = None,
+        related: Collection[Place] = (),
+        calls_program: bool = False,
         read: ReadStep = rows_of_step,
         small: bytes | None = None,
     ) -> None:
@@ -108,6 +111,8 @@ class Walk:
         self._small = small
         self._read = read
         self._place = place
+        self._related = related
+        self._calls_program = calls_program
 
     async def _unstored(self) -> Ledger:
         if self._place is None:
@@ -141,9 +146,13 @@ class Walk:
             # After an error here, the next call must still find that all rows are done.
             self._report(job.tally, None)
 
+        if self._calls_program:
+            passes = [one._replace(calls_program=True) for one in passes]
         work = Stepping(self._db, self._pace, passes, self._read, self._small).work
         job = self._job(ledger, work, functools.partial(self._plan, passes, after), [one.spans for one in passes])
         job.extend, job.finish = functools.partial(_with_later_passes, passes), end
+        # Each step checks the fence last, so only `finish` or a stored end needs another check.
+        job.checks_at_end = finish is not None or ledger.is_repeatable
         if self._on_progress is not None:
             job.on_progress = report
         try:
@@ -162,11 +171,12 @@ class Walk:
         look: Look,
         on_result: Callable[[Any], None] | None = None,
         on_position: Callable[[bytes | None], None] | None = None,
+        repair: Repair | None = None,
     ) -> None:
         """Pass all pairs to `look` in batches, and its results to `on_result`. `on_position` gets `Tally.position`."""
-        work = Looking(self._db, self._pace, [Inspection(spans, look)]).work
+        work = Looking(self._db, self._pace, [Inspection(spans, look, repair, self._calls_program)]).work
         job = self._job(await self._unstored(), work, functools.partial(cut, self._db, spans), [spans])
-        job.writes, job.on_result = False, on_result
+        job.writes, job.on_result = repair is not None, on_result
         if on_position is not None:
             job.on_progress = lambda tally: on_position(tally.position)
         await job.run()
@@ -187,6 +197,7 @@ class Walk:
         async def plan() -> list[Part]:
             return await self._cut({stage: one.spans for stage, one in enumerate(passes)})
 
+        passes = [one._replace(calls_program=self._calls_program) for one in passes]
         job = self._job(ledger, Looking(self._db, self._pace, passes, keep).work, plan, [one.spans for one in passes])
         job.finish, job.on_progress = functools.partial(finish, job), on_tally
         try:
@@ -199,6 +210,7 @@ class Walk:
         self, ledger: Ledger, work: Work, plan: Callable[[], Awaitable[list[Part]]], stages: Sequence[Spans]
     ) -> Job:
         db, pace = self._db, self._pace
+        ledger.fence = ledger.fence.relying_on(map(scope_of, self._related))
 
         async def finer(parts: list[Part]) -> list[Part]:
             for stage, spans in enumerate(stages):

@@ -9,12 +9,14 @@ import contextlib
 import dataclasses
 import functools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import TikvError
 from pytikv.jobs.cutting import Within
 from pytikv.jobs.fence import FenceLease
 from pytikv.jobs.parts import Part
@@ -24,11 +26,16 @@ from pytikv.model.storage.walk import Found, Pace, ReadStep, Spans, Step, Steps,
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 
+T = TypeVar("T")
+
 _LOOP_TURNS: Final = 4
 """Enough turns of the event loop for a request to reach its socket."""
 
 Look = Callable[[AsyncTransactionClient, AsyncSnapshot, list[Found]], Awaitable[Any]]
 """Gets some pairs with the snapshot that they were read from, and returns a result for the caller."""
+
+Repair = Callable[[AsyncTransactionClient, FenceLease, Any], Awaitable[None]]
+"""Acts on the result of a `Look`, and may change that result. The lease must cover each of its transactions."""
 
 Keep = Callable[[AsyncTransaction, Slot, Any], Awaitable[Mapping[str, int]]]
 """Stores the result of a `Look` in the transaction that moves its part, and returns counts to add to that part."""
@@ -45,7 +52,7 @@ class Pass(NamedTuple):
         repeats: The number of an earlier pass. This pass then exists only in a continued walk, and covers the keys
             that the earlier pass had done before the interruption. With None, it covers all its spans.
         is_for_continued: Whether the pass exists only in a continued walk.
-        calls_program: Whether the step calls a function that the program has given to the job, which may be slow.
+        calls_program: Whether the step calls a function of the program, which may be slow.
     """
 
     spans: Spans
@@ -58,10 +65,16 @@ class Pass(NamedTuple):
 
 
 class Inspection(NamedTuple):
-    """A pass that reads the pairs of some spans from snapshots."""
+    """A pass that reads the pairs of some spans from snapshots. For `calls_program`, see `Pass`."""
 
     spans: Spans
     look: Look
+    repair: Repair | None = None
+    calls_program: bool = False
+
+
+def _gated(turn: Turn, own: Pass | Inspection, *, takes_locks: bool) -> contextlib.AbstractAsyncContextManager[None]:
+    return turn.calling_program(takes_locks=takes_locks) if own.calls_program else contextlib.nullcontext()
 
 
 class _Stagger:
@@ -110,6 +123,33 @@ def _advanced(part: Part, found: Sequence[Found], position: bytes | None, **coun
     return part.moved(found[-1][0] if found else part.position, is_done=is_done, rows=len(found), **counts)
 
 
+class _Batch(NamedTuple):
+    """A part before a step, and what `ReadStep` has returned for that step."""
+
+    part: Part
+    found: list[Found]
+    position: bytes | None
+
+
+async def _read_during(rt: Runtime, check: Awaitable[object], read: Awaitable[T]) -> T:
+    """Await both at once. The error of `check` is raised first, because it explains that of `read`."""
+
+    async def outcome(work: Awaitable[object]) -> object:
+        try:
+            return await work
+        except TikvError as error:
+            return error
+
+    outcomes = await gather_parts(rt, outcome(check), outcome(read))
+    try:
+        if any(isinstance(one, TikvError) for one in outcomes):
+            raise next(one for one in outcomes if isinstance(one, TikvError))
+        return cast("T", outcomes[1])
+    finally:
+        # An error refers to this frame, so the list would form a reference cycle.
+        outcomes.clear()
+
+
 class Stepping(_Work):
     """The work function of a job that writes. It runs each step in its own transaction."""
 
@@ -121,6 +161,10 @@ class Stepping(_Work):
         self._read = read
         self._small = small
         self._steps: Steps | None = None
+        self._attempted: dict[int, bytes | None] = {}
+        """The position of the latest attempt, by the number of its part."""
+        self._repeated: set[int] = set()
+        """The parts of which a step was attempted twice, so that a commit may have been applied unnoticed."""
 
     async def work(self, turn: Turn) -> None:
         """See `Work`."""
@@ -131,26 +175,44 @@ class Stepping(_Work):
             turn.advance(*await steps.run(functools.partial(self._attempt, turn), size, self._pace.isolation))
 
     async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
+        own, lease = self._passes[turn.part.stage], FenceLease(backend_of(txn), turn.fence)
         # On a half-restored table, the step itself could fail, or store a description.
-        await turn.fence.check(backend_of(txn), txn.start_ts)
-        if txn.is_pessimistic and self._passes[turn.part.stage].calls_program:
+        check = turn.fence.check(backend_of(txn), txn.start_ts)
+        if txn.is_pessimistic:
+            await check
             # A lane that has locks must not wait for another.
-            async with turn.alone(takes_locks=True):
-                done = await self._step(turn, txn, size)
+            async with _gated(turn, own, takes_locks=True):
+                done = await self._step(turn, txn, await self._next_batch(turn, txn, size))
         else:
-            done = await self._step(turn, txn, size)
-        await FenceLease(backend_of(txn), turn.fence).cover(txn)
+            batch = await _read_during(backend_of(txn).rt, check, self._next_batch(turn, txn, size))
+            async with _gated(turn, own, takes_locks=False):
+                done = await self._step(turn, txn, batch)
+        await lease.cover(txn)
         return done
 
-    async def _step(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
-        part = turn.part if turn.slot is None else await turn.slot.newest(txn, turn.part)
+    async def _newest_part(self, turn: Turn, txn: AsyncTransaction) -> Part:
+        part, slot = turn.part, turn.slot
+        if (part.number, part.position) in self._attempted.items():
+            self._repeated.add(part.number)
+        self._attempted[part.number] = part.position
+        if slot is None or (slot.is_receipt and part.number not in self._repeated):
+            return part
+        return await slot.newest(txn, part)
+
+    async def _next_batch(self, turn: Turn, txn: AsyncTransaction, size: int) -> _Batch:
+        part = await self._newest_part(turn, txn)
+        if part.is_done:
+            return _Batch(part, [], None)
+        found, position = await self._read(txn, Within(self._passes[part.stage].spans, *part.rest), size)
+        return _Batch(part, found, position)
+
+    async def _step(self, turn: Turn, txn: AsyncTransaction, batch: _Batch) -> tuple[Part, int]:
+        part, found, position = batch
         if part.is_done:
             return part, 0
         own = self._passes[part.stage]
-        found, position = await self._read(txn, Within(own.spans, *part.rest), size)
         await self._wait_for_others()
-        async with turn.alone() if own.calls_program and not txn.is_pessimistic else contextlib.nullcontext():
-            changed = await own.step(txn, found, position)
+        changed = await own.step(txn, found, position)
         counted = len(found) if own.is_counted else 0
         part = _advanced(part, found, position, counted=counted, changed=changed if own.is_reported else 0)
         if turn.slot is not None and (changed or not turn.slot.is_receipt):
@@ -170,14 +232,18 @@ class Looking(_Work):
 
     async def work(self, turn: Turn) -> None:
         """See `Work`."""
-        spans, look = self._passes[turn.part.stage]
+        own = self._passes[turn.part.stage]
         size = self._size(turn)
         while not turn.is_over:
             snapshot = await turn.db.snapshot()
             await turn.fence.check(backend_of(turn.db), snapshot.ts)
-            found = await read_batch(snapshot, Within(spans, *turn.part.rest), None, size)
+            found = await read_batch(snapshot, Within(own.spans, *turn.part.rest), None, size)
             await self._wait_for_others()
-            result = await look(turn.db, snapshot, found)
+            async with _gated(turn, own, takes_locks=False):
+                result = await own.look(turn.db, snapshot, found)
+            if own.repair is not None:
+                async with _gated(turn, own, takes_locks=True):
+                    await own.repair(turn.db, FenceLease(backend_of(turn.db), turn.fence), result)
             position = found[-1][0] if len(found) == size else None
             part = _advanced(turn.part, found, position)
             if turn.slot is None:

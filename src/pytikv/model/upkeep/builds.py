@@ -124,7 +124,8 @@ class Build(TableJob):
         with contextlib.closing(owners):
             # Finding duplicates needs the values of all rows in one process, so no workers are used.
             in_caller = dataclasses.replace(self._pace, executor=None)
-            await Walk(self._db, in_caller).look(self._layout.ranges(None), look)
+            walk = Walk(self._db, in_caller, calls_program=self._layout.sees_records)
+            await walk.look(self._layout.ranges(None), look)
 
     async def _walk(self) -> Progress:
         entries, rows = [self._layout.index_range(self._name)], self._layout.ranges(None)
@@ -142,7 +143,7 @@ class Build(TableJob):
         after = (await self._db.run(self._catalog.read)).work.get(f"build {self._name}")
         is_covering = bool(self._schema.indexes[self._name].covering)
         head = None if is_covering or self._schema.is_text else self._schema.place.index_head(self._name)
-        walk = Walk(self._db, self._pace, self._on_progress, small=head)
+        walk = Walk(self._db, self._pace, self._on_progress, small=head, calls_program=self._layout.sees_records)
         return await walk.run_passes(ledger, passes, after=after, finish=finish)
 
     async def _end_if_unwanted(self) -> None:

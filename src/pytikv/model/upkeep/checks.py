@@ -31,6 +31,7 @@ from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs.fence import FenceLease
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY
 from pytikv.model.catalog.shared_indexes import sharers
@@ -39,6 +40,8 @@ from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.layout import Entry, given_key
+from pytikv.model.storage.passes import Repair
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, behind, repeatable
 from pytikv.model.upkeep.claims import Claims
@@ -204,9 +207,17 @@ class Check(TableJob):
                 return {name: behind(spans, after), **dict(passes[at + 1 :])}
         raise InvalidArgument(f"{shown(after)} is no position of a check of table {self._schema.name!r}")
 
+    @property
+    def _parents(self) -> list[Place]:
+        return [link.target.place for link in self._links]
+
+    @property
+    def _repairing(self) -> Repair | None:
+        return self._repair_all if self._repairs else None
+
     async def _check_rows(self, names: Sequence[str], spans: Spans) -> None:
         look = functools.partial(self._look_at_rows, names)
-        await self._walker().look(spans, look, self._add, self._tell)
+        await self._walker(related=self._parents).look(spans, look, self._add, self._tell, self._repairing)
 
     async def _check_entries(self, name: str, spans: Spans) -> None:
         """Find the entries of an index that belong to no row."""
@@ -222,7 +233,8 @@ class Check(TableJob):
             await walk.look(spans, _digests, subtract, lambda _: self._tell(spans[0][0]))
             doubted = balance.uneven
         if doubted is None or doubted:
-            await walk.look(spans, functools.partial(self._look_at_entries, name, doubted), self._add, self._tell)
+            look = functools.partial(self._look_at_entries, name, doubted)
+            await walk.look(spans, look, self._add, self._tell, self._repairing)
 
     def _add(self, findings: Findings) -> None:
         report, problems = self._report, findings.problems
@@ -253,7 +265,7 @@ class Check(TableJob):
         findings = Findings(rows=len(found))
         whole = await self._stored.whole(snapshot.batch_get, self._stored.all_at(dict(found)))
         await self._find_wrong_rows(snapshot, names, whole, findings)
-        return await self._repaired(db, findings)
+        return findings
 
     async def _look_at_entries(
         self,
@@ -267,7 +279,7 @@ class Check(TableJob):
         doubted = found if buckets is None else [entry for entry in found if _digest(entry) % _BUCKETS in buckets]
         keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
         problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
-        return await self._repaired(db, Findings(entries=len(found) if buckets is None else 0, problems=problems))
+        return Findings(entries=len(found) if buckets is None else 0, problems=problems)
 
     async def _find_wrong_rows(
         self, txn: AsyncSnapshot, names: Sequence[str], rows: Sequence[StoredRow], findings: Findings
@@ -319,13 +331,16 @@ class Check(TableJob):
             return "duplicate"
         return "wrong"
 
-    async def _repaired(self, db: AsyncTransactionClient, findings: Findings) -> Findings:
-        """Return the findings after the repair of their problems, if that is wanted."""
+    async def _repair_all(self, db: AsyncTransactionClient, lease: FenceLease, findings: Findings) -> None:
+        """Implements `Repair`."""
+
+        async def repair(txn: AsyncTransaction, problem: Problem) -> bool:
+            await lease.cover(txn)
+            return await (self._repair if problem.index else self._move)(txn, problem)
+
         for problem in findings.problems:
-            if self._repairs and problem.kind not in ("unreadable", "orphan"):
-                repair = self._repair if problem.index else self._move
+            if problem.kind not in ("unreadable", "orphan"):
                 findings.repaired += await repeatable(db, repair, problem, pessimistic=True, attempts=_ATTEMPTS)
-        return findings
 
     async def _move(self, txn: AsyncTransaction, problem: Problem) -> bool:
         """Move a misplaced row. Return False if its proper key or one of its unique values belongs to another row."""

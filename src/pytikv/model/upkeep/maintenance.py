@@ -37,7 +37,7 @@ from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.rows.plain_updates import PlainUpdates
-from pytikv.model.storage.job_ledgers import call_ledger, label_of, stored_ledger
+from pytikv.model.storage.job_ledgers import call_ledger, fence_of, label_of, stored_ledger
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.stored_rows import StoredRow
@@ -175,7 +175,8 @@ class Maintenance(TableJob):
         if self._schema.is_text and self._migration.convert is not None:
             assert fields is None  # a strict client refuses convert
             converting = Pass(rows, functools.partial(self._converting_step, work))
-            own = await call_ledger(self._db, place, kind)
+            ts = await self._db.current_timestamp()
+            own = call_ledger(self._db, place, kind, await fence_of(self._db, place, ts), ts)
             return await walk.run_passes(own, [converting], after=after, finish=finish)
         passes = [Pass(rows, self._step, calls_program=self._migration.convert is not None)]
         if not self._schema.is_text and (self._may_miss_writes or after is not None or not version):

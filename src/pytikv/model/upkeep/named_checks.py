@@ -57,10 +57,11 @@ class NamedCheck(Check):
         """Start or continue the check. The report covers all its calls. Raises JobCancelled."""
         indexes = await self._prepare(finds_orphans=True)
         self._doubts_all = True
-        passes = [Inspection(self._layout.ranges(None), functools.partial(self._look_at_rows, list(indexes)))]
+        look = functools.partial(self._look_at_rows, list(indexes))
+        passes = [Inspection(self._layout.ranges(None), look, self._repairing)]
         for index in indexes:
             look = functools.partial(self._look_at_entries, index, None)
-            passes.append(Inspection(self._layout.ranges(index), look))
+            passes.append(Inspection(self._layout.ranges(index), look, self._repairing))
 
         place = self._schema.place
         label = label_of(place, "check", f".{name}", f"table {place.name}")
@@ -68,7 +69,7 @@ class NamedCheck(Check):
         links = [(link.fields, link.target.place) for link in self._links]
         identity = (self._repairs, indexes, links, self._catalog.comparisons.digest)
         ledger = await stored_ledger(self._db, place, label, identity)
-        await self._walker().inspect(ledger, passes, self._keep, self._tell_tally, self._finish)
+        await self._walker(related=self._parents).inspect(ledger, passes, self._keep, self._tell_tally, self._finish)
         if not self._has_finished:
             raise JobCancelled(f"another program has finished the job {label.name!r}, and has got its report")
         return self._report

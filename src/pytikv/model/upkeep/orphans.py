@@ -89,7 +89,7 @@ class LinkCheck(TableJob):
 
         identity = [(link.fields, link.began, link.known) for link in stored]
         ledger = await stored_ledger(self._db, place, label, identity)
-        walk = Walk(self._db, self._pace, self._tell)
+        walk = Walk(self._db, self._pace, self._tell, related=[link.target.place for link in stored])
         progress = await walk.run_passes(ledger, [Pass(self._layout.ranges(None), self._step)], finish=finish)
         if refusals:
             raise refusals.pop()

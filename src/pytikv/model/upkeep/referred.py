@@ -5,23 +5,27 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.jobs.fence import Fence
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.referrers import Referrer, links_between
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.storage.tuples import Desc, decode, prefix_range
 
 
 async def links_in_use(snapshot: AsyncSnapshot, parent: Declaration, key: Sequence[Any] = ()) -> dict[Link, bool]:
     """Return the links by which some row refers to a table, or to its row with these key values.
 
-    The result says for each link whether it is declared.
+    The result says for each link whether it is declared. Raises RestoreUnfinished for a half-restored child.
     """
     own = CatalogRow.decode(await snapshot.get(parent.layout.catalog_key))
     found: dict[Link, bool] = {}
     for child in sorted(parent.children_in(own)):
+        await Fence(scope_of(child)).check(backend_of(snapshot), snapshot.ts)
         row = CatalogRow.decode(await snapshot.get(child.catalog_key))
         links = links_between(child, row, parent, bool(own.original))
         found |= {link: links[link] for link in links if await _is_in_use(snapshot, link, row, key)}

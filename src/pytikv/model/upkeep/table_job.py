@@ -7,7 +7,7 @@ shows that its work is still wanted.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any, ClassVar, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -22,6 +22,7 @@ from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.jobs import Walk
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import OnProgress, Pace
 
 _OF_CLIENT: Final = ("_db", "_backend", "_transitions", "_pace", "_on_progress")
@@ -62,8 +63,9 @@ class TableJob:
         vars(self).update(state)
         self._derive()
 
-    def _walker(self, on_progress: OnProgress | None = None) -> Walk:
-        return Walk(self._db, self._pace, on_progress, place=self._schema.place)
+    def _walker(self, on_progress: OnProgress | None = None, *, related: Collection[Place] = ()) -> Walk:
+        place, calls_program = self._schema.place, self._layout.sees_records
+        return Walk(self._db, self._pace, on_progress, place=place, related=related, calls_program=calls_program)
 
     async def _check_workers(self, function: object = None) -> None:
         """Raise InvalidArgument if the executor cannot run this job. Call this before the catalog is changed."""

@@ -60,12 +60,17 @@ def _run_into(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes]], *
     return ""
 
 
-async def restore_state(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> tuple[str, int]:
-    """Return `unfinished_run` and `last_restore` with one scan. A standby that has all data counts as finished."""
+async def restore_state(
+    view: _View, ranges: Sequence[tuple[bytes, bytes]], others: Sequence[tuple[bytes, bytes]] = ()
+) -> tuple[str, int]:
+    """Return `unfinished_run` and `last_restore` with one scan. Only the first also looks at the ranges `others`.
+
+    A standby that has all data counts as finished.
+    """
     unfinished, restored = "", 0
     async for key, value in view.scan(RESERVED_PREFIX, TABLE_NOTE_PREFIX):
         if key < RECORD_PREFIX:
-            unfinished = _run_into(key, value, ranges, counts_standby=False) or unfinished
+            unfinished = _run_into(key, value, [*ranges, *others], counts_standby=False) or unfinished
         else:
             restored = max(restored, _written_until(key, value, ranges) or 0)
     return unfinished, restored

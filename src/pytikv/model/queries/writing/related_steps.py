@@ -14,6 +14,7 @@ from typing import Any, Final, cast
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.links import CASCADE, RESTRICT, Link
+from pytikv.model.errors import SchemaError
 from pytikv.model.queries.language.conditions import Condition, Negation
 from pytikv.model.queries.language.leaves import one_of
 from pytikv.model.queries.language.query import Query
@@ -43,6 +44,17 @@ def changed_relative(table: Declaration, query: Query) -> Place | None:
     changed = {table.schema.place, *(link.child for link, _ in links)}
     read = [_schema_of(use.condition).place for use in all_subqueries(query)]
     return next((place for place in read if place in changed), None)
+
+
+def related_tables(table: Declaration, query: Query) -> set[Place]:
+    """Return the tables that deleting the rows of a query reads or changes."""
+    found = {_schema_of(use.condition).place for use in all_subqueries(query)}
+    shrinking = [table]
+    for parent in shrinking:
+        found.update(parent.children, parent.children_by_name())
+        cascades = [child for link, child in _acting_links(parent) if link.on_delete == CASCADE]
+        shrinking += [child for child in cascades if child not in shrinking]
+    return found - {table.schema.place}
 
 
 def _acting_links(parent: Declaration) -> Iterator[tuple[Link, Declaration]]:
@@ -84,7 +96,11 @@ async def fewer_candidates(reader: Reader, query: Query) -> Query:
             continue
         first_rows = condition.source._as_subquery().at_most(MAX_LISTED + 1)._replace(changes_rows=True)
         # `Use.read` leaves out the rows with None, so its result would not show whether the limit was reached.
-        rows = await condition.source._read_rows(Reads(reader), first_rows)
+        try:
+            rows = await condition.source._read_rows(Reads(reader), first_rows)
+        except SchemaError:
+            # Its index may not be built yet. The steps only ask about their own rows, and raise if that fails too.
+            continue
         if len(rows) <= MAX_LISTED:
             for at, kind in enumerate(condition.kinds):
                 lists.append(one_of(kind.subject, [kind.convert(row[at]) for row in rows if None not in row]))

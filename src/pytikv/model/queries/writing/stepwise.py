@@ -25,6 +25,7 @@ from pytikv.client.txn.for_tables.access import Reader, backend_of, for_deleting
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
+from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Label
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.formulas import Assignments
@@ -37,11 +38,11 @@ from pytikv.model.queries.running.preparing import prepared
 from pytikv.model.queries.running.ranges import StoredPages
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.writing.recheck import Judge
-from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, fewer_candidates
+from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, fewer_candidates, related_tables
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.plain_updates import PlainUpdates
-from pytikv.model.storage.job_ledgers import call_ledger, named_ledger, table_label
+from pytikv.model.storage.job_ledgers import call_ledger, fence_of, named_ledger, table_label
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import EncodedKey, Span
 from pytikv.model.storage.passes import Pass
@@ -98,29 +99,34 @@ class StepwiseChange(Generic[R]):
             pace = dataclasses.replace(pace, isolation="serializable")
         if self._function is None:
             db = for_deleting(db)
-        walk = Walk(db, pace, on_progress, place=self._rows.schema.place, read=self._read)
+        place, snapshot = self._rows.schema.place, await db.snapshot()
+        related = sorted(related_tables(self._rows.catalog.declaration, self._query)) if self._function is None else []
+        fence = await fence_of(db, place, snapshot.ts, related)
+        calls_program = self._function is not None or self._query.where is not None or self._rows.layout.sees_records
+        walk = Walk(db, pace, on_progress, related=related, calls_program=calls_program, read=self._read)
         if name is not None:
             return await self._run_named(db, walk, name, once)
+        if self._function is None:
+            return await self._run_unnamed(db, snapshot, walk, MemoryLedger(Label("", "delete"), fence=fence))
+        assert snapshot.ts is not None
+        ledger = call_ledger(db, place, "backfill", fence, snapshot.ts, has_workers=pace.executor is not None)
+        return await self._run_unnamed(db, snapshot, walk, ledger)
+
+    async def _run_unnamed(self, db: AsyncTransactionClient, snapshot: Reader, walk: Walk, ledger: Ledger) -> Progress:
         if self._has_relations:
-            self._candidates = await fewer_candidates(await db.snapshot(), self._query)
+            self._candidates = await fewer_candidates(snapshot, self._query)
             self._plan = Queries(self._rows, b"").planner.plan(self._candidates)
-        self._plan = self._walked = await prepared(await db.snapshot(), self._rows, self._plan, is_resumed=False)
+        self._plan = self._walked = await prepared(snapshot, self._rows, self._plan, is_resumed=False)
         if self._plan.index is None or self._function is None:
-            return await self._run_unnamed(db, walk, pace)
+            return await walk.run_passes(ledger, self._passes())
         async with AsyncHeldBarrier(db, "backfill") as ts:
             self._listed_at = int(ts)
             # The index must have been complete at that timestamp.
             await prepared(db.snapshot(ts), self._rows, self._plan, is_resumed=True)
-            return await self._run_unnamed(db, walk, pace)
-
-    async def _run_unnamed(self, db: AsyncTransactionClient, walk: Walk, pace: Pace) -> Progress:
-        if self._function is None:
-            return await walk.run(self._spans(), self._step)
-        ledger = await call_ledger(db, self._rows.schema.place, "backfill", has_workers=pace.executor is not None)
-        return await walk.run_passes(ledger, self._passes())
+            return await walk.run_passes(ledger, self._passes())
 
     def _passes(self) -> list[Pass]:
-        return [Pass(self._spans(), self._step, calls_program=self._function is not None)]
+        return [Pass(self._spans(), self._step)]
 
     async def _run_named(self, db: AsyncTransactionClient, walk: Walk, name: str, once: bool) -> Progress:
         by_key = next((plan for plan in _choices(self._plan) if plan.index is None), None)
@@ -159,9 +165,6 @@ class StepwiseChange(Generic[R]):
             while len(found) < size and (page := await pages.next_page(size - len(found))):
                 found += page
             count *= 2
-        if self._listed_at is not None and not txn.is_pessimistic:
-            # The steps of all lanes read here at once, but call their functions one after another.
-            await txn.batch_get(self._rows.layout.row_keys(keys_of_rows(self._walked, found)))
         return found, found[-1][0] if len(found) == size else None
 
     def _pages(self, txn: Reader, spans: Spans, wanted: int) -> StoredPages:
