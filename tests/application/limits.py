@@ -119,7 +119,7 @@ FIXED: dict[str, dict[str, str]] = {
     "it is a part of a format, a unit or a flag": {
         "client.txn": "_MAX_U64 _SIZE_BITS _LARGEST_SIZE _NO_REFERENCES UNKNOWN_TXN_SIZE _TTL_MS_PER_ROOT_MIB",
         "client.txn.state.buffer": "MUST_NOT_EXIST LOCKED* ASSERT_* DELETED UNWRITTEN UNCHANGED",
-        "jobs": "FORMAT _MAX_DEPTH",
+        "jobs": "FORMAT",
         "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
     },

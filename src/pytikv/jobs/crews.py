@@ -12,6 +12,7 @@ import contextlib
 import contextvars
 import functools
 import inspect
+import logging
 import threading
 import time
 import uuid
@@ -23,7 +24,7 @@ from pytikv.calls.current import current_deadline
 from pytikv.calls.outcome import count_writes
 from pytikv.client.handover import blocking_client
 from pytikv.errors import DeadlineExceeded, TikvError
-from pytikv.jobs import detached, fence, worker
+from pytikv.jobs import detached, fence, releases, worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import Part
@@ -35,6 +36,8 @@ from pytikv.rt.shared import SharedFuture
 T = TypeVar("T")
 
 Report = Callable[[Part, Sequence[Any]], bool]
+
+logger: Final = logging.getLogger("pytikv")
 
 SILENCE_S: Final = 900.0
 """How long an executor may take to finish any task, on top of a turn's length. It may have to start machines first."""
@@ -119,6 +122,7 @@ class _Pool:
         self._writes = writes
         self._futures: set[Future[Any]] = set()
         self._workers: set[str] = set()
+        self._doubts: set[str] = set()
         self._is_broken = False
         self._heard_at = rt.now()
 
@@ -137,11 +141,17 @@ class _Pool:
             order = order._replace(fence=self._fence)
         ended = await self.result(lambda: self._task(order), order.seconds)
         self._workers.add(ended.worker)
+        self._warn_of(ended.doubts)
         async with self.gate.shared(), self.gate.alone():
             report(ended.part, ended.results)
         if ended.error is not None:
             raise ended.error
         return ended.units
+
+    def _warn_of(self, doubts: Sequence[str]) -> None:
+        if new := sorted(set(doubts) - self._doubts):
+            self._doubts.update(new)
+            logger.warning("a worker may run another version of %.200s: %s", ", ".join(new), releases.ADVICE)
 
     async def result(self, submit: Callable[[], Future[T]], seconds: float) -> T:
         """Submit a task that takes about `seconds`, and return its result. Raises WorkerFailed, DeadlineExceeded."""

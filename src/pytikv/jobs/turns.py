@@ -34,6 +34,8 @@ class Ended(NamedTuple):
     results: list[Any]
     error: BaseException | None = None
     worker: str = ""
+    doubts: Sequence[str] = ()
+    """The modules of which the worker may have imported another version than the caller."""
 
 
 class Turn:

@@ -16,19 +16,20 @@ import functools
 import io
 import os
 import pickle
+import sys
 import threading
 import traceback
 import uuid
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from pytikv.client.handover import Address, address_of
 from pytikv.client.txn.for_tables.access import runtime_of
 from pytikv.errors import InvalidArgument, TikvError
-from pytikv.introspection.code_digests import Digests, digests_of_caller, first_difference, is_program_code
 from pytikv.jobs.errors import WorkerFailed
+from pytikv.jobs.releases import Release
 from pytikv.jobs.turns import Ended, Order, Turn, Work
 from pytikv.rt.clock import monotonic
 
@@ -92,42 +93,14 @@ def _dumps(pickler: Any, value: object) -> bytes:
     return file.getvalue()
 
 
-class _Release(NamedTuple):
-    """The caller's tables and code. A pickle has only their names, and a worker may have imported other versions.
-
-    Attributes:
-        declarations: Each object with the method `_declaration_for_workers`, and its result: a name and a digest.
-        code: The program's functions and classes in the work function.
-        digests: Their digests in the caller.
-    """
-
-    declarations: list[tuple[Any, tuple[str, str]]]
-    code: list[Any]
-    digests: Digests
-
-
-def _release_of(executor: Executor, work: object) -> _Release:
-    tables: dict[int, Any] = {}
-    code: dict[int, Any] = {}
-
-    def note(_: object, value: object) -> None:
-        if hasattr(type(value), "_declaration_for_workers"):
-            tables[id(value)] = value
-        elif is_program_code(value):
-            code[id(value)] = value
-
-    _dumps(type("Noting", (_pickler(executor),), {"persistent_id": note}), work)
-    roots = list(code.values())
-    return _Release([(one, one._declaration_for_workers()) for one in tables.values()], roots, digests_of_caller(roots))
-
-
-def _require_same(release: _Release) -> None:
-    advice = "start the workers again with the caller's release"
-    for value, (name, digest) in release.declarations:
-        if value._declaration_for_workers() != (name, digest):
-            raise InvalidArgument(f"a worker has other fields or types for {name} than the caller: {advice}")
-    if name := first_difference(release.code, release.digests):
-        raise InvalidArgument(f"a worker has another version of {name} than the caller: {advice} and version of Python")
+def _release_of(executor: Executor, work: object) -> Release:
+    pickler = _pickler(executor)
+    by_value = []
+    if pickler is not pickle.Pickler:
+        by_value = ["__main__", *sys.modules["cloudpickle"].list_registry_pickle_by_value()]
+    of_caller = Release(by_value)
+    _dumps(type("Noting", (pickler,), {"persistent_id": lambda _, value: of_caller.note(value)}), work)
+    return of_caller
 
 
 def _loads(pickled: bytes) -> Any:
@@ -171,8 +144,9 @@ class _Unpacked:
 
     def __init__(self, parcel: Parcel, connections: _Connections) -> None:
         _, addresses, pickled = parcel.content
-        self.work, of_caller = _loads(pickled)
-        _require_same(of_caller)
+        earlier = set(sys.modules)
+        self.work, self.of_caller = _loads(pickled)
+        self.doubts: list[str] = self.of_caller.require_same(earlier)
         with contextlib.ExitStack() as stack:
             self.clients = stack.enter_context(connections.use(addresses))
             if isinstance(self.work, contextlib.AbstractContextManager):
@@ -270,7 +244,11 @@ def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended:
 
     def run() -> Ended:
         with _shelf().use(parcel) as one:
-            ended = run_turn(one.clients, one.work, order.content)
+            earlier = list(sys.modules)
+            ended = run_turn(one.clients, one.work, order.content)._replace(doubts=one.doubts)
+            if len(sys.modules) != len(earlier):
+                # Their files may change before the next job.
+                one.of_caller.own_versions(earlier)
         return ended if ended.error is None else ended._replace(error=_sendable(ended.error))
 
     # A forked worker inherits the deadline and the transaction of the call that started the pool, so use a new context.
