@@ -9,8 +9,10 @@ import pytikv
 from pytikv.backup import backup, copy, restore
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs import JobCancelled
+from pytikv.jobs.slots import RESERVED
+from pytikv.jobs.stored import StoreLedger, cancel_job
 from pytikv.model import Progress, Table
-from tests.jobs.counting import stored_jobs
+from tests.jobs.counting import call, stored_jobs
 from tests.jobs.orders import Order, raise_by_one
 from tests.jobs.test_table_jobs import elsewhere, interrupted
 from tests.support.command_line import run, url
@@ -75,6 +77,36 @@ def test_a_job_that_gets_once_keeps_its_positions(db):
         job(name=None)
     with pytest.raises(WrongType, match="once"):
         job(once="yes")
+
+
+@pytest.mark.long
+def test_a_job_that_got_once_does_not_start_again_from_an_earlier_backup(db, tmp_path, monkeypatch):
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    job = backfill(db, filled(db))
+    interrupted(job, 10, once=False)
+    [stored] = stored_jobs(db)
+    backup(db, tmp_path / "saved")
+    job()
+    restore(tmp_path / "saved", db, tables=["order"], replace=True)
+    with pytest.raises(InvalidArgument, match=r"the table was restored.*jobs cancel"):
+        job()
+    call(db, cancel_job, stored.label.name)
+    assert job().changed == 30
+
+
+@pytest.mark.long
+def test_a_job_that_got_once_refuses_an_earlier_release_until_it_is_forgotten(run, db):
+    table = filled(db)
+    job = backfill(db, table)
+    interrupted(job, 10, once=False)
+    [stored] = stored_jobs(db)
+    before = call(db, lambda core: RESERVED.read_record(core.snapshot(), stored.label.name))
+    job()
+    with pytest.raises(InvalidArgument, match="is unfinished"):
+        call(db, lambda core: StoreLedger(core, before.label, before.identity).load())
+    assert run("jobs", "ls", "--json").json()["state"] == "finished"
+    run("jobs", "forget", stored.label.name, "--yes")
+    assert job().changed == 30
 
 
 @pytest.mark.long

@@ -11,13 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from pytikv.backup import backup
+from pytikv.backup import backup, restore
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, snapshot_at
 from pytikv.errors import InvalidArgument
 from pytikv.jobs import JobCancelled, WorkerFailed, fence, worker
+from pytikv.jobs.parts import Part
 from pytikv.jobs.releases import Release
-from pytikv.jobs.slots import RESERVED
+from pytikv.jobs.slots import RECEIPTS, RESERVED, Slot
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Index
 from pytikv.model.bulk import load
@@ -43,6 +44,16 @@ def test_a_step_whose_commit_seemed_lost_is_not_done_again(filled, monkeypatch):
 
     monkeypatch.setattr(walk, "until_determined", twice)
     assert (backfill(filled).changed, raised(filled)) == (ROWS, [1] * ROWS)
+    assert list(filled.snapshot().scan_prefix(RESERVED.head)) == []
+
+
+def test_a_backfill_removes_old_receipts_and_does_not_pass_over_recent_runs(filled):
+    old, recent = (Slot("", run, 0, RECEIPTS).key for run in (1, filled.current_timestamp()))
+    filled.run(lambda txn: txn.batch_put(dict.fromkeys([old, recent], RECEIPTS.encode_part(Part(0)))))
+    backfill(filled)
+    assert [key for key, _ in filled.snapshot().scan_prefix(RESERVED.head)] == [recent]
+    filled.run(lambda txn: txn.delete(recent))
+    assert orders().select(id=1).backfill(filled, raise_by_one).changed == 1
     assert list(filled.snapshot().scan_prefix(RESERVED.head)) == []
 
 
@@ -311,6 +322,24 @@ def test_a_worker_with_an_earlier_function_is_refused(served, release, is_condit
         job = functools.partial(orders(index=[Index("customer", where=function)]).build_index, served, "customer")
     with pytest.raises(InvalidArgument, match="another version of module job_code"):
         job(executor=WithEarlierModule())
+
+
+@pytest.mark.long
+def test_a_rate_does_not_send_the_files_of_a_restore_through_the_caller(served, new_place, tmp_path, monkeypatch):
+    class Watching(Inline):
+        def submit(self, function, /, *args):
+            if function is worker.pytikv_turn:
+                carried.extend(args[1].content.part.notes.get("fetched") or ())
+            return super().submit(function, *args)
+
+    monkeypatch.setattr("pytikv.backup.format.parts.BLOCK_PAIRS", 10)
+    monkeypatch.setattr("pytikv.backup.format.parts.STEP_PAIRS", 10)
+    monkeypatch.setattr("pytikv.jobs.engine.TURN_S", 60)
+    carried = []
+    backup(served, tmp_path / "saved")
+    with new_place("served v2").connect() as target:
+        restore(tmp_path / "saved", target, rate=15_000, executor=Watching())
+        assert (carried, len(raised(target))) == ([], ROWS)
 
 
 # --- exports and barriers ---------------------------------------------------------------------------------------------

@@ -29,10 +29,12 @@ class Budget:
     """Enforces the rate limit of a whole job.
 
     A turn is charged its allowance of units when it begins. When it ends, the charge is corrected to the units that it
-    has used.
+    has used. An allowance is raised to `least_units`, as far as the rate allows these in `turn_s`.
     """
 
-    def __init__(self, rate: float | None, now: float) -> None:
+    def __init__(self, rate: float | None, now: float, least_units: int = 0, turn_s: float = 0) -> None:
+        self._least_units = least_units
+        self._turn_s = turn_s
         self._rate = rate
         self.free_at = now
         """When the next turn may begin."""
@@ -47,7 +49,7 @@ class Budget:
         """Return the allowance of a turn that begins now."""
         if self._rate is None:
             return None
-        allowance = max(1, int(self._rate / _TURNS_PER_SECOND))
+        allowance = max(1, int(self._rate / _TURNS_PER_SECOND), int(min(self._least_units, self._rate * self._turn_s)))
         self.free_at = max(self.free_at, now) + allowance / self._rate
         return allowance
 
@@ -112,6 +114,7 @@ class Dispatch:
         tally: Tally,
         turn_s: float,
         on_step: Callable[[Sequence[Any]], None],
+        least_units: int = 0,
     ) -> None:
         self._rt = rt
         self._crew = crew
@@ -124,7 +127,7 @@ class Dispatch:
         stage = min((part.stage for part in unfinished), default=0)
         self._waiting = sorted((part.start, part.number) for part in unfinished if part.stage == stage)
         self._running = 0
-        self._budget = Budget(state.record.rate, rt.now())
+        self._budget = Budget(state.record.rate, rt.now(), least_units, turn_s)
         self._poll_at = rt.now() + POLL_EVERY_S
         self._failure: BaseException | None = None
         self._last_in_line: SharedFuture[None] | None = None

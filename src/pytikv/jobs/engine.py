@@ -56,6 +56,7 @@ class Job:
         checks_at_end: Whether the fence is checked once more before `finish`.
         turn_s: The length of a turn. Choose longer turns if a part is costly to resume, as in the middle of a
             compressed file. The workers then also take that long to stop.
+        least_units: For such parts, the allowance to aim at with a rate. The work must then pace its own steps.
         on_progress: Is called in the caller with the tally: after each of its own steps, and each turn of a worker.
         on_result: Is called before `on_progress` with each result that the steps have passed to `Turn.advance`.
         tally: The progress of this call.
@@ -80,6 +81,7 @@ class Job:
     writes: bool = True
     checks_at_end: bool = True
     turn_s: float = TURN_S
+    least_units: int = 0
     on_progress: Callable[[Tally], object] | None = None
     on_result: Callable[[Any], object] | None = None
     tally: Tally = dataclasses.field(default_factory=Tally, init=False)
@@ -175,7 +177,7 @@ class Job:
 
     async def _do_parts(self, rt: Runtime, crew: Crew, state: State) -> list[Part]:
         while True:
-            await Dispatch(rt, crew, self.ledger, state, self.tally, self.turn_s, self._report).run()
+            await Dispatch(rt, crew, self.ledger, state, self.tally, self.turn_s, self._report, self.least_units).run()
             parts = await self.ledger.confirm(self.tally.parts)
             if all(part.is_done for part in parts):
                 return parts

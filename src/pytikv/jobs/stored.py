@@ -14,7 +14,7 @@ from typing import Final
 
 from pytikv.calls.outcome import uncounted
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, run_own, snapshot_at, write_all
+from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, snapshot_at, write_all
 from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError
@@ -27,6 +27,10 @@ from pytikv.jobs.parts import Label, Part, Record, totals
 from pytikv.jobs.slots import LOST_COMMITS, RESERVED, Directory, Slot, change, encode
 from pytikv.jobs.status import JobStatus, status_of
 from pytikv.jobs.table_notes import noted_directories
+
+MOVED: Final = "moved to its table"
+"""The identity of the record that stays behind when a job gets `once`. It refuses each call that would start the job
+again: that of an earlier release, and one after the restore of an earlier backup."""
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -209,9 +213,18 @@ async def jobs_in(db: AsyncTransactionClient, directories: Iterable[Directory]) 
     found = []
     for directory in directories:
         for record in await directory.read_records(snapshot):
+            if record.identity == MOVED and await _is_in_its_table(snapshot, record.label):
+                continue
             status = status_of(record, await directory.read_parts(snapshot, record.run), now_ts)
             found.append(status._replace(once=bool(directory.table)))
     return found
+
+
+async def _is_in_its_table(snapshot: Reader, label: Label) -> bool:
+    for directory in await noted_directories(snapshot):
+        if directory.table == label.table:
+            return await directory.read_record(snapshot, label.name) is not None
+    return False
 
 
 async def known_directories(db: AsyncTransactionClient) -> list[Directory]:
@@ -270,6 +283,9 @@ async def free_name(db: AsyncTransactionClient, name: str, directory: Directory)
     """Delete the record of a job with `once` that has ended. Raises InvalidArgument if the job is unfinished."""
 
     async def delete(txn: AsyncTransaction) -> None:
+        left = await RESERVED.lock_record(txn, name)
+        if left is not None and (left.identity, left.label.table) == (MOVED, directory.table):
+            await txn.delete(RESERVED.record_key(name))
         record = await _lock_to_edit(txn, directory, name)
         if record is not None and record.state == "unfinished":
             raise InvalidArgument(f"job {name!r} is unfinished: stop it first with `pytikv jobs cancel {name}`")

@@ -9,13 +9,14 @@ from typing import Final
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, run_own, snapshot_at, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument
 from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.detached import run_detached
 from pytikv.jobs.fence import Fence
 from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
 from pytikv.jobs.parts import Label, Part, Record
 from pytikv.jobs.slots import RECEIPTS, RESERVED, Directory, Slot, change, encode
-from pytikv.jobs.stored import StoreLedger, end_job, forget_job, jobs_in
+from pytikv.jobs.stored import MOVED, StoreLedger, end_job, forget_job, jobs_in
 from pytikv.jobs.table_notes import note_directory
 from pytikv.types import Timestamp
 
@@ -54,7 +55,7 @@ class OnceLedger(StoreLedger):
         return True
 
     async def adopt(self, earlier: StoreLedger) -> None:
-        """Take over the positions of an unfinished job that began without `once`. Its callers stop."""
+        """Take over the positions of an unfinished job that began without `once`. Its callers stop; see `MOVED`."""
         name = self.label.name
 
         async def move(txn: AsyncTransaction) -> None:
@@ -66,10 +67,17 @@ class OnceLedger(StoreLedger):
                 slot = Slot(name, record.run, part.number)
                 await slot._replace(directory=self._directory).write(txn, await slot.read(txn))
             await write_all(txn, {self._directory.record_key(name): encode(record._replace(identity=self.identity))})
-            await end_job(txn, RESERVED, record._replace(is_cancelled=True))
+            await end_job(txn, RESERVED, record)
+            moved = record._replace(identity=MOVED, run=int(txn.start_ts), life=self.fence.life)
+            await txn.put(RESERVED.record_key(name), encode(moved))
 
-        if await earlier.load() is not None:
-            await change(self._db, move)
+        try:
+            if await earlier.load() is not None:
+                await change(self._db, move)
+        except InvalidArgument:
+            # Another caller may have just adopted the job.
+            if await self._directory.read_record(snapshot_at(backend_of(self._db), None), name) is None:
+                raise
 
     async def close(self) -> None:
         """See `Ledger.close`."""
@@ -142,9 +150,13 @@ class ReceiptLedger(MemoryLedger):
         """See `Ledger.abandon`. This also removes what killed calls have left long ago."""
 
         async def delete(txn: AsyncTransaction) -> None:
-            own, long_ago = RECEIPTS.parts_head(self._run), txn.start_ts - Timestamp.compose(_ABANDONED_S * 1000)
-            found = {key: RECEIPTS.decode_part(key, value) async for key, value in txn.scan_prefix(RECEIPTS.head)}
-            await txn.batch_delete([key for key in found if key.startswith(own) or found[key].updated_ts < long_ago])
+            keys = [key async for key, _ in txn.scan_prefix(RECEIPTS.parts_head(self._run), keys_only=True)]
+            long_ago = max(txn.start_ts - Timestamp.compose(_ABANDONED_S * 1000), 0)
+            # A scan of the later runs would pass over all their deleted receipts.
+            async for key, value in txn.scan(RECEIPTS.head, RECEIPTS.parts_head(long_ago)):
+                if RECEIPTS.decode_part(key, value).updated_ts < long_ago:
+                    keys.append(key)
+            await txn.batch_delete(keys)
 
         await self._try(delete)
 

@@ -9,18 +9,21 @@ from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Final, Protocol, Self
 
+from pytikv.backup.format.parts import PART_BYTES
 from pytikv.backup.job import Fetched, Job, Piece, Step
 from pytikv.backup.spans import Span
 from pytikv.backup.store.stores import Store
 from pytikv.backup.waves import waves
 from pytikv.jobs import engine
-from pytikv.jobs.crews import check_workers_blocking
+from pytikv.jobs.crews import check_workers_blocking, shares_memory
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
 from pytikv.jobs.parts import Label, Part, Record
 from pytikv.jobs.turns import Turn
+from pytikv.rt.clock import monotonic
 
 Steps = Generator[Step, None, None]
 Pass = Callable[[Sequence[Store], Piece], Steps]
@@ -45,7 +48,7 @@ class _Work:
         self, steps: Pass, opened: Sequence[Opened], stores: Sequence[Store] = (), pauses: bool = False
     ) -> None:
         self._steps = steps
-        self._opened = opened
+        self.opened = opened
         self._stores = stores
         self._pauses = pauses
         self._paused: dict[int, Steps] = {}
@@ -53,10 +56,10 @@ class _Work:
         self._stack = contextlib.ExitStack()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _Work, (self._steps, self._opened)
+        return _Work, (self._steps, self.opened)
 
     def __enter__(self) -> Self:
-        for each in self._opened:
+        for each in self.opened:
             self._stack.callback(each.close)
         return self
 
@@ -82,6 +85,7 @@ class _Work:
         return self._stores
 
     def _take_steps(self, turn: Turn, steps: Steps, fetched: Fetched | None) -> None:
+        due_at = monotonic()
         for step in steps:
             part = turn.part
             if step.rest is not None:
@@ -94,6 +98,10 @@ class _Work:
                 return
             if turn.is_over and step.rest is not None:
                 return
+            # The allowance of a turn with a file covers seconds, and must not be spent at once.
+            if fetched and turn.rate and not turn.is_over:
+                due_at += step.size / turn.rate
+                time.sleep(max(due_at - monotonic(), 0))
         turn.advance(turn.part._replace(is_done=True, notes={}), 0)
 
     def drop_paused(self) -> None:
@@ -172,6 +180,8 @@ def _run_wave(
             rate=job.rate,
             writes=writes,
             turn_s=turn_s,
+            # A file that is unfinished at the end of a turn travels through the caller.
+            least_units=2 * PART_BYTES if writes and work.opened and not shares_memory(job.executor) else 0,
             on_result=take,
         ).run_blocking()
     finally:

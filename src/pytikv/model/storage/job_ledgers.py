@@ -14,6 +14,7 @@ from pytikv.jobs.parts import Label
 from pytikv.jobs.slots import RESERVED, Directory
 from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
 from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger, ReceiptLedger
+from pytikv.jobs.table_notes import note_directory
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 
@@ -87,6 +88,7 @@ async def named_ledger(
         return plain
     earlier = await RESERVED.read_record(snapshot, label.name)
     if earlier is not None and earlier.label.table == label.table:
+        await note_directory(db, directory)
         await lasting.adopt(plain)
     return lasting
 
