@@ -477,7 +477,7 @@ def run(name: str, write: Write, fault: Fault) -> Run:
         changed = {key for key in before | after if before.get(key) != after.get(key)}
         if error is None:
             # A backfill succeeds even if it cannot delete the receipts of its steps.
-            changed = {key for key in changed if RECEIPTS.head not in key}
+            changed = {key for key in changed if not isinstance(key, bytes) or RECEIPTS.head not in key}
         return Run(network.names, error, items, changed)
 
     with faulty_network() as network, World(1) as world:
