@@ -152,7 +152,8 @@ FIXED: dict[str, dict[str, str]] = {
         "jobs": "_LANES _FIRST_WIDTH*",
         **dict.fromkeys(["model.arrow", "model.export", "model.files"], "*"),
         "model.loading": "PIECE_ROWS _PIECE_BYTES CHUNK_BYTES MAX_STALE_LINES _WORK_PER_SEARCH _ROWS_PER_LOOK "
-        "_STEP_KEY_BYTES STEP_ROWS _SAMPLE_KEYS _SAMPLE_STEPS _COMPARED_ROWS _RECALLED_ROWS",
+        "_STEP_KEY_BYTES STEP_ROWS _SAMPLE_KEYS _SAMPLE_STEPS _COMPARED_ROWS _CALLER_BYTES "
+        "_SLOWEST_BYTES_PER_S _RECALLED_ROWS",
     },
     "the workload has no changed classes, patterns, pipelined transactions or tools": {
         "client.txn": "_FORCED _MOST_PAIRS _MOST_BYTES",

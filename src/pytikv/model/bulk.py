@@ -61,12 +61,13 @@ from pytikv.model.errors import read_only
 from pytikv.model.files.file_sets import PartReader, find_files
 from pytikv.model.files.releases import Allowed
 from pytikv.model.files.row_source import Reading, RowStream, row_source
-from pytikv.model.loading.load_ledger import LoadLedger, load_label
+from pytikv.model.loading.load_ledger import LoadLedger, load_label, parts_in
 from pytikv.model.loading.load_options import Load, LoadOptions
 from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused, warn_of
 from pytikv.model.loading.load_terms import LoadTerms
 from pytikv.model.loading.loader import Loader
-from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order
+from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order, stored_state
+from pytikv.model.loading.parallel_survey import surveyed_by_workers
 from pytikv.model.loading.part_stream import KeptStream, PartSource, PartStream
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.storage.job_ledgers import scope_of
@@ -321,7 +322,10 @@ def _has_parts(rows: object, checkpoint: Path | None) -> bool:
 def _load_files(db: Any, shared: Load, name: str, reading: Reading, course: _Course) -> Any:
     files, found = find_files(name, reading, shared.release)
     reader, place = PartReader(files, shared.release), shared.table.schema.place
-    parts = PartSource.of_files(files, reader, reader.parts(found))
+    label = load_label(place, files.top)
+    parts = PartSource.of_files(
+        files, reader, reader.surveyed(reader.parts(found), parts_in(course.progress_file, label))
+    )
 
     async def resume(path: Path, terms: LoadTerms) -> KeptStream:
         ledger = LoadLedger(path, shared, files, terms)
@@ -329,7 +333,7 @@ def _load_files(db: Any, shared: Load, name: str, reading: Reading, course: _Cou
         return KeptStream(parts, ledger, earlier, shared.table.rows)
 
     # This load takes the place of one that workers have left unfinished.
-    replaced_job = load_label(place, files.top).name if files.is_folder else ""
+    replaced_job = label.name if files.is_folder else ""
     return _load_in_caller(db, shared, reading, course, PartStream(parts).source, resume, replaced_job)
 
 
@@ -338,11 +342,14 @@ def _load_in_parallel(db: Any, shared: Load, rows: Any, reading: Reading, course
         raise InvalidArgument("workers read the rows themselves, so their load needs a file or a folder")
     refuse_order(shared)
     files, found = find_files(str(rows), reading, shared.release)
-    parts = PartReader(files, shared.release).parts(found)
+    new, label = PartReader(files, shared.release).parts(found), load_label(shared.table.schema.place, files.top)
 
     async def run(_: object) -> LoadReport:
         assert course.executor is not None
         terms, ledger = await _read_terms(shared, reading), None
+        stored = await stored_state(await shared.db.snapshot(cache=False), label.name)
+        earlier = parts_in(course.progress_file, label) if stored is None else stored.parts
+        parts = await surveyed_by_workers(shared, files, new, earlier, course.executor)
         if course.progress_file is not None:
             ledger = LoadLedger(course.progress_file, shared, files, terms)
             await ledger.find(parts)

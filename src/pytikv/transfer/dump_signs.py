@@ -19,7 +19,8 @@ IN_QUOTES: Final = r'(?:[^"\\]++|\\.|"")*+'
 
 _PAIR: Final = re.compile(r"\\(.?)", re.DOTALL)
 _NO_DELIMITER: Final = re.compile(rf'\\.|(?<![^,;|\t\n])"{IN_QUOTES}"(?![^,;|\t\r\n])', re.DOTALL)
-_ALL_QUOTED: Final = re.compile(r'"[^\t]*"(?:\t"[^\t]*")+\s*')
+_QUOTED_NAME: Final = r'"(?:[^"\t]|""|\\")*"'
+_ALL_QUOTED: Final = re.compile(rf"{_QUOTED_NAME}(?:\t{_QUOTED_NAME})+\s*")
 _LETTERS: Final = frozenset("bfnrtvN")
 """`INTO OUTFILE` writes none of these escapes within a text."""
 

@@ -16,8 +16,10 @@ from hypothesis import strategies as st
 from pytikv import InvalidArgument, TransactionClient
 from pytikv.model import RowError, Table
 from pytikv.model.bulk import load
+from pytikv.model.files.file_sets import PartReader
 from pytikv.model.files.row_source import Reading, row_source
 from pytikv.model.files.text_rows import TextRows
+from pytikv.model.loading import parallel_survey
 from pytikv.model.loading.load_options import release_of
 from tests.backup.test_executors import Elsewhere
 
@@ -129,6 +131,11 @@ def test_doubtful_backslashes_of_csv_stay_until_an_option_decides(tmp_path):
         read(path, escapes="yes")
 
 
+def test_a_tab_within_quotes_is_no_separator(tmp_path):
+    (tmp_path / "a.csv").write_text('"1";"\t";"2"\n')
+    assert read(tmp_path / "a.csv", format="csv", escapes="backslash", **COLUMNS) == ([Note(1, "\t", Decimal(2))], "")
+
+
 def test_a_file_that_ends_within_quotes_is_refused(tmp_path):
     (tmp_path / "a.csv").write_text('id,text\n1,"cut\\\noff')
     with pytest.raises(InvalidArgument, match="last 2 lines of the file is never closed"):
@@ -213,7 +220,11 @@ def test_a_later_file_shows_how_the_first_is_written(db, notes, tmp_path, case):
 
 
 @pytest.mark.long
-def test_workers_read_the_files_alike(new_place, notes, tmp_path):
+@pytest.mark.parametrize("is_large", [False, True])
+def test_workers_read_the_files_alike(new_place, notes, tmp_path, monkeypatch, is_large):
+    if is_large:
+        monkeypatch.setattr(parallel_survey, "_CALLER_BYTES", 0)
+        monkeypatch.delattr(PartReader, "_surveyed_here")
     write(tmp_path, "id\ttext\tprice\n1\t\t1.250\n", "id\ttext\tprice\n2\t\\N\t2,5\n")
     with TransactionClient.connect(new_place("served v2").url) as db:
         load(db, notes, tmp_path, executor=Elsewhere())

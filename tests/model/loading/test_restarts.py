@@ -11,7 +11,8 @@ import pytest
 from pytikv.errors import IncompleteWrite, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
-from pytikv.model.loading import earlier_rows
+from pytikv.model.files import file_sets
+from pytikv.model.loading import earlier_rows, parallel_survey
 from tests.model.loading.test_continued import WAYS, options_for, small_steps, strict
 from tests.model.loading.test_workers import Stop, stop_at
 
@@ -113,6 +114,7 @@ PARCELS = HEAD + "".join(f"p{id:02};2027-01-01;1.250;NA\n" for id in range(30))
 def small_samples(monkeypatch):
     monkeypatch.setattr(earlier_rows, "_COMPARED_ROWS", 10)
     monkeypatch.setattr(earlier_rows, "_SAMPLE_STEPS", 3)
+    monkeypatch.setattr(parallel_survey, "_CALLER_BYTES", 0)
 
 
 def interrupted(db, tmp_path, options, text=PARCELS):
@@ -194,3 +196,18 @@ def test_the_word_for_null_is_not_kept_as_a_generated_value(strict, tmp_path):
             load(strict, parcels, source, null="NA", **options)
         load(strict, parcels, source, null="NA", reset_fields=["tag"], **options)
     assert len({row.tag for row in parcels.select().all(strict)}) == 30
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("way", WAYS)
+def test_a_continued_load_keeps_the_survey_of_its_unchanged_folder(strict, tmp_path, monkeypatch, way):
+    folder = tmp_path / "in"
+    folder.mkdir()
+    for name, text in enumerate([PARCELS, HEAD + "q;2027-01-01;1.250;x\n", HEAD + "r;2027-01-01;3,5;x\n"]):
+        (folder / f"{name}.csv").write_text(text)
+    with options_for(way, tmp_path) as options:
+        with pytest.raises(Stop):
+            load(strict, parcels, folder, on_progress=stop_at(5), **options)
+        monkeypatch.delattr(file_sets, "take_look")
+        assert load(strict, parcels, folder, **options).skipped
+    assert weights(strict) == [1250] * 31 + [3.5]

@@ -35,9 +35,13 @@ class Bookmark:
         self.facts: dict[str, Any] = {}
         self._mark = Mark()
         self._later = collections.deque[Mark](maxlen=_MAX_MARKS)
-        if held is not None and held["options"] == options:
+        if held is not None and self.fits(held):
             self.facts.update(held["facts"])
             self._mark = Mark(*held["mark"])
+
+    def fits(self, held: Mapping[str, Any] | None) -> bool:
+        """Tell whether a result of `at` is from a reader with the same options."""
+        return held is not None and held["options"] == self._options
 
     def before(self, rows: int) -> Mark:
         """Return where a reader begins that skips some rows."""

@@ -13,7 +13,7 @@ import dataclasses
 import itertools
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,7 +21,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.jobs.cutting import MAX_PARTS
 from pytikv.jobs.parts import Part
 from pytikv.model.files.bookmarks import differing_options
-from pytikv.model.files.folder_survey import survey_folder
+from pytikv.model.files.folder_survey import Look, Survey, take_look
 from pytikv.model.files.frame_rows import ParquetRows
 from pytikv.model.files.parquet_folders import (
     SourceFile,
@@ -146,10 +146,9 @@ class PartReader:
         self._parquet = ParquetRows(self._texts, partitions_above(str(files.top)), names_files=files.is_many)
 
     def parts(self, files: Sequence[SourceFile]) -> list[Part]:
-        """Return the parts of a new load. Raises InvalidArgument if the files are ambiguous or do not fit."""
+        """Return the parts of a new load. Raises InvalidArgument if the columns of a Parquet file do not fit."""
         if not self._files.is_parquet:
-            whole = [_part(number, file, 0, file.size_bytes) for number, file in enumerate(files)]
-            return self._surveyed(whole, files, self._texts.note) if self._files.is_many else whole
+            return [_part(number, file, 0, file.size_bytes) for number, file in enumerate(files)]
         groups = self._parquet.check(files)
         least = max(PART_ROWS, sum(map(sum, groups)) // MAX_PARTS)
         parts: list[Part] = []
@@ -162,8 +161,41 @@ class PartReader:
             before += rows
         return parts
 
-    def _surveyed(self, parts: Sequence[Part], files: Sequence[SourceFile], note: Note) -> list[Part]:
-        facts = survey_folder(files, self._texts, self._files.reading, note)
+    def surveyed(self, parts: list[Part], earlier: Sequence[Part]) -> list[Part]:
+        """Return new parts with the decisions of a `Survey`, if they need one. Raises InvalidArgument, OSError.
+
+        The decisions in the parts of an `earlier` run hold as long as the files and the options are the same.
+        """
+        if self._files.is_parquet or not self._files.is_many:
+            return parts
+        if self.must_survey(parts, earlier):
+            return self._surveyed_here(parts, self._texts.note)
+        return self.with_facts(parts, {part.name: part.notes["bookmark"]["facts"] for part in earlier})
+
+    def must_survey(self, parts: Sequence[Part], earlier: Sequence[Part]) -> bool:
+        """Tell whether `surveyed` reads the files."""
+        if self._files.is_parquet or not self._files.is_many:
+            return False
+        bookmark = self._files.reading.bookmark()
+        decided = {part.name: part.notes["stamp"] for part in earlier if bookmark.fits(part.notes.get("bookmark"))}
+        return decided != {part.name: part.notes["stamp"] for part in parts} or len(earlier) != len(parts)
+
+    def survey(self, parts: Sequence[Part], note: Note) -> Survey:
+        """Begin the survey of some parts."""
+        return Survey([part.name for part in parts], self._texts, self._files.reading, note)
+
+    def take(self, look: Look) -> Any:
+        """Return the result of a look. Raises OSError."""
+        return take_look(look, str(self._files.file(look.name).path), self._texts, self._files.reading)
+
+    def _surveyed_here(self, parts: Sequence[Part], note: Note) -> list[Part]:
+        survey = self.survey(parts, note)
+        survey.decide_dialects(map(self.take, survey.looks_for_signs()))
+        survey.decide_forms(map(self.take, survey.looks_for_columns()))
+        return self.with_facts(parts, survey.facts)
+
+    def with_facts(self, parts: Sequence[Part], facts: Mapping[str, Mapping[str, Any]]) -> list[Part]:
+        """Return new parts whose bookmarks have the facts of their files."""
         surveyed = []
         for part in parts:
             bookmark = self._files.reading.bookmark()
@@ -178,7 +210,7 @@ class PartReader:
         if not self._files.is_many and earlier.notes["stamp"] != new.notes["stamp"]:
             # The load makes the remarks and raises the errors when it opens the file.
             with contextlib.suppress(InvalidArgument):
-                (new,) = self._surveyed([new], [self._files.file(new.name)], lambda _: None)
+                (new,) = self._surveyed_here([new], lambda _: None)
         return differing_options(earlier.notes["bookmark"], new.notes["bookmark"]) if "bookmark" in new.notes else set()
 
     @contextlib.contextmanager

@@ -7,15 +7,14 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.files.column_forms import ColumnForms
 from pytikv.model.files.columns import Pieces
 from pytikv.model.files.folder_forms import forms_of_files
 from pytikv.model.files.json_objects import ObjectReader
-from pytikv.model.files.parquet_folders import SourceFile
 from pytikv.model.files.row_source import Reading, checked_format, csv_pieces
 from pytikv.model.files.text_rows import TextRows
 from pytikv.transfer.csv_rows import BadRow, Note
@@ -29,79 +28,89 @@ _NUMBER_OR_DAY: Final = re.compile(r'"[\s(+-]*(?:[\d\s\']*[.,]\d|\d\d?[/-])')
 """Only an object of JSON with such a string can show a format."""
 
 
-def survey_folder(
-    files: Sequence[SourceFile], texts: TextRows[Any], reading: Reading, note: Note
-) -> dict[str, dict[str, Any]]:
-    """Decide what the options leave open, and return it as the `Bookmark.facts` of each file.
+class Look(NamedTuple):
+    """One pass over a file: for its `Signs`, or for its `Columns` in a dialect."""
 
-    Raises InvalidArgument if the files are ambiguous, and OSError.
+    name: str
+    is_for_signs: bool
+    dialect: Dialect | None = None
+
+
+class Columns(NamedTuple):
+    """What the columns of a file have shown. `delimiter` is empty for JSON."""
+
+    name: str
+    delimiter: str
+    forms: ColumnForms
+
+
+class Survey:
+    """Decides what the options leave open, in two rounds of looks. Raises InvalidArgument if the files are ambiguous.
+
+    The result is `facts`, which has the `Bookmark.facts` of each file.
     """
-    facts: dict[str, dict[str, Any]] = {file.name: {} for file in files}
-    dialects = _dialects(files, reading, note)
-    for name, dialect in dialects.items():
-        facts[name]["dialect"] = list(dialect or ())
-    if ColumnForms(texts.records, texts.fields, texts.given).columns:
-        for alike in [*_csv_columns(files, texts, reading, dialects), _json_columns(files, texts, reading)]:
-            for name, forms in forms_of_files(alike, note).items():
-                facts[name]["forms"] = forms
-    return facts
 
+    def __init__(self, names: Sequence[str], texts: TextRows[Any], reading: Reading, note: Note) -> None:
+        self.facts: dict[str, dict[str, Any]] = {name: {} for name in names}
+        self._given = reading.given
+        self._note = note
+        self._needs_forms = bool(ColumnForms(texts.records, texts.fields, texts.given).columns)
+        self._dialects: dict[str, Dialect | None] = {}
 
-def _dialects(files: Sequence[SourceFile], reading: Reading, note: Note) -> dict[str, Dialect | None]:
-    given = reading.given
-    if given.is_complete:
-        return dict.fromkeys([file.name for file in files], choose_dialect([], given, note))
-    by_delimiter: dict[str, list[Signs]] = {}
-    for file, source in _opened(files, reading, ("csv",)):
-        with contextlib.suppress(InvalidArgument):
-            signs = signs_of(source, given.delimiter, file.name)
+    def looks_for_signs(self) -> list[Look]:
+        """Return the first round."""
+        return [] if self._given.is_complete else [Look(name, True) for name in self.facts]
+
+    def decide_dialects(self, found: Iterable[Signs | None]) -> None:
+        """Take the results of the first round."""
+        if self._given.is_complete:
+            self._dialects = dict.fromkeys(self.facts, choose_dialect([], self._given, self._note))
+        by_delimiter: dict[str, list[Signs]] = {}
+        for signs in filter(None, found):
             by_delimiter.setdefault(signs.delimiter, []).append(signs)
-    dialects: dict[str, Dialect | None] = {}
-    for alike in by_delimiter.values():
-        dialects |= choose_dialects(alike, given, note)
-    return dialects
+        for alike in by_delimiter.values():
+            self._dialects |= choose_dialects(alike, self._given, self._note)
+        for name, dialect in self._dialects.items():
+            self.facts[name]["dialect"] = list(dialect or ())
+
+    def looks_for_columns(self) -> list[Look]:
+        """Return the second round."""
+        return [Look(name, False, self._dialects.get(name)) for name in self.facts] if self._needs_forms else []
+
+    def decide_forms(self, found: Iterable[Columns | None]) -> None:
+        """Take the results of the second round."""
+        by_delimiter: dict[str, dict[str, ColumnForms]] = {}
+        for columns in filter(None, found):
+            by_delimiter.setdefault(columns.delimiter, {})[columns.name] = columns.forms
+        for alike in by_delimiter.values():
+            for name, forms in forms_of_files(alike, self._note).items():
+                self.facts[name]["forms"] = forms
 
 
-def _csv_columns(
-    files: Sequence[SourceFile], texts: TextRows[Any], reading: Reading, dialects: Mapping[str, Dialect | None]
-) -> list[dict[str, ColumnForms]]:
-    """Look at the columns of each file, and group the files by their separators."""
-    by_delimiter: dict[str, dict[str, ColumnForms]] = {}
-    for file, source in _opened([one for one in files if one.name in dialects], reading, ("csv", "dump")):
-        with contextlib.suppress(InvalidArgument):
-            head, pieces = csv_pieces(texts, converted(source, dialects[file.name], reading.given), reading, _ignore)
-            columns = ColumnForms(texts.records, head.columns, texts.given)
-            columns.look(pieces)
-            by_delimiter.setdefault(head.delimiter, {})[file.name] = columns
-    return list(by_delimiter.values())
+def take_look(look: Look, path: str, texts: TextRows[Any], reading: Reading) -> Signs | Columns | None:
+    """Read a file. Return None if it has nothing to show. Raises OSError."""
+    with contextlib.suppress(InvalidArgument):
+        format = checked_format(path, reading, _ignore)
+        if format not in (("csv",) if look.is_for_signs else ("csv", "dump", "jsonl")):
+            return None
+        with contextlib.closing(open_source(path, reading.encoding)) as source:
+            if look.is_for_signs:
+                return signs_of(source, reading.delimiter, look.name)
+            if format == "jsonl":
+                return Columns(look.name, "", _forms_in(texts, texts.fields, _json_pieces(texts, source)))
+            head, pieces = csv_pieces(texts, converted(source, look.dialect, reading.given), reading, _ignore)
+            return Columns(look.name, head.delimiter, _forms_in(texts, head.columns, pieces))
+    return None
 
 
-def _json_columns(files: Sequence[SourceFile], texts: TextRows[Any], reading: Reading) -> dict[str, ColumnForms]:
-    found = {}
-    for file, source in _opened(files, reading, ("jsonl",)):
-        with contextlib.suppress(InvalidArgument):
-            columns = ColumnForms(texts.records, texts.fields, texts.given)
-            columns.look(_json_pieces(texts, source))
-            found[file.name] = columns
-    return found
+def _forms_in(texts: TextRows[Any], columns: Sequence[str], pieces: Pieces) -> ColumnForms:
+    forms = ColumnForms(texts.records, columns, texts.given)
+    forms.look(pieces)
+    return forms
 
 
 def _ignore(note: str) -> None:
     """The load makes the same remarks when it reads the file."""
-
-
-def _opened(
-    files: Sequence[SourceFile], reading: Reading, formats: Sequence[str]
-) -> Iterator[tuple[SourceFile, Source]]:
-    for file in files:
-        try:
-            if checked_format(str(file.path), reading, _ignore) not in formats:
-                continue
-            source = open_source(str(file.path), reading.encoding)
-        except InvalidArgument:
-            continue
-        with contextlib.closing(source):
-            yield file, source
 
 
 def _json_pieces(texts: TextRows[Any], source: Source) -> Pieces:

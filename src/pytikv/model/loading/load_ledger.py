@@ -42,6 +42,12 @@ def _is_ledger(path: Path) -> bool:
     return False
 
 
+def parts_in(path: Path | None, label: Label) -> list[Part]:
+    """Return the parts in a progress file, if it belongs to the load with that label. Raises InvalidArgument."""
+    state = FileLedger(path, label, "").read() if path is not None and _is_ledger(path) else None
+    return state.parts if state is not None and state.record.label.name == label.name else []
+
+
 class LoadLedger(FileLedger):
     """Keeps the parts of a load, and in `keys` the keys of their rows. `source` is its files, or else its name.
 

@@ -72,6 +72,12 @@ class _AsFound:
         return (await self._ledger.begin(state, found))._replace(parts=state.parts)
 
 
+async def stored_state(snapshot: Reader, name: str) -> State | None:
+    """Return the job of a load without a progress file, if it is unfinished."""
+    record = await RESERVED.read_record(snapshot, name)
+    return None if record is None else State(record, await RESERVED.read_parts(snapshot, record.run))
+
+
 def refuse_order(load: Load) -> None:
     """Raise InvalidArgument if the result of a load depends on the order of its rows, which workers do not keep."""
     if load.options.keep_last:
@@ -164,12 +170,12 @@ class ParallelLoad:
     async def _restart(self) -> Restart:
         """Return when this call may discard the job in the store. Raises InvalidArgument."""
         name, snapshot = self._label.name, await self._db.snapshot(cache=False)
-        record = await RESERVED.read_record(snapshot, name)
-        if record is None:
+        state = await stored_state(snapshot, name)
+        if state is None:
             return Restart()
-        written = self._stored_rows(snapshot, State(record, await RESERVED.read_parts(snapshot, record.run)))
+        written = self._stored_rows(snapshot, state)
         reader, how = PartReader(self._files, self._load.release), f"run `pytikv jobs cancel {name}`"
-        return (await self._terms.changes(record, written, reader, self._parts, how)).restart
+        return (await self._terms.changes(state.record, written, reader, self._parts, how)).restart
 
     def _stored_rows(self, snapshot: Reader, state: State) -> EarlierRows:
         return EarlierRows(self._load, state.parts, lambda: stored_keys(snapshot, state.record.run))
