@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pytikv import BreakerPolicy, BulkheadPolicy, TikvError
+from pytikv import BreakerPolicy, BulkheadPolicy, CircuitOpen, TikvError
 
 KEYS = [b"a%02d" % number for number in range(40)]
 LIMITS = [{}, {"bulkhead": BulkheadPolicy(max_in_flight=1, max_queue=0)}, {"bulkhead": 64, "adaptive_limit": True}]
@@ -34,6 +34,20 @@ def test_batches_close_the_breaker_of_a_store_that_has_recovered(play, options, 
             assert await kv.batch_get(KEYS) == dict.fromkeys(KEYS, b"v")
         state = scene.guards(kv)["store-1"]
         assert (state.breaker, state.rejected, state.in_flight) == ("closed", refused, 0)
+
+    play(script)
+
+
+def test_calls_that_are_cancelled_together_close_the_breaker_in_their_second_round(play):
+    async def script(scene):
+        kv = await client_after_outage(scene, 3, {})
+        scene.fleet.heal()
+        # A refused call asks PD for another leader before it raises, and the probes must take longer than that.
+        scene.fleet.trouble(1).delay_seconds = 0.1
+        with pytest.raises(CircuitOpen):
+            await scene.rt.gather(*map(kv.get, KEYS))
+        assert set(await scene.rt.gather(*map(kv.get, KEYS))) == {b"v"}
+        assert scene.guards(kv)["store-1"].breaker == "closed"
 
     play(script)
 

@@ -16,6 +16,8 @@ Rules:
 * Every allowed call has a *ticket*. Results with an old ticket are ignored, so a response to a call from before the
   opening changes nothing. A probe that is never reported expires after `_PROBE_LOST_S`, and a cancelled probe reports
   `on_unknown`.
+* A refusal may itself cancel the probes, as in a `TaskGroup`. So after a probe without a result, other calls wait for
+  the next probes, for `slow_s`. That happens once in `open_cap_s`, so most calls to a silent store still fail at once.
 * The clock may jump. A jump forward empties the window or ends a wait, a jump back of more than a window empties the
   window, and no wait takes longer than planned.
 
@@ -73,6 +75,8 @@ class Breaker:
         self._probes: dict[int, float] = {}
         self._probes_good = 0
         self._next_probe = _FIRST_PROBE
+        self._has_wasted_probe = False
+        self._patient_since = float("-inf")
 
     def admit(self, now: float) -> int:
         """Return a ticket for a call, or `REFUSED`."""
@@ -83,13 +87,21 @@ class Breaker:
                 return REFUSED
             self._set_state("half_open")
             self._probes_good = 0
+            self._has_wasted_probe = False
+            self._patient_since = float("-inf")
         for ticket in [one for one, began in self._probes.items() if not 0 <= now - began < _PROBE_LOST_S]:
             del self._probes[ticket]
         if self.is_refusing(now):
             return REFUSED
         ticket, self._next_probe = self._next_probe, self._next_probe + 1
         self._probes[ticket] = now
+        if self._has_wasted_probe and not 0 <= now - self._patient_since < self._policy.open_cap_s:
+            self._patient_since = now
         return ticket
+
+    def is_patient(self, now: float) -> bool:
+        """Return whether a call that the half-open breaker has refused should wait for the probes."""
+        return 0 <= now - self._patient_since < self._policy.slow_s
 
     def is_due(self, now: float) -> bool:
         """Return whether the wait of an open breaker is over."""
@@ -133,7 +145,8 @@ class Breaker:
 
     def on_unknown(self, ticket: int) -> None:
         """Note a call whose end says nothing about the address."""
-        self._probes.pop(ticket, None)
+        if self._probes.pop(ticket, None) is not None:
+            self._has_wasted_probe = True
 
     def restart(self) -> None:
         """Close, and forget all calls so far, including those that still run."""

@@ -158,7 +158,7 @@ class Guard:
         with self._lock:
             ticket = breaker.admit(now)
             if ticket == REFUSED:
-                if is_further_part and breaker.state == "half_open":
+                if breaker.state == "half_open" and (is_further_part or breaker.is_patient(now)):
                     return _QUEUE
                 self._rejected["open"] += 1
                 raise self._refuse_open(breaker, now)
