@@ -9,10 +9,11 @@ from decimal import Decimal
 import pytest
 
 from pytikv.errors import IncompleteWrite, InvalidArgument
-from pytikv.model import Table
+from pytikv.model import Table, apply
 from pytikv.model.bulk import load
+from pytikv.model.export import export
 from pytikv.model.files import file_sets
-from pytikv.model.loading import earlier_rows, parallel_survey
+from pytikv.model.loading import earlier_rows, export_steps, parallel_survey
 from tests.model.loading.test_continued import WAYS, options_for, small_steps, strict
 from tests.model.loading.test_workers import Stop, stop_at
 
@@ -173,12 +174,13 @@ def test_a_correction_changes_what_earlier_rows_mean(strict, tmp_path, way, is_f
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", WAYS)
-def test_a_load_starts_again_in_an_emptied_table(strict, tmp_path, way):
+def test_an_emptied_table_is_reported_and_refilled_only_without_a_progress_file(strict, tmp_path, way):
     with options_for(way, tmp_path) as options:
         source = interrupted(strict, tmp_path, options)
         parcels.select().allow_scan().delete_in_steps(strict)
-        assert "were deleted" in "".join(load(strict, parcels, source, **options).notes)
-    assert len(weights(strict)) == 30
+        report = load(strict, parcels, source, **options)
+    assert "were deleted" in "".join(report.notes)
+    assert (len(weights(strict)), report.skipped == 0) == (30 - report.skipped, options["checkpoint"] is None)
 
 
 def test_a_few_deleted_rows_stay_deleted_and_are_reported(strict, tmp_path):
@@ -211,3 +213,39 @@ def test_a_continued_load_keeps_the_survey_of_its_unchanged_folder(strict, tmp_p
         monkeypatch.delattr(file_sets, "take_look")
         assert load(strict, parcels, folder, **options).skipped
     assert weights(strict) == [1250] * 31 + [3.5]
+
+
+def table_with(*names):
+    fields = [("id", int), *((name, str, dataclasses.field(default=name)) for name in names)]
+    return Table("restarted_user", dataclasses.make_dataclass("User", fields), key="id")
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize(("way", "format"), [*zip(WAYS, ["csv", "jsonl", "csv"], strict=True), ("caller", "")])
+@pytest.mark.parametrize("dropped", [True, ["phone"]])
+@pytest.mark.parametrize("added", ["phone", "other"])
+def test_rows_are_loaded_again_if_a_dropped_column_becomes_a_field(strict, tmp_path, way, format, dropped, added):
+    source = [{"id": id, "phone": "555"} for id in range(60)]
+    if format:
+        lines = map(json.dumps, source) if format == "jsonl" else ["id,phone", *(f"{id},555" for id in range(60))]
+        source = tmp_path / f"in.{format}"
+        source.write_text("\n".join(lines))
+    with options_for(way, tmp_path) as options:
+        with pytest.raises(Stop):
+            load(strict, table_with(), source, drop_columns=dropped, on_progress=stop_at(5), **options)
+        apply(strict, [users := table_with(added)])
+        report = load(strict, users, source, drop_columns=dropped, **options)
+    assert [getattr(row, "phone", "555") for row in users.select().all(strict)] == ["555"] * 60
+    assert bool(report.skipped) == (added == "other")
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("names", [("rebate", "net", "gross"), ("gross", "net")])
+def test_an_export_starts_again_with_another_class(strict, tmp_path, monkeypatch, names):
+    monkeypatch.setattr(export_steps, "PIECE_ROWS", 50)
+    old, target = table_with("net", "gross"), tmp_path / "out.csv"
+    old.put_many(strict, [old.cls(id) for id in range(300)])
+    with pytest.raises(Stop):
+        export(strict, old, target, on_progress=stop_at(50))
+    assert "the class has changed" in "".join(export(strict, table_with(*names), target).notes)
+    assert [line.partition(",")[2] for line in target.read_text().splitlines()] == [",".join(names)] * 301

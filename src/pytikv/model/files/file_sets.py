@@ -13,7 +13,7 @@ import dataclasses
 import itertools
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -67,6 +67,18 @@ def advanced(part: Part, opened: OpenedRows, rows: int, *, is_done: bool, **coun
     if opened.bookmark is None:
         return part
     return part._replace(notes={**part.notes, "bookmark": opened.bookmark.at(rows_of(part))})
+
+
+def with_left_out(part: Part, names: Collection[str]) -> Part:
+    """Note in a part that its rows were written without some names of the source."""
+    if not names:
+        return part
+    return part._replace(notes={**part.notes, "left_out": sorted({*left_out_of(part), *names})})
+
+
+def left_out_of(part: Part) -> list[str]:
+    """Return what `with_left_out` has noted."""
+    return list(part.notes.get("left_out", ()))
 
 
 def acknowledged_rows(parts: Sequence[Part]) -> int:

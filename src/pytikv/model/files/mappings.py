@@ -60,7 +60,7 @@ class MappingReader(Generic[R]):
             if name in self._fields:
                 self._seen.add(name)
                 self._given.add(self._fields[name])
-            elif self._texts.release is not None and self._texts.release.may_drop(name):
+            elif self._texts.release is not None and self._texts.release.leave_out(name):
                 # Such names do not count as ignored, or they would hide the others.
                 if len(self._seen) < len(self._fields) + _MAX_IGNORED:
                     self._seen.add(name)

@@ -76,7 +76,7 @@ class NestedNames:
             return
         for name in names:
             # Names that may be dropped do not count, or they would hide the others.
-            is_new = (field, name) not in self._ignored and not self._release.may_drop(f"{field}.{name}")
+            is_new = (field, name) not in self._ignored and not self._release.leave_out(f"{field}.{name}")
             if is_new and len(self._ignored) <= _MAX_IGNORED:
                 self._note(field, name)
 

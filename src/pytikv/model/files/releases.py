@@ -5,11 +5,14 @@ from __future__ import annotations
 import dataclasses
 import itertools
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY, VERSION
 from pytikv.model.records.hints import aliases_of, input_names, is_model, is_pydantic_dataclass, member_hints, reachable
+
+_MAX_LEFT_OUT: Final = 1000
+"""Each object of JSON may have other names, so a load remembers only this many."""
 
 Allowed = bool | Collection[str]
 """All names, none, or some."""
@@ -59,6 +62,8 @@ class Release:
         """Whether the readers must set `given` for each row."""
         self.dropped: dict[str, None] = {}
         """The names in the source that the load has left out without being told to."""
+        self.left_out: set[str] = set()
+        """The names in the source that match no field, also those that the load may drop."""
         self.names = frozenset((VERSION, BODY, *self.renamed))
         """The members that `members` acts on."""
 
@@ -112,8 +117,10 @@ class Release:
         optional = [name for name, one in self.records.fields.items() if one.is_argument and not one.is_required]
         return [name for name in optional if name not in known and not _allows(self.reset_fields, name)]
 
-    def may_drop(self, name: str) -> bool:
-        """Tell whether the load was told that it may leave out a name of the source."""
+    def leave_out(self, name: str) -> bool:
+        """Remember a name of the source that matches no field, and tell whether the load may drop it."""
+        if name not in self.left_out and len(self.left_out) < _MAX_LEFT_OUT and not self.would_load(name):
+            self.left_out.add(name)
         return _allows(self.drop_columns, name)
 
     def note_undroppable(self) -> None:
@@ -134,9 +141,13 @@ class Release:
             hints = [one[name] for one in members if name in one]
         return bool(hints)
 
+    def would_load(self, name: str) -> bool:
+        """Tell whether the class has a place for a name of the source, in any case."""
+        return self._is_field(name) or self._is_field(name.lower()) or (self.records.has_extras and "." not in name)
+
     def note_dropped(self, name: str, note: str) -> None:
         """Report a name of the source that matches no field, unless the load was told to drop it."""
-        if not self.may_drop(name):
+        if not self.leave_out(name):
             self.dropped[name] = None
             # A strict load stops, and its error names what it would have dropped.
             if not self.strict:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import itertools
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final, NamedTuple
@@ -11,7 +12,7 @@ from typing import Final, NamedTuple
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.parts import Part, totals
-from pytikv.model.files.file_sets import PartReader, extent_of, rows_of
+from pytikv.model.files.file_sets import PartReader, extent_of, left_out_of, rows_of
 from pytikv.model.loading.kept_keys import Coverage, StepKeys, keys_of
 from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.shared_keys import unpack_keys
@@ -35,11 +36,6 @@ class Sample(NamedTuple):
     def are_some_deleted(self) -> bool:
         """Whether more rows are missing than the bad ones explain."""
         return self.missing > self.bad or self._share_deleted > 0.5
-
-    @property
-    def are_most_deleted(self) -> bool:
-        """Whether the table has lost most of the written rows."""
-        return self.are_some_deleted and 2 * self.missing > self.size
 
     @property
     def _share_deleted(self) -> float:
@@ -105,6 +101,11 @@ class EarlierRows:
                     sources[number] = part._replace(notes={**part.notes, "bookmark": opened.bookmark.at(end)})
             return True
         return False
+
+    def incomplete(self) -> dict[int, str]:
+        """Return the parts whose rows lack a value for which the class has a field now, each with such a name."""
+        would_load = functools.cache(self.load.release.would_load)
+        return {part.number: name for part in self.parts for name in left_out_of(part) if would_load(name)}
 
     async def redetected(self, reader: PartReader, new: Sequence[Part]) -> dict[int, set[str]]:
         """Return `PartReader.redetected` by the numbers of the parts that have written rows and are affected."""

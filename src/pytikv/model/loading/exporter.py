@@ -23,6 +23,7 @@ from pytikv.model.loading.export_folder import ExportLedger, Identity, PartFiles
 from pytikv.model.loading.export_formats import TextFiles
 from pytikv.model.loading.export_report import ExportReport, OnExport, with_notes
 from pytikv.model.loading.export_steps import ExportSteps, FileForm, rest_of
+from pytikv.model.loading.load_ledger import digest
 from pytikv.model.loading.pace import Pace
 from pytikv.model.regions import TablePart, table_parts
 from pytikv.model.storage.job_ledgers import scope_of
@@ -108,6 +109,7 @@ class FileExport:
         store = f"{db.cluster_id}/{db.config.keyspace or ''}"
         identity = Identity(store, self._files.identity, self._table.name, self._table.schema.fingerprint)
         ledger = ExportLedger(db, self._folder, identity, fence, ts, self._refuse_surplus)
+        ledger.options = {"the class": _class_digest(self._table)}
         job = self._job(db, ledger, ts, concurrency, executor)
         try:
             await job.run()
@@ -199,6 +201,11 @@ class FileExport:
     def _join(self, written: Sequence[tuple[PartFiles, int]], target: Path) -> None:
         with exported_file(target) as out:
             self._files.join([piece for files, rows in written for piece in files.pieces(rows)], out)
+
+
+def _class_digest(table: Table[Any]) -> str:
+    """Return a text that changes with the fields of a table's class, their types and their order."""
+    return digest((list(table.rows.records.fields), table.rows.catalog.comparisons.digest))[:12]
 
 
 def _is_moved(file: Path, target: Path) -> bool:

@@ -11,7 +11,15 @@ from typing import Final
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.ledgers import FileLedger, State, terms_of
 from pytikv.jobs.parts import Label, Part, Record, totals
-from pytikv.model.files.file_sets import FileSet, PartReader, acknowledged_rows, extent_of, rows_of
+from pytikv.model.files.file_sets import (
+    FileSet,
+    PartReader,
+    acknowledged_rows,
+    extent_of,
+    left_out_of,
+    rows_of,
+    with_left_out,
+)
 from pytikv.model.loading.earlier_rows import EarlierRows
 from pytikv.model.loading.kept_keys import KeyFile, StepKeys
 from pytikv.model.loading.load_options import Load
@@ -99,6 +107,7 @@ class LoadLedger(FileLedger):
 
     def note(self, part: Part) -> None:
         """See `Ledger.note`."""
+        part = with_left_out(part, self._load.release.left_out)
         self._written.parts[part.number] = part
         self._appended += 1
         if self._appended > len(self._written.parts) + MAX_STALE_LINES:
@@ -122,9 +131,10 @@ class LoadLedger(FileLedger):
         self.earlier = state.record
         written = EarlierRows(self._load, state.parts, self._steps)
         restart, reread = await self._terms.changes(state.record, written, self._reader, new, "that file")
-        if reason := self._reason_to_restart(state.record, restart) or await self._deletion(written):
+        if reason := self._reason_to_restart(state.record, restart):
             self._note(restart_note(reason))
             return self._after(0, new)
+        await self._note_deletion(written)
         if reread or not by_number or _stamps(state.parts) == _stamps(new):
             return self._of_unchanged_files(state.parts, new, reread)
         return self._of_changed_file(state.parts, new)
@@ -133,20 +143,21 @@ class LoadLedger(FileLedger):
         for step in self.keys.read():
             yield step
 
-    async def _deletion(self, written: EarlierRows) -> str:
-        """Return a reason to start again if most rows are gone. The application may have deleted a few on purpose."""
+    async def _note_deletion(self, written: EarlierRows) -> None:
+        """Report deleted rows. They are not loaded again, because the application may have handled them."""
         sample = await written.sample()
-        if sample.are_most_deleted:
-            return "its rows were deleted"
         if sample.are_some_deleted:
-            self._note(f"some rows of the earlier run were deleted since: to get them back, load without {self._path}")
-        return ""
+            self._note(
+                f"rows of the earlier run were deleted since ({sample.missing:,} in a sample of {sample.size:,}), and "
+                f"are skipped: to get them back, load the source again without {self._path}"
+            )
 
     def _of_changed_file(self, old: list[Part], new: list[Part]) -> list[Part]:
         rows = acknowledged_rows(old)
         if rows:
             self._note(changed_input_note(rows, self._path))
-        parts, bad = self._after(rows, new), totals(old)["bad"]
+        left_out, bad = {name for part in old for name in left_out_of(part)}, totals(old)["bad"]
+        parts = [with_left_out(part, left_out) for part in self._after(rows, new)]
         return [part._replace(counts={**part.counts, "bad": bad}) for part in parts[:1]] + parts[1:]
 
     def _of_unchanged_files(self, old: list[Part], new: list[Part], reread: Mapping[int, str]) -> list[Part]:

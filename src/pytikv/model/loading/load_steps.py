@@ -21,7 +21,7 @@ from pytikv.jobs.fence import FenceLease
 from pytikv.jobs.parts import Part
 from pytikv.jobs.slots import Slot
 from pytikv.jobs.turns import Turn
-from pytikv.model.files.file_sets import FileSet, PartReader, advanced, rows_of
+from pytikv.model.files.file_sets import FileSet, PartReader, advanced, rows_of, with_left_out
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.kept_keys import StepKeys, keys_of, store_keys
 from pytikv.model.loading.load_options import Load, LoadOptions
@@ -157,6 +157,7 @@ class LoadSteps:
         more_bytes = max(read - part.counts.get("bytes", 0), 0)
         count = report.acknowledged - report.skipped
         part = advanced(part, rows.opened, count, is_done=is_done, bad=progress.bad, bytes=more_bytes)
+        part = with_left_out(part, load.release.left_out)
         step = Step(progress.step_keys(), report, load.ending.advice, load.losses.kept_times)
         # The caller must learn of the written rows even if their position cannot be stored.
         turn.advance(part, count, step)

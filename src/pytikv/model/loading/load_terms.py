@@ -72,14 +72,15 @@ class LoadTerms(NamedTuple):
             f"and files, or delete those rows and {how}"
         )
         careful = Restart(advice, fixed_options=self.key_options)
+        reread = {number: _new_field(rows.parts[number], name) for number, name in rows.incomplete().items()}
         if reader is None:
-            return Changes(careful)
+            return Changes(careful, reread)
         before = self.options if record.options is None else record.options
         if any(before.get(name) != self.options.get(name) for name in self.key_options):
             return Changes(Restart() if await rows.keep_keys(reader, rows.parts, new) else careful)
 
         found = await rows.redetected(reader, new)
-        reread = {number: _redetection(rows.parts[number], options) for number, options in found.items()}
+        reread |= {number: _redetection(rows.parts[number], options) for number, options in found.items()}
         doubtful = [rows.parts[number] for number, options in found.items() if options & self.key_options]
         if doubtful and not await rows.keep_keys(reader, doubtful, new):
             raise InvalidArgument(f"an earlier load is unfinished, and {reread[doubtful[0].number]}: {advice}")
@@ -90,6 +91,10 @@ class LoadTerms(NamedTuple):
         if earlier is None or (earlier.life and self.fence.life and earlier.life.store != self.fence.life.store):
             return self.ts
         return int(earlier.notes.get("began_ts", 0))
+
+
+def _new_field(part: Part, name: str) -> str:
+    return f"the class has gained {name!r} since the earlier run read {part.name}"
 
 
 def _redetection(part: Part, options: set[str]) -> str:

@@ -168,14 +168,19 @@ class ParallelLoad:
         return ledger
 
     async def _restart(self) -> Restart:
-        """Return when this call may discard the job in the store. Raises InvalidArgument."""
+        """Discard a stored job whose rows are outdated, and return the rule for others. Raises InvalidArgument."""
         name, snapshot = self._label.name, await self._db.snapshot(cache=False)
         state = await stored_state(snapshot, name)
         if state is None:
             return Restart()
         written = self._stored_rows(snapshot, state)
         reader, how = PartReader(self._files, self._load.release), f"run `pytikv jobs cancel {name}`"
-        return (await self._terms.changes(state.record, written, reader, self._parts, how)).restart
+        restart, reread = await self._terms.changes(state.record, written, reader, self._parts, how)
+        if reread:
+            self._load.note(restart_note(reread[min(reread)]))
+            self._terms = self._terms._replace(ts=self._terms.began_ts(state.record))
+            await self._forget()
+        return restart
 
     def _stored_rows(self, snapshot: Reader, state: State) -> EarlierRows:
         return EarlierRows(self._load, state.parts, lambda: stored_keys(snapshot, state.record.run))
