@@ -82,6 +82,22 @@ def elsewhere(function, *args):
 # --- builds -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("is_corrected", [False, True])
+def test_a_build_starts_again_if_its_condition_was_corrected(filled, is_corrected):
+    def wrong(order):
+        return order.id % 2 == 0
+
+    def right(order):
+        return order.id % 3 == 0
+
+    first, second = (orders(index=[Index("customer", where=one)]) for one in (wrong if is_corrected else right, right))
+    interrupted(functools.partial(first.build_index, filled, "customer"), 30)
+    assert second.build_index(filled, "customer").rows == (ROWS if is_corrected else ROWS - 30)
+    report = second.check(filled)
+    assert (report.found, report.entries) == (0, ROWS // 3)
+
+
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("strict", "reads"), [(True, ROWS - 110), (False, ROWS)])
 def test_a_continued_build_reads_its_earlier_rows_only_if_version_0_1_may_write(filled, strict, reads):

@@ -138,6 +138,9 @@ class Build(TableJob):
             await self._transitions.finish({self._name: self._began}, check=job.ledger.fence.check)
 
         ledger = await stored_ledger(self._db, self._schema.place, self._label, self._began)
+        # The entries of an earlier call do not fit a corrected condition or property.
+        code = self._catalog.comparisons.declared.code.get(f"index {self._name}", "")
+        ledger.options = {"the code of the index": code}
         self._fence = ledger.fence
         # Versions up to 0.3.0 keep their position in the catalog.
         after = (await self._db.run(self._catalog.read)).work.get(f"build {self._name}")
