@@ -373,3 +373,30 @@ def test_the_advice_of_truncate_empties_tables_that_refer_to_each_other(db):
         members.truncate(db)
     teams.update_where(db, {"parent": None}, parent=1)
     assert [table.truncate(db).rows for table in (members, teams)] == [1, 1]
+
+
+@dataclasses.dataclass
+class Page:
+    id: int
+    editor: int | None
+    owner: int
+    title: str
+
+
+@both_kinds
+def test_a_cascade_deletes_a_long_entry_that_it_has_just_written(db, pessimistic):
+    prefix = b"long entries/"
+
+    def declare(*unbuilt):
+        users = Table("user", Row, key="id", prefix=prefix)
+        refs = {"editor": Ref(users, "set_null"), "owner": Ref(users, "cascade")}
+        index = [("editor", "title"), "owner", *unbuilt]
+        return users, Table("page", Page, key="id", index=index, refs=refs, prefix=prefix)
+
+    users, pages = declare()
+    users.put(db, Row(1))
+    pages.put(db, Page(1, editor=1, owner=1, title="x" * 7000))
+    # Only while an index is not built does a write ask whether a long entry exists.
+    users, pages = declare(("owner", "editor"))
+    db.run(users.delete, 1, pessimistic=pessimistic)
+    assert pages.check(db).problems == []

@@ -22,6 +22,7 @@ class OldEntries:
 
     def __init__(self, write: Write[Any], pending: Pending, borrowed: Borrowed | None = None) -> None:
         self._txn, self._read = pending.txn, pending.read
+        self._pending = pending
         self._rows, self._stored = write.encoder, write.encoder.stored
         self._duty, self._layout, self._owner = write.duty, write.duty.layout, write.owner
         self._can_drift = write.encoder.can_drift
@@ -64,6 +65,8 @@ class OldEntries:
         """
         if not (long := {one.key for held in entries.values() for one in held if len(one.key) > SURELY_STORABLE}):
             return
+        # A cascade may have written an entry earlier in this call, which the transaction does not show yet.
+        long = {key for key in long if self._pending.writes.get(key) is None}
         keys = [key for key in long if len(key) <= MAX_KEY]
         for reader in (self._txn, snapshot_at(backend_of(self._txn), None)) if keys else ():
             long -= (await reader.batch_get(keys)).keys()
