@@ -83,6 +83,7 @@ def test_an_attribute_that_hides_a_nested_value_is_refused(db, posts, hidden, ad
         lambda c: {"text": f"deleted_{c.text}"},
         lambda c: {"text": f"{c.text}_old"},
         lambda c: {"text": f"1{c.text}2"},
+        lambda c: {"text": f"旧{c.text}号"},
         lambda c: {"text": str(c.id)},
         lambda c: {"text": "post-" + format(c.id)},
         lambda c: {"text": f"{c.id:>9}"},

@@ -2,7 +2,7 @@
 
 Programs also format columns for labels and logs, so that gives a plain text. Users' texts may contain "c.email" too.
 So it counts only as a whole word, and only if this process has formatted that column of the updated table.
-Only letters continue a word, because programs join texts with underscores and digits, as in `f"deleted_{c.email}"`.
+Only Latin letters continue a word: programs join texts as in `f"deleted_{c.email}"`, and some scripts have no spaces.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from typing import Any, Final
 
 from pytikv.model.records.values import Subject
 
-_AFTER_C: Final = re.compile(r"(?<![^\W\d_])c\.(?=(\w+))")
+_LATIN_LETTER: Final = "[A-Za-z\u00c0-\u024f]"
+_AFTER_C: Final = re.compile(rf"(?<!{_LATIN_LETTER})c\.(?=(\w+))")
 _CONTAINERS: Final = (dict, list, tuple, set, frozenset)
 
 _formatted: Final[dict[str, set[str]]] = {}
@@ -37,7 +38,7 @@ def has_formatted_column(table: str, value: object) -> bool:
 
 
 def _starts_with_word(text: str, word: str) -> bool:
-    return text.startswith(word) and not text[len(word) : len(word) + 1].isalpha()
+    return text.startswith(word) and not re.match(_LATIN_LETTER, text[len(word) :])
 
 
 def _texts_in(value: object) -> Iterator[str]:
