@@ -81,6 +81,11 @@ class Work:
         await think()
         await txn.put(b"stay/%c/%d" % (day, number), b"%d" % taken)
 
+    async def invoice(self, txn, topic, number, think):
+        last = int(await txn.get(b"number") or 0)
+        await think()
+        await txn.batch_put({b"number": b"%d" % (last + 1), b"invoice/%d" % last: b""})
+
     async def shard(self, txn, topic, number, think):
         await self.add(txn, 100 + self._shards.randrange(8), number, think)
 

@@ -65,6 +65,10 @@ def test_retries_that_no_longer_write_run_side_by_side(kind, pessimistic, client
     assert max(result.seconds for result in results) < (1.1 if clients == 1 else 3.0)
 
 
+def test_a_crowd_that_takes_the_next_number_is_not_dismissed():
+    assert max(result.attempts for result in play([Request("invoice", 0, 0.06)] * 12)) == 2
+
+
 def test_a_deadline_with_room_for_two_attempts_is_not_spent_in_a_queue():
     assert failures(play([Request("create", 0, 0.3, deadline_s=0.75)] * 6)) == 0
 

@@ -85,6 +85,11 @@ class Needs(NamedTuple):
         """Tell whether the transaction may write into a range that overlaps one of its own."""
         return self.written is None or bool(turn.keys_in(self.written))
 
+    def meets(self, other: Needs) -> bool:
+        """Tell whether two transactions need the same row, or overlapping ranges, alone."""
+        ranges = [turn for turn in other.alone if turn.end is not None]
+        return not set(self.alone).isdisjoint(other.alone) or any(map(Needs(self.alone).covers, ranges))
+
     def covers(self, turn: Turn) -> bool:
         """Tell whether these turns keep others away from a row or from a part of a range."""
         own = self.alone + self.shared

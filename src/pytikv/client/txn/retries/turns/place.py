@@ -59,6 +59,8 @@ class Place:
         self._queues, self._rivals = turns.queues, turns.rivals
         self._ticket: Ticket | None = None
         self._needs = Needs()
+        self._footprint = Needs()
+        """That of the attempt after which the call has queued."""
         self._rank = 0
         self._failures: list[Turn] = []
         """The turns at which attempts have failed or stopped, the latest first."""
@@ -84,6 +86,7 @@ class Place:
             self._drop_fence()
         if self._ticket is not None:
             self._unused = self._needs.alone
+            self._ticket.footprint = Needs()
             life.on_operation = self._note_progress
 
     def _note_progress(self) -> None:
@@ -109,6 +112,8 @@ class Place:
 
     def _note_changes(self, footprint: Needs) -> None:
         changes = Needs(footprint.alone)
+        if self._ticket is not None:
+            self._ticket.footprint = changes.bounded()
         self._unused = [turn for turn in self._unused if not changes.covers(turn)]
 
     def stop_at(self, turn: Turn, start_ts: int) -> WriteConflict:
@@ -148,7 +153,11 @@ class Place:
                 self._plan_locks(self._ticket, cause, writes, attempt_s)
             return self._retry_in_turn(self._ticket)
         # A call that writes other rows in each attempt, such as a random shard, would only block its turns.
-        if is_changed and 0 < len(self._unused) == len(self._needs.alone):
+        if (
+            is_changed
+            and not self._footprint.meets(footprint.bounded())
+            and 0 < len(self._unused) == len(self._needs.alone)
+        ):
             self._quick_retries = 0
         if not self._quick_retries:
             self.give_up_turn()
@@ -187,7 +196,7 @@ class Place:
         # A holder that has failed at a further turn has waited its time already.
         self._rank = 0 if self._ticket is None else self._ticket.rank
         self.end()
-        bounded = footprint.bounded()
+        self._footprint = bounded = footprint.bounded()
         contested = self._queues.contested(bounded).union(self._rivals.among(bounded.alone, self._backend.rt.now()))
         self._needs = needs_after(self._failures, footprint, contested)
 
@@ -222,6 +231,7 @@ class Place:
     def _join(self, attempt_s: float) -> Ticket | None:
         self._ticket = ticket = Ticket(self._needs, attempt_s)
         ticket.rank, ticket.unused_limit = self._rank, self._unused_limit
+        ticket.footprint = self._footprint
         if not self._queues.join(ticket, self._backend.rt.now()):
             self._ticket = None
         return self._ticket

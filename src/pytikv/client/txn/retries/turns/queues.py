@@ -86,7 +86,7 @@ class Queues:
         """
         with self._mutex:
             count, seconds = 0, 0.0
-            if unused and ticket in self.tickets:
+            if unused and ticket in self.tickets and not self._has_conflict_with_next(ticket):
                 count, seconds = ticket.unused[0] + 1, ticket.unused[1] + now - ticket.began
                 self._dismiss(Needs(alone=tuple(unused)), count, seconds, now)
 
@@ -160,6 +160,10 @@ class Queues:
         if ticket.is_running or ticket not in self.tickets:
             return []
         return self._running.tickets_excluding(ticket.needs)
+
+    def _has_conflict_with_next(self, holder: Ticket) -> bool:
+        """Calls that take the next number have met at the first one, but go on conflicting at their counter."""
+        return any(holder.footprint.meets(one.footprint) for one in self._next.tickets_excluding(holder.needs))
 
     def _dismiss(self, unused: Needs, count: int, seconds: float, now: float) -> None:
         """Let the waiters go without a turn. Like the last `count` holders, they may no longer write there."""

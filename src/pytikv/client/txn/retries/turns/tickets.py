@@ -40,6 +40,8 @@ class Ticket:
     """How many turns directly before this one were unused, and how many seconds they took."""
     locks: StoreLocks | None = None
     """The locks at the stores that the call has taken, or that the call before has passed on with the turn."""
+    footprint = Needs()
+    """Where the call's last attempt has changed something, also outside its turns."""
     is_committing = False
     """Whether the ticket stands for a running commit that has got a free turn (`commits`)."""
 
