@@ -69,6 +69,11 @@ def test_a_crowd_that_takes_the_next_number_is_not_dismissed():
     assert max(result.attempts for result in play([Request("invoice", 0, 0.06)] * 12)) == 2
 
 
+@pytest.mark.long
+def test_a_stream_that_takes_the_next_number_queues_at_its_counter():
+    assert failures(play([Request("invoice", at * 0.03, 0.05, attempts=4) for at in range(40)])) == 0
+
+
 def test_a_deadline_with_room_for_two_attempts_is_not_spent_in_a_queue():
     assert failures(play([Request("create", 0, 0.3, deadline_s=0.75)] * 6)) == 0
 

@@ -196,8 +196,12 @@ class Place:
         # A holder that has failed at a further turn has waited its time already.
         self._rank = 0 if self._ticket is None else self._ticket.rank
         self.end()
+        earlier = self._footprint
         self._footprint = bounded = footprint.bounded()
         contested = self._queues.contested(bounded).union(self._rivals.among(bounded.alone, self._backend.rt.now()))
+        # If the key of the conflict moves, like the next number, the cause is among the rows that both attempts wrote.
+        if not earlier.covers(self._failures[0]):
+            contested |= set(earlier.alone).intersection(bounded.alone)
         self._needs = needs_after(self._failures, footprint, contested)
 
     # --- between attempts ---------------------------------------------------------------------------------------------
