@@ -74,7 +74,7 @@ def test_checkouts_depend_on_their_own_customers_and_not_on_a_short_busy_index(d
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("form", ["many rows", "many ranges", "subquery"])
+@pytest.mark.parametrize("form", ["many rows", "many ranges", "subquery", "window"])
 def test_checkouts_of_large_customers_do_not_depend_on_a_short_busy_index(db, orders, form):
     customers = Table("customer", Customer, key="id", index=["city"], prefix=orders.schema.prefix)
     customers.put_many(db, [Customer(id, id) for id in range(3)])
@@ -82,7 +82,8 @@ def test_checkouts_of_large_customers_do_not_depend_on_a_short_busy_index(db, or
     checkouts = [db.begin(isolation="serializable") for _ in range(3)]
     for id, txn in enumerate(checkouts):
         own = {"many rows": [id], "many ranges": range(id, 120, 3), "subquery": customers.select(city=id).values("id")}
-        assert orders.select(orders.c.customer.in_(own[form]), status="pending").count(txn) == 0
+        condition = orders.c.customer.between(id, id) if form == "window" else orders.c.customer.in_(own[form])
+        assert orders.select(condition, status="pending").count(txn) == 0
         orders.insert(txn, Order(1000 + id, id, "pending"))
     for txn in checkouts:
         txn.commit()

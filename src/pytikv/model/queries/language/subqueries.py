@@ -116,18 +116,19 @@ class RowIn(Condition):
     fields: tuple[Subject, ...]
     rows: frozenset[Row]
     origin: InQuery
-    _by_first: dict[tuple[int, ...], dict[object, set[Row]]] = dataclasses.field(default_factory=dict[Any, Any])
+    _indexes: dict[object, dict[Row, set[Row]]] = dataclasses.field(default_factory=dict[Any, Any])
 
     def combinations(self, columns: tuple[int, ...], lists: Sequence[Sequence[object]]) -> list[Row]:
         """Return the distinct values that the rows have in two or more columns, if each is in its column's list."""
-        # A query for the children of each row asks this again and again, each time for one first value.
-        if columns not in self._by_first:
-            by_first: dict[object, set[Row]] = {}
+        # A query for the children of each row asks this again and again, with single values in the same columns.
+        fixed = tuple([at for at, values in enumerate(lists) if len(values) == 1])
+        if (columns, fixed) not in self._indexes:
+            index: dict[Row, set[Row]] = {}
             for row in map(operator.itemgetter(*columns), self.rows):
-                by_first.setdefault(row[0], set()).add(row)
-            self._by_first[columns] = by_first
+                index.setdefault(tuple([row[at] for at in fixed]), set()).add(row)
+            self._indexes[columns, fixed] = index
+        rows = self._indexes[columns, fixed].get(tuple([lists[at][0] for at in fixed]), set())
         allowed = [set(values) for values in lists]
-        rows = [row for first in allowed[0] for row in self._by_first[columns].get(first, ())]
         return [row for row in rows if all(map(operator.contains, allowed, row))]
 
     def matches(self, read: Read) -> bool:

@@ -16,10 +16,12 @@ import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.model.queries.language.leaves import OneOf
+from pytikv.model.queries.language.conditions import AllOf
+from pytikv.model.queries.language.leaves import Between, OneOf
 from pytikv.model.queries.language.subqueries import Use, innermost_first
 from pytikv.model.queries.planning.access_paths import Shape
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, UnionOf
+from pytikv.model.queries.planning.searches import Search
 from pytikv.model.rows.by_key import Rows
 
 HEAD_START_BYTES: Final = 16_384
@@ -155,7 +157,7 @@ def _name_of(option: Node) -> object:
 
 
 def _searched_values(option: Node) -> list[object]:
-    """Return the values that an option searches by equality. Of a list of values, one stands for all."""
+    """Return the values that an option searches. Of a list or a closed range, one stands for all."""
     match option:
         case CheapestOf(nodes) | UnionOf(nodes):
             return [value for node in nodes for value in _searched_values(node)]
@@ -164,4 +166,12 @@ def _searched_values(option: Node) -> list[object]:
             lists = [one.values for query in queries for one in query.conditions if isinstance(one, OneOf)]
             return [next(iter(values)) for values in lists if values]
         case Plan():
-            return [value for field in option.searched for value in option.searches[field].values[:1]]
+            return [value for field in option.searched for value in _values_of(option.searches[field])]
+
+
+def _values_of(search: Search) -> Sequence[object]:
+    parts = search.within.parts if isinstance(search.within, AllOf) else [search.within]
+    lows = [one.low for one in parts if isinstance(one, Between) and one.low is not None]
+    highs = [one.high for one in parts if isinstance(one, Between) and one.high is not None]
+    # Ranges with an open end, such as "after now", overlap however their bounds differ.
+    return lows if lows and highs else search.values[:1]
