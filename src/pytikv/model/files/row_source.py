@@ -236,7 +236,7 @@ def _plain_csv(source: Source, given: Given, bookmark: Bookmark, note: Note) -> 
     if "dialect" not in bookmark.facts:
         bookmark.facts["dialect"] = list(dialect_of(source, given, note) or ())
     held = bookmark.facts["dialect"]
-    return converted(source, Dialect(*held) if held else None, given)
+    return converted(source, Dialect._make(held) if held else None, given)
 
 
 def _csv_rows(

@@ -68,7 +68,7 @@ class LoadLedger(FileLedger):
         self._top = str(source.top) if isinstance(source, FileSet) else None
         name = source.name if isinstance(source, FileSet) else source
         super().__init__(path, load_label(place, self._top or name), f"{name} into table {place.name!r}", terms.fence)
-        self.options = terms.options
+        self.options: Mapping[str, str] | None = terms.options
         self.earlier: Record | None = None
         """The record of the earlier run that `find` has found, even if this one starts again."""
         self._terms = terms

@@ -199,9 +199,10 @@ def writing(
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
     options: TransactionOptions = {"causal": True}
     may_extend = table.expires is not None and operation.startswith(("put", "update", "upsert"))
-    if not is_query and not may_extend:
+    may_skip_keys = operation in ("update_many", "delete_many")
+    if not (is_query or may_extend or may_skip_keys):
         # A write by key locks all that it relies on, so a check of its reads would only cost time. But no lock keeps a
-        # row from expiring.
+        # row from expiring, and a missing row that is skipped gets no lock.
         options["isolation"] = "SI"
 
     def run(work: Work[T]) -> Coroutine[Any, Any, T]:
