@@ -1,5 +1,7 @@
 """The order and the limit of groups, and values that are not set."""
 
+import math
+
 import msgspec
 import pytest
 
@@ -59,3 +61,10 @@ def test_an_unset_field_has_no_value(db, sales):
     totals = {"n": Count("price"), "low": Min("price"), "high": Max("price"), "twice": Sum(sales.c.price * 2)}
     assert sales.select().aggregate(db, **totals) == {"n": 4, "low": 4, "high": 5, "twice": 36}
     assert sales.select(day=4).aggregate(db, **totals) == {"n": 0, "low": None, "high": None, "twice": None}
+
+
+def test_count_by_counts_all_rows_with_nan_together(db, new_prefix):
+    reading = msgspec.defstruct("Reading", [("id", int), ("value", float)])
+    readings = Table("reading", reading, key="id", codec="msgpack", prefix=new_prefix())
+    readings.put_many(db, [reading(id, value) for id, value in enumerate([math.nan, 1.0, math.nan])])
+    assert readings.select().count_by(db, "value") == {math.nan: 2, 1.0: 1}

@@ -88,7 +88,7 @@ class Grouping(Generic[R]):
     async def count_by(self, txn: Reader, query: Query, field: str) -> dict[Any, int]:
         """Return the number of rows for each value. A row with a collection counts once for each distinct element."""
         kind, each = self._types.of(field), None
-        totals = Totals("count_by", {}, (Part(field),), keys_of=iter)
+        totals = Totals("count_by", {}, (Part(field),))
         if has_elements(kind) and not _is_fixed_tuple(self._rows.records.part(field)):
             totals, each = totals._replace(keys_of=elements_of), field
         elif kind.classes is None:
