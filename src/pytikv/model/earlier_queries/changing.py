@@ -21,6 +21,7 @@ from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
+from pytikv.jobs.fence import Fence
 from pytikv.jobs.ledgers import MemoryLedger
 from pytikv.jobs.parts import Label, Part
 from pytikv.jobs.turns import Turn
@@ -31,7 +32,8 @@ from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.writing.recheck import Judge, entries_in
 from pytikv.model.rows.by_key import NewRow, Rows
-from pytikv.model.storage.job_ledgers import fence_of
+from pytikv.model.storage.job_ledgers import scope_of
+from pytikv.model.storage.passes import read_during
 from pytikv.model.storage.walk import OnProgress, Progress, Steps
 
 R = TypeVar("R")
@@ -83,6 +85,7 @@ class BulkChange(Generic[R]):
             self._query = self._query._replace(fields=())
         self._changes = changes
         self._moved: set[bytes] = set()
+        self._fence = Fence(scope_of(rows.schema.place))
 
     async def run(self, db: AsyncTransactionClient, batch: int, on_progress: OnProgress | None) -> Progress:
         """Change all rows, in transactions of up to `batch` rows."""
@@ -95,8 +98,7 @@ class BulkChange(Generic[R]):
                 on_progress(Progress(changed, changed, tally.latest.position))
 
         work = functools.partial(self._work, Steps(db, batch, causal=True))
-        ledger = MemoryLedger(Label("", "change"), fence=await fence_of(db, self._rows.schema.place))
-        job = Job([db], ledger, work, _one_part, on_progress=report)
+        job = Job([db], MemoryLedger(Label("", "change")), work, _one_part, on_progress=report)
         await job.run()
         changed = job.tally.counts["changed"]
         if not changed and self._changes is not None:
@@ -105,8 +107,6 @@ class BulkChange(Generic[R]):
 
     async def _work(self, steps: Steps, turn: Turn) -> None:
         while not turn.is_over:
-            if turn.part.position is not None:
-                await turn.fence.check(backend_of(turn.db))
             # A step may be repeated, so nothing is remembered of it before it has committed.
             step = await steps.run(functools.partial(self._step, turn.part.position))
             self._plan = step.plan
@@ -114,10 +114,14 @@ class BulkChange(Generic[R]):
             part = turn.part.moved(step.position, is_done=step.position is None, changed=step.changed)
             turn.advance(part, step.changed)
 
+    async def _check_fence(self, txn: AsyncTransaction) -> None:
+        self._fence = await self._fence.check(backend_of(txn), txn.start_ts)
+
     async def _step(self, after: bytes | None, txn: AsyncTransaction, size: int) -> _Step:
         rows = self._rows
         pages = RowPages(txn, rows, self._plan, self._query, after=after)
-        pairs, _, position = await pages.take(size)
+        # Services call this for a few rows too, so the check must not take a round trip of its own.
+        pairs, _, position = await read_during(backend_of(txn).rt, self._check_fence(txn), pages.take(size))
         plan = pages.plan
         keys = [key for key in keys_of_rows(plan, pairs) if key not in self._moved]
         if txn.is_pessimistic:

@@ -268,7 +268,7 @@ def on_whole_table(
     if writes and isinstance(db, _CLIENTS):
         check_write(backend_of(core_of(db)), operation, table.name)
     # A sweep has a stricter guard, and its callers expect that guard's error. The others read the fence themselves.
-    if writes and operation not in ("sweep", "backfill", "delete_in_steps"):
+    if writes and operation not in ("sweep", "backfill", "delete_in_steps", "update_where", "delete_where"):
         work = functools.partial(_unless_half_restored, table, work)
     return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args)))
 

@@ -131,7 +131,7 @@ class _Batch(NamedTuple):
     position: bytes | None
 
 
-async def _read_during(rt: Runtime, check: Awaitable[object], read: Awaitable[T]) -> T:
+async def read_during(rt: Runtime, check: Awaitable[object], read: Awaitable[T]) -> T:
     """Await both at once. The error of `check` is raised first, because it explains that of `read`."""
 
     async def outcome(work: Awaitable[object]) -> object:
@@ -184,7 +184,7 @@ class Stepping(_Work):
             async with _gated(turn, own, takes_locks=True):
                 done = await self._step(turn, txn, await self._next_batch(turn, txn, size))
         else:
-            batch = await _read_during(backend_of(txn).rt, check, self._next_batch(turn, txn, size))
+            batch = await read_during(backend_of(txn).rt, check, self._next_batch(turn, txn, size))
             async with _gated(turn, own, takes_locks=False):
                 done = await self._step(turn, txn, batch)
         await lease.cover(txn)
