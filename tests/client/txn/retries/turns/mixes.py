@@ -86,6 +86,27 @@ class Work:
         await think()
         await txn.batch_put({b"number": b"%d" % (last + 1), b"invoice/%d" % last: b""})
 
+    async def bill(self, txn, topic, number, think):
+        await txn.put(b"bill/%d" % number, b"")
+        await self.invoice(txn, topic, number, think)
+
+    async def append(self, txn, topic, number, think):
+        count = len([pair async for pair in txn.scan_prefix(b"line/")])
+        await think()
+        await txn.put(b"line/%d" % count, b"")
+
+    async def add_jobs(self, txn, topic, number, think):
+        await think()
+        await txn.batch_put({b"job/%02d" % job: b"" for job in range(50)})
+
+    async def take_first(self, txn, topic, number, think, reverse=False):
+        [(key, _)] = [pair async for pair in txn.scan_prefix(b"job/", limit=1, reverse=reverse)]
+        await think()
+        await txn.delete(key)
+
+    async def take_last(self, txn, topic, number, think):
+        await self.take_first(txn, topic, number, think, reverse=True)
+
     async def shard(self, txn, topic, number, think):
         await self.add(txn, 100 + self._shards.randrange(8), number, think)
 

@@ -52,7 +52,9 @@ def test_a_last_attempt_is_not_dismissed_by_a_short_run_of_unused_turns():
 )
 def test_a_slow_call_commits_among_quick_ones_that_can_wait_for_it(think_s, client, slow_deadline_s, quick_deadline_s):
     quick = [Request("add", at / 4, client=client, deadline_s=quick_deadline_s) for at in range(40)]
-    assert failures(play([Request("add", 0.3, think_s, deadline_s=slow_deadline_s), *quick])) == 0
+    results = play([Request("add", 0.3, think_s, deadline_s=slow_deadline_s), *quick])
+    assert failures(results) == 0
+    assert results[0].attempts <= 4
 
 
 @pytest.mark.long(after=1)
@@ -72,6 +74,32 @@ def test_a_crowd_that_takes_the_next_number_is_not_dismissed():
 @pytest.mark.long
 def test_a_stream_that_takes_the_next_number_queues_at_its_counter():
     assert failures(play([Request("invoice", at * 0.03, 0.05, attempts=4) for at in range(40)])) == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("clients", [2, 4])
+@pytest.mark.parametrize("kind", ["invoice", "append"])
+def test_several_clients_take_the_next_number(kind, clients):
+    assert failures(play([Request(kind, 0, 0.05, client=at % clients, attempts=5) for at in range(40)])) == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["take_first", "take_last"])
+def test_a_newcomer_does_not_take_the_head_of_a_queue_from_a_holder(kind):
+    results = play([Request("add_jobs"), *(Request(kind, 1 + at * 0.03, 0.05) for at in range(30))])
+    assert max(result.attempts for result in results) == 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("think_s", [1.3, 2, 2.8])
+def test_a_slow_retry_does_not_lock_out_the_quick_writers_of_another_client(think_s):
+    quick = [Request("add", at / 4, client=1, deadline_s=1) for at in range(50)]
+    assert failures(play([Request("add", 0.1, think_s, attempts=20), *quick])) == 0
+
+
+@pytest.mark.long
+def test_a_row_that_only_one_call_writes_is_not_taken_for_the_counter():
+    assert failures(play([Request("bill", at * 0.03, 0.05, client=at % 4, attempts=6) for at in range(60)])) == 0
 
 
 def test_a_deadline_with_room_for_two_attempts_is_not_spent_in_a_queue():

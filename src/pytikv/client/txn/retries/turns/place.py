@@ -4,8 +4,8 @@
 2. A newcomer whose commit would make the holder of a turn fail stops before it locks anything, and joins too.
 3. A holder that ends without a change at its turn dismisses the waiters, because their conflict may be over too.
 4. A holder that fails has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
-5. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
-   then *fences* the row: it locks the row itself in the same way, until just before its commit.
+5. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. A holder
+   with short attempts then *fences* the row: it locks the row itself in the same way, until just before its commit.
 6. If none of this helps, the call retries after pauses, and holds up nobody.
 """
 
@@ -39,6 +39,8 @@ _MORE_EVIDENCE: Final = 8
 """A call that was dismissed in vain waits for so many times more unused turns the next time."""
 _LAST_UNUSED_S: Final = 3.0
 """A call with one attempt left fails if it is dismissed in vain, so it also waits through this time of unused turns."""
+_LONGEST_FENCE_S: Final = 1.0
+"""A slower attempt gets no fence, because the other writers cannot pass one when their deadlines are near."""
 
 
 class Turns:
@@ -142,15 +144,17 @@ class Place:
         # The turn of some fields does not stop those who write the whole row.
         if cause.parts is not None and not is_changed and cause in self._failures:
             cause = Turn(cause.start)
+        is_new = cause not in self._failures and not self._footprint.covers(cause)
         self._failures = list(dict.fromkeys([cause, *self._failures]))[:MAX_TURNS]
 
         if stopped_at is not None:
             if self._ticket is None:
                 self._queue_again(footprint)
             return False
-        if self._ticket is not None and self._needs.covers(cause):
+        held = self._held_turn(cause, footprint, is_new)
+        if self._ticket is not None and held is not None:
             if is_changed:
-                self._plan_locks(self._ticket, cause, writes, attempt_s)
+                self._plan_locks(self._ticket, held, writes, attempt_s)
             return self._retry_in_turn(self._ticket)
         # A call that writes other rows in each attempt, such as a random shard, would only block its turns.
         if (
@@ -170,6 +174,18 @@ class Place:
         self._queue_again(footprint)
         return False
 
+    def _held_turn(self, cause: Turn, footprint: Needs, is_new: bool) -> Turn | None:
+        """Return the call's turn that should have prevented a conflict, or None if it needs a further one."""
+        if self._needs.covers(cause):
+            return cause
+        # A store names only one key of a conflict. A new one, like the next number, points to the row of its counter.
+        if not is_new or cause.end is not None or cause not in footprint.alone:
+            return None
+        rows = [turn for turn in self._needs.alone if turn.end is None and turn in footprint.alone]
+        # A row that no other call wants cannot be that counter.
+        wanted = self._rivals.among(rows, self._backend.rt.now()) or list(filter(self._queues.has_several, rows))
+        return wanted[0] if wanted else None
+
     def _plan_locks(self, ticket: Ticket, cause: Turn, writes: TransactionWrites, attempt_s: float) -> None:
         """Let the next attempt lock out the rivals that have overtaken this one in its turn."""
         # A lock that expires during the attempt only does harm.
@@ -177,7 +193,7 @@ class Place:
             return
         self._rivals.note([cause], self._backend.rt.now())
         # A pessimistic transaction needs no fence, because it can lock the row itself.
-        if ticket.locks is not None and cause.end is None and writes.locks is None:
+        if ticket.locks is not None and cause.end is None and writes.locks is None and attempt_s < _LONGEST_FENCE_S:
             self._fenced_row = cause
             self._fence_left_s -= attempt_s
 
@@ -220,7 +236,7 @@ class Place:
         if not any(self._needs):
             return True
         if limits.is_last:
-            self._unused_limit = max(self._unused_limit, _MORE_EVIDENCE)
+            self._spare_last_attempt()
         ticket = self._ticket or self._join(limits.attempt_s)
         if ticket is None:
             await backend.rt.sleep(pause_s(backend.rt.rng.random()))
@@ -231,6 +247,13 @@ class Place:
         patience_s = min(max(PATIENCE_S, _PATIENCE_ATTEMPTS * limits.attempt_s), (limits.until - now()) / 2)
         waiting = self._wait(ticket, Wait(backend, ticket, limits, patience_s))
         return await recorded_work(backend, "txn_turn", self._as_step(waiting))
+
+    def _spare_last_attempt(self) -> None:
+        self._unused_limit = max(self._unused_limit, _MORE_EVIDENCE)
+        # Only a fence stops a rival that has never lost. Without one, the call lets the other waiters go first.
+        if self._ticket is not None and self._fenced_row is None:
+            self._rank = 0
+            self.end()
 
     def _join(self, attempt_s: float) -> Ticket | None:
         self._ticket = ticket = Ticket(self._needs, attempt_s)

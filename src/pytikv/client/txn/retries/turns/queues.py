@@ -32,6 +32,8 @@ MAX_RANGE_QUEUES: Final = 512
 ABANDONED_S: Final = 60.0
 BUSY_PATIENCE: Final = 5
 """A holder that shows progress may keep its turn so many times longer than a silent one."""
+_LONGEST_SILENCE_S: Final = 3.0
+_SPREAD: Final = 1.25
 _LARGE_CROWD: Final = 256
 _NOISE_S: Final = 0.01
 _HEAD_START: Final = 1 << 60
@@ -71,6 +73,11 @@ class Queues:
         with self._mutex:
             return set(self._contested(needs))
 
+    def has_several(self, turn: Turn) -> bool:
+        """Tell whether more than one ticket needs a turn."""
+        with self._mutex:
+            return self._lengths.table_of(turn).get(turn, 0) > 1
+
     def busy_turn(self, needs: Needs, own: Sequence[Ticket]) -> Turn | None:
         """Return a turn at which a commit conflicts with a running ticket, or None."""
         with self._mutex:
@@ -104,7 +111,8 @@ class Queues:
         """End the turns in a waiter's way whose holders have shown no progress for `patience_s`, or never end."""
         with self._mutex:
             for holder in self._holders_before(ticket):
-                if now - holder.active_at >= patience_s or now - holder.began >= BUSY_PATIENCE * patience_s:
+                is_silent = now - holder.active_at >= patience_s and not _is_on_time(holder, now)
+                if is_silent or now - holder.began >= BUSY_PATIENCE * patience_s:
                     self._remove(holder, now)
 
     def dismiss_if_slow(self, ticket: Ticket, now: float, slow_s: float) -> None:
@@ -259,6 +267,11 @@ class Queues:
                 heapq.heappush(heads, (line[0].rank, number, line))
 
 
+def _is_on_time(holder: Ticket, now: float) -> bool:
+    """Tell whether a holder should end soon, by the length of its last attempt."""
+    return holder.attempt_s < _LONGEST_SILENCE_S and now - holder.began < _SPREAD * holder.attempt_s
+
+
 def _would_conflict(turn: Turn, needs: Needs, holder: Ticket) -> bool:
     """Tell whether a commit and a holder that meet at a turn cannot both succeed."""
     if turn.end is None:
@@ -267,4 +280,7 @@ def _would_conflict(turn: Turn, needs: Needs, holder: Ticket) -> bool:
         return holder.needs.writes_into(turn)
     if turn not in needs.alone:
         return False
+    # The head of a queue has moved since the holder's last attempt, but its range keeps one border.
+    if any(held.end is not None and (held.start == turn.start or held.end == turn.end) for held in holder.needs.alone):
+        return True
     return any(held.end is not None and needs.writes_into(held) for held, _ in holder.needs.each())
