@@ -141,8 +141,12 @@ public final class Main {
   }
 
   private static void report(String name, Exception failure) {
-    String detail = failure == null ? "" : failure + (failure.getCause() == null ? "" : ", by " + failure.getCause());
+    String detail = failure == null ? "" : failure + (failure.getCause() == null ? "" : ", by " + rootCause(failure));
     System.out.printf("{\"check\": \"%s\", \"ok\": %s, \"detail\": \"%s\"}%n", name, failure == null, escaped(detail));
+  }
+
+  static Throwable rootCause(Throwable failure) {
+    return failure.getCause() == null ? failure : rootCause(failure.getCause());
   }
 
   private static String escaped(String text) {

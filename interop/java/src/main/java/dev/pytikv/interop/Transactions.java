@@ -10,6 +10,7 @@ import java.util.stream.Collectors;
 import org.tikv.common.BytePairWrapper;
 import org.tikv.common.ByteWrapper;
 import org.tikv.common.TiSession;
+import org.tikv.common.exception.RegionException;
 import org.tikv.common.util.ConcreteBackOffer;
 import org.tikv.kvproto.Kvrpcpb.KvPair;
 import org.tikv.shade.com.google.protobuf.ByteString;
@@ -66,6 +67,22 @@ final class Transactions {
 
   private long now() {
     return session.getTimestamp().getVersion();
+  }
+
+  /**
+   * After a split, a scan of client-java 3.3.5 looks its region up again but keeps its connection. If another store
+   * leads that region, each retry reaches the wrong store. Only a new scan connects to the right one.
+   */
+  private List<KvPair> scan(ByteString start, ByteString end, long ts) {
+    try {
+      return client.scan(start, end, ts);
+    } catch (RuntimeException failure) {
+      Throwable cause = Main.rootCause(failure);
+      if (cause instanceof RegionException && ((RegionException) cause).getRegionErr().hasStoreNotMatch()) {
+        return client.scan(start, end, ts);
+      }
+      throw failure;
+    }
   }
 
   /** How far a transaction goes before its client dies. */
@@ -129,7 +146,7 @@ final class Transactions {
   private void readOurs() throws Exception {
     Map<ByteString, ByteString> wanted = numbered("pytikv", "value", SHARED);
     expect(wanted);
-    List<KvPair> scanned = client.scan(key("pytikv_"), key("pytikv_~"), now());
+    List<KvPair> scanned = scan(key("pytikv_"), key("pytikv_~"), now());
     Main.same("scan", new ArrayList<>(Main.asMap(scanned).entrySet()), new ArrayList<>(wanted.entrySet()));
   }
 
@@ -175,7 +192,7 @@ final class Transactions {
     expect(pairs);
     Map<ByteString, ByteString> removed = numbered("batch", "", BATCH / 2);
     write(allTo(removed, ""));
-    Main.same("keys left", client.scan(key("batch_"), key("batch_~"), now()).size(), BATCH - BATCH / 2);
+    Main.same("keys left", scan(key("batch_"), key("batch_~"), now()).size(), BATCH - BATCH / 2);
   }
 
   private void scans() throws Exception {
@@ -184,7 +201,7 @@ final class Transactions {
       pairs.put(key("scan_%02d", i), text("s%d", i));
     }
     write(pairs);
-    List<ByteString> got = client.scan(key("scan_05"), key("scan_10"), now()).stream()
+    List<ByteString> got = scan(key("scan_05"), key("scan_10"), now()).stream()
         .map(KvPair::getKey)
         .collect(Collectors.toList());
     Main.same("scan", got, new ArrayList<>(pairs.keySet()).subList(5, 10));
@@ -214,7 +231,7 @@ final class Transactions {
 
   private void meet(String kind, String value) throws Exception {
     Map<ByteString, ByteString> pairs = half("dead_" + kind, value);
-    int scanned = client.scan(key("dead_%s_", kind), key("dead_%s_~", kind), now()).size();
+    int scanned = scan(key("dead_%s_", kind), key("dead_%s_~", kind), now()).size();
     Main.same("scan", scanned, LEFT);
     expect(pairs);
     Map<ByteString, ByteString> over = allTo(pairs, "over");
