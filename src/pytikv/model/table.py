@@ -66,6 +66,7 @@ from pytikv.model.storage.dispatch import (
     in_client,
     listed,
     locking,
+    locking_missing_rows,
     reading,
     writing,
     writing_many,
@@ -461,7 +462,9 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def delete_many(self, txn: AsyncWritable, keys: Iterable[object]) -> Coroutine[Any, Any, int]: ...
     def delete_many(self, txn: object, keys: Iterable[object]) -> object:
         """Delete rows. Return how many existed."""
-        return writing_many(self.schema, "delete_many", txn, self.rows.writer.delete, "keys", keys)
+        layout = self.rows.layout
+        delete = locking_missing_rows(txn, self.rows.writer.delete, lambda key: layout.row_key(layout.encoded(key)))
+        return writing_many(self.schema, "delete_many", txn, delete, "keys", keys)
 
 
 class _Origin(NamedTuple):

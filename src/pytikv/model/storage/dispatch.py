@@ -28,6 +28,8 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import (
     backend_of,
     core_of,
+    has_writes,
+    has_written,
     in_order,
     is_observed,
     note_source,
@@ -199,10 +201,9 @@ def writing(
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
     options: TransactionOptions = {"causal": True}
     may_extend = table.expires is not None and operation.startswith(("put", "update", "upsert"))
-    may_skip_keys = operation in ("update_many", "delete_many")
-    if not (is_query or may_extend or may_skip_keys):
+    if not is_query and not may_extend:
         # A write by key locks all that it relies on, so a check of its reads would only cost time. But no lock keeps a
-        # row from expiring, and a missing row that is skipped gets no lock.
+        # row from expiring.
         options["isolation"] = "SI"
 
     def run(work: Work[T]) -> Coroutine[Any, Any, T]:
@@ -230,6 +231,23 @@ def writing_many(
         return result
 
     return writing(table, operation, txn, write)
+
+
+def locking_missing_rows(txn: object, work: Work[T], row_key_of: Callable[[Any], bytes]) -> Work[T]:
+    """Return `work`, which skips the items whose rows are missing, so that it is serializable with a client too.
+
+    A client's write by key has no check of its reads. Locks on the missing rows replace it, and take no round trip.
+    """
+    if not isinstance(txn, _CLIENTS) or txn.config.isolation == "SI":
+        return work
+
+    async def write(own: AsyncTransaction, items: Iterable[object]) -> T:
+        result = await work(own, items)
+        if has_writes(own):
+            await own.lock_keys([key for key in map(row_key_of, items) if not has_written(own, key)])
+        return result
+
+    return write
 
 
 async def _unless_key_exists(run: Work[T], first_try: Work[T], work: Work[T]) -> T:

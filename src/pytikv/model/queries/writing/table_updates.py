@@ -12,7 +12,7 @@ from pytikv.model.errors import shown
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.dispatch import AsyncWritable, Writable, listed, writing
+from pytikv.model.storage.dispatch import AsyncWritable, Writable, listed, locking_missing_rows, writing
 
 R = TypeVar("R")
 
@@ -106,7 +106,8 @@ class TableUpdates(Generic[R]):
         updates = [(key, new.given, new.compute) for key, new in each]
         given = {name for _, new in each for name in new.given}
         computed = {name for _, new in each for name in new.formulas}
-        write = self.rows.writer.update_each
+        layout, update = self.rows.layout, self.rows.writer.update_each
+        write = locking_missing_rows(txn, update, lambda one: layout.row_key(layout.encoded(one[0])))
         return writing(self.rows.schema, "update_many", txn, write, updates, fields=given, computed=computed)
 
     def _assignments(self, changes: Mapping[str, object]) -> Assignments[R]:
