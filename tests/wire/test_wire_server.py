@@ -385,7 +385,9 @@ def test_connections_with_other_protocols_are_closed(first: bytes) -> None:
     def body() -> None:
         _, connection, transport = raw()
         connection.data_received(first)
-        assert (transport.sent, transport.closed) == (b"", "closed")
+        # An empty SETTINGS frame shows a TLS client that the port is plaintext, and that no proxy has hung up.
+        answer = b"\0\0\0\x04\0\0\0\0\0" if first.startswith(b"\x16\x03") else b""
+        assert (transport.sent, transport.closed) == (answer, "closed")
 
     on_loop(body)
 
