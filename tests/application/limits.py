@@ -133,7 +133,8 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn": "MAX_KEY_BYTES MAX_SIDE_REQUESTS _MAX_CHECKS _MAX_FAILURES",
         "jobs": "MAX_JOBS _REVOKED_CALLS",
         "model": "_SHOWN _EXPLAINED _MAX_SPLIT KEPT_PROBLEMS",
-        "model.queries": "MAX_CURSOR_CHARS MAX_DEPTH MAX_LEVELS MAX_COMBINATIONS MAX_DIGITS _FALLBACK_BYTES",
+        "model.queries": "MAX_CURSOR_CHARS MAX_DEPTH MAX_LEVELS MAX_COMBINATIONS MAX_DIGITS _FALLBACK_BYTES "
+        "_MAX_ERRORS",
         "model.records": "MAX_VALUE_BYTES _MAX_VERSION _MAX_DIGITS",
         "model.references": "MAX_ROWS MAX_BYTES",
         "model.storage": "MAX_SHARDS _MAX_DEPTH",

@@ -24,6 +24,8 @@ from pytikv.model.records.classes import Records
 
 MAX_HELD: Final = 100_000
 """The most rows or keys that are kept in memory to find out which option is the cheapest."""
+_MAX_ERRORS: Final = 100_000
+"""A query that has met more rows with errors raises one, even if its result does not depend on that row."""
 
 Fields = tuple[str, ...] | None
 """The form of rows: dicts of these fields, or records."""
@@ -72,7 +74,7 @@ class RowErrors:
     def add(self, errors: Mapping[bytes, RowError]) -> None:
         """Note the errors of some rows by their encoded keys. Raises one if there are too many to keep."""
         self.by_key.update(errors)
-        if len(self.by_key) > MAX_HELD:
+        if len(self.by_key) > _MAX_ERRORS:
             self.raise_any()
 
     def has_failed(self, page: RowBatch) -> list[bool]:

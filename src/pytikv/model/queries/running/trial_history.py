@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 import weakref
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.queries.language.conditions import AllOf
@@ -164,7 +164,7 @@ def _searched_values(option: Node) -> list[object]:
         case AfterSubqueries():
             queries = [use.query() for use in innermost_first(option.subqueries, Use.inner)]
             lists = [one.values for query in queries for one in query.conditions if isinstance(one, OneOf)]
-            return [next(iter(values)) for values in lists if values]
+            return [value for values in lists for value in _sample_of(values)]
         case Plan():
             return [value for field in option.searched for value in _values_of(option.searches[field])]
 
@@ -174,4 +174,9 @@ def _values_of(search: Search) -> Sequence[object]:
     lows = [one.low for one in parts if isinstance(one, Between) and one.low is not None]
     highs = [one.high for one in parts if isinstance(one, Between) and one.high is not None]
     # Ranges with an open end, such as "after now", overlap however their bounds differ.
-    return lows if lows and highs else search.values[:1]
+    return lows if lows and highs else _sample_of(search.values)
+
+
+def _sample_of(values: Collection[object]) -> list[object]:
+    # The order of a set differs from process to process, and the choice of a path should not.
+    return [min(map(repr, values))] if values else []
