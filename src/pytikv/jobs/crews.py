@@ -220,6 +220,7 @@ class _Pool:
         if revoked is not None:
             revoked.wait(2 * detached.TIMEOUT_S)
             if left or self._has_lost_task:
+                # A worker that has not stopped can commit until its last check of the fence expires.
                 time.sleep(fence.LEASE_S)
         for future in () if self._is_broken else left:
             future.cancel()

@@ -27,7 +27,7 @@ class Event:
     """Decides which rows have expired. If it is not known, the timestamp of the state decides."""
     commit_ts: int | None = None
     window: tuple[int, int] | None = None
-    """Without a commit, the answers must fit one state between these timestamps. None: they need not."""
+    """If there was no commit, the answers must fit one state between these timestamps. None skips that check."""
     is_acknowledged: bool = False
     """Whether its client was told that its writes are stored."""
     written: dict[str, dict[Key, bool]] = dataclasses.field(default_factory=dict)

@@ -27,7 +27,7 @@ class Changes(NamedTuple):
 
 
 class LoadTerms(NamedTuple):
-    """The terms of one call.
+    """What a load must have in common with an earlier run to continue it.
 
     Attributes:
         fence: The table in its present life.

@@ -113,7 +113,7 @@ class Nest:
         self._written: set[bytes] = set()
         """The keys that inner transactions have changed."""
         self.earlier_conflicts = Conflicts()
-        """Those of the attempts before this transaction."""
+        """The conflicts that inner transactions caused in earlier attempts of the same call."""
         self.sources: list[object] = []
         """The iterators whose items this transaction has written."""
         self.applied = 0
