@@ -16,8 +16,8 @@ from typing_extensions import TypedDict
 
 import pytikv
 from pytikv.model import RowError, SchemaError, accept, apply, plan
-from pytikv.model.description import fingerprints, releases
-from pytikv.model.rows.stored_values import StoredValues
+from pytikv.model.inferred.description import fingerprints, releases
+from pytikv.model.inferred.rows.stored_values import StoredValues
 from tests.model.description.sources import load
 from tests.strict.changed_tables import assert_refused, db, restart, running, table
 from tests.support.releases import environment_of

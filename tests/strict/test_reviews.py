@@ -11,7 +11,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Index, SchemaError, Table, Upgrade, accept, apply, plan
-from pytikv.model.description import fingerprints, releases
+from pytikv.model.inferred.description import fingerprints, releases
 from tests.strict.changed_tables import again, aged, assert_refused, db, restart, running, table
 from tests.support.command_line import run, url
 

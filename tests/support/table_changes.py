@@ -8,7 +8,7 @@ import uuid
 from typing import Any, Literal, NamedTuple
 
 from pytikv.model import Desc, Index, Sequence, Table
-from pytikv.model.description.changes import Change
+from pytikv.model.inferred.description.changes import Change
 
 REQUIRED = dataclasses.MISSING
 TIME = datetime.datetime | None

@@ -4,7 +4,7 @@ A function counts by its syntax tree, without comments, docstrings, annotations 
 the program's helpers and constants that it uses; see `homes`. A function without source counts by its bytecode. What
 belongs to Python or to a library of records counts by its name alone, and not at all if a function only uses it.
 
-Stores keep the fingerprints. A change of these texts needs a new `REVISION` in `model.description.fingerprints`.
+Stores keep the fingerprints. A change of these texts needs a new `REVISION` in the module `fingerprints` of tables.
 """
 
 from __future__ import annotations

@@ -39,9 +39,9 @@ from pytikv.model.table import Page, ReflectedTable, Table
 
 if TYPE_CHECKING:
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
-    from pytikv.model.changes.deployment import Step, accept, apply, plan
     from pytikv.model.grouped import Grouped
     from pytikv.model.has import Has
+    from pytikv.model.inferred.changes.deployment import Step, accept, apply, plan
     from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.patterns.sweeper import Sweeper
     from pytikv.model.queries.language.aggregates import Aggregate, Avg, Count, Max, Min, Sum
@@ -111,12 +111,12 @@ _LAZY = {
     "Problem": "pytikv.model.upkeep.checks",
     "RecordChange": "pytikv.model.watch.changes",
     "Sequence": "pytikv.model.patterns.sequence",
-    "Step": "pytikv.model.changes.deployment",
+    "Step": "pytikv.model.inferred.changes.deployment",
     "Sum": "pytikv.model.queries.language.aggregates",
     "Sweeper": "pytikv.model.patterns.sweeper",
-    "accept": "pytikv.model.changes.deployment",
-    "apply": "pytikv.model.changes.deployment",
-    "plan": "pytikv.model.changes.deployment",
+    "accept": "pytikv.model.inferred.changes.deployment",
+    "apply": "pytikv.model.inferred.changes.deployment",
+    "plan": "pytikv.model.inferred.changes.deployment",
 }
 """Names that few programs need. They are imported when they are first used."""
 _MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "patterns", "regions"})

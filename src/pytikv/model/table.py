@@ -34,10 +34,10 @@ from pytikv.client.txn.for_tables.access import TakesFields, is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.ignored_rules import IgnoredRules
-from pytikv.model.description.declared import describer
 from pytikv.model.description.value import Description
 from pytikv.model.earlier_queries.methods import EarlierQueries
 from pytikv.model.errors import read_only
+from pytikv.model.inferred.description.declared import describer
 from pytikv.model.queries.language.columns import Columns
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Assignments
@@ -198,7 +198,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         return state
 
     def _declaration_for_workers(self) -> tuple[str, str]:
-        from pytikv.model.description.facts import fields_digest
+        from pytikv.model.inferred.description.facts import fields_digest
 
         return f"table {self.name!r}", fields_digest(self.rows.catalog.comparisons.declared)
 

@@ -10,9 +10,9 @@ import pydantic
 import pytest
 
 from pytikv.model import Index, RowError, SchemaError, Table, Upgrade, apply, plan
-from pytikv.model.changes.trial import Trial
-from pytikv.model.description.changes import Change
-from pytikv.model.description.differences import differences
+from pytikv.model.inferred.changes.trial import Trial
+from pytikv.model.inferred.description.changes import Change
+from pytikv.model.inferred.description.differences import differences
 from pytikv.model.storage import registry
 from tests.support.cases import each_value
 

@@ -7,8 +7,8 @@ import pytest
 
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import SchemaError, Table, apply, plan
-from pytikv.model.catalog import misread_rows
 from pytikv.model.catalog.leases import Leases
+from pytikv.model.inferred.catalog import misread_rows
 from tests.model.catalog.test_storing import CALLS, KEY, NAME, release, stored, write
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs

@@ -8,12 +8,13 @@ import pytest
 import pytikv
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.model import SchemaError, Table, apply, plan
-from pytikv.model.catalog import comparisons, leases
-from pytikv.model.catalog.descriptions import note_repair, save_description
+from pytikv.model.catalog import leases
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.description.misreads import Misread
 from pytikv.model.description.stored_form import decode, digest_of, encode
 from pytikv.model.export import export
+from pytikv.model.inferred.catalog import comparisons
+from pytikv.model.inferred.catalog.descriptions import note_repair, save_description
+from pytikv.model.inferred.description.misreads import Misread
 from pytikv.model.storage import registry
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.own_server("on a cluster, notes count only after a leas
 
 @pytest.fixture
 def old(db, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.upgrade_proofs._PAGE", 2)
+    monkeypatch.setattr("pytikv.model.inferred.catalog.upgrade_proofs._PAGE", 2)
     return filled(db, release(NAME, index=["name"]), 5)
 
 

@@ -13,7 +13,7 @@ import pytest
 import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, RowError, SchemaError, Table, apply, plan
-from pytikv.model.changes import samples
+from pytikv.model.inferred.changes import samples
 from pytikv.model.patterns import Counter
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode

@@ -15,10 +15,10 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import Index, SchemaError, Sequence, Table, UniqueViolation, apply, plan
-from pytikv.model.description.changes import Change
-from pytikv.model.description.differences import COMPARED, differences
-from pytikv.model.description.misreads import misreads
 from pytikv.model.description.value import Description, FieldDescription
+from pytikv.model.inferred.description.changes import Change
+from pytikv.model.inferred.description.differences import COMPARED, differences
+from pytikv.model.inferred.description.misreads import misreads
 from pytikv.model.storage.place import Place
 from tests.model.catalog.links.test_apply import OF_REFERENCES
 from tests.model.catalog.test_memory import OF_THE_PAST

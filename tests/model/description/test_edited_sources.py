@@ -114,6 +114,6 @@ def test_an_edit_is_listed_or_both_releases_agree(first_seed, tmp_path, monkeypa
 
 
 def test_the_comparison_notices_edits_that_plan_would_miss(tmp_path, monkeypatch):
-    monkeypatch.setattr("pytikv.model.changes.planning.differences", lambda *_: [])
+    monkeypatch.setattr("pytikv.model.inferred.changes.planning.differences", lambda *_: [])
     with pytest.raises(AssertionError, match="missed"):
         [try_edit(seed, tmp_path, monkeypatch) for seed in range(20)]

@@ -13,10 +13,10 @@ import uuid
 
 import pytest
 
-from pytikv.model.description.fingerprint_parts import changed_labels
-from pytikv.model.description.fingerprints import REVISION, fingerprint
-from pytikv.model.description.releases import by_source, first_digest
 from pytikv.model.description.stored_form import digest_of
+from pytikv.model.inferred.description.fingerprint_parts import changed_labels
+from pytikv.model.inferred.description.fingerprints import REVISION, fingerprint
+from pytikv.model.inferred.description.releases import by_source, first_digest
 from tests.model.description.sources import load
 from tests.support.earlier_release import tables
 

@@ -18,10 +18,10 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from typing_extensions import TypeAliasType, TypedDict
 
 from pytikv.model import SchemaError, Table, Upgrade, apply, plan
-from pytikv.model.description.changes import Change
-from pytikv.model.description.defaults import _MAX_DEPTH, is_constant
-from pytikv.model.description.differences import differences
 from pytikv.model.description.stored_form import decode, encode
+from pytikv.model.inferred.description.changes import Change
+from pytikv.model.inferred.description.defaults import _MAX_DEPTH, is_constant
+from pytikv.model.inferred.description.differences import differences
 from pytikv.model.storage.place import Place
 from tests.support.cases import each_value
 

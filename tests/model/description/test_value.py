@@ -11,9 +11,9 @@ import pytest
 
 from pytikv.model import Desc, Index, SchemaError, Sequence, Table
 from pytikv.model.description.field_types import ranked, type_text, union
-from pytikv.model.description.fingerprints import fingerprint
 from pytikv.model.description.stored_form import decode, digest_of, encode, parts_of
 from pytikv.model.description.value import Description, FieldDescription, IndexDescription
+from pytikv.model.inferred.description.fingerprints import fingerprint
 from pytikv.model.storage.place import Place
 from pytikv.proto import metapb_pb2
 from tests.model.description.classes import FIELDS, KINDS

@@ -20,9 +20,9 @@ from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.model import Desc, Index, ReflectedTable, RowError, SchemaError, Table, apply, plan
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
-from pytikv.model.catalog.descriptions import save_description
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.export import export
+from pytikv.model.inferred.catalog.descriptions import save_description
 from pytikv.model.reflection.dicts import DictCodec, DictRecords
 from pytikv.model.reflection.rows import Reflection, reflected_rows
 from pytikv.model.storage.place import Place

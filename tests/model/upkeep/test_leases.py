@@ -166,7 +166,7 @@ def test_readers_notice_an_outdated_index_before_the_write_that_it_lacks(caplog)
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("delay_s", [0, LEASE_S / 2, LEASE_S - 0.01, LEASE_S + 0.01, 3 * LEASE_S])
 def test_a_row_that_an_upgrade_changes_is_found_whenever_an_old_release_writes_it(delay_s, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.upgrade_proofs._PAGE", 8)
+    monkeypatch.setattr("pytikv.model.inferred.catalog.upgrade_proofs._PAGE", 8)
     upgrade = {0: lambda row: row | {"city": row["city"].replace("Christiania", "Oslo")}}
     upgraded = Table("leased", User, key="id", index=["city"], version=1, upgrade=upgrade)
 

@@ -94,7 +94,7 @@ def spelled(version, fields):
 
 @pytest.fixture(autouse=True)
 def small_tables_have_notes(monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.upgrade_proofs._PAGE", 1)
+    monkeypatch.setattr("pytikv.model.inferred.catalog.upgrade_proofs._PAGE", 1)
 
 
 class Releases(RuleBasedStateMachine):

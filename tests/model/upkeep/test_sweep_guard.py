@@ -12,7 +12,7 @@ from pytikv.backup.spans import Span
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, encode_record
 from pytikv.model import SchemaError, apply
-from pytikv.model.catalog.descriptions import save_description
+from pytikv.model.inferred.catalog.descriptions import save_description
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended

@@ -10,7 +10,7 @@ import pytikv
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.model import Index, RowError, SchemaError, Table, Upgrade, apply, plan
 from pytikv.model.bulk import load
-from pytikv.model.catalog import upgrade_proofs
+from pytikv.model.inferred.catalog import upgrade_proofs
 from pytikv.model.storage.tuples import encode, prefix_range
 
 

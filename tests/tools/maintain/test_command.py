@@ -14,7 +14,7 @@ import yaml
 import pytikv
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.model import Table
-from pytikv.model.catalog.descriptions import save_description
+from pytikv.model.inferred.catalog.descriptions import save_description
 from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.monitoring.rules import ALERTS
 from tests.project.docs.examples import blocks, write_titled_blocks

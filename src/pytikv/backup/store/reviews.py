@@ -11,7 +11,7 @@ from pytikv.backup.spans import Span, of_kind
 from pytikv.backup.store.marking import write_options
 from pytikv.backup.store.stores import Store, patiently, write_all
 from pytikv.client.txn.blocking.client import Transaction
-from pytikv.model.catalog.restored_reviews import set_aside, with_reviews
+from pytikv.model.inferred.catalog.restored_reviews import set_aside, with_reviews
 from pytikv.model.upkeep.footprint import Place
 
 

@@ -19,10 +19,15 @@ from pytikv.model.catalog.borrowed import Borrowed, borrow
 from pytikv.model.catalog.index_forms import Form, described_index, difference, index_form, names_of, row_form, widened
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version, version_mark
-from pytikv.model.description.changes import Difference
 from pytikv.model.description.value import Description
-from pytikv.model.description.verdicts import borrowed_revisions, have_one_default, ignored_revision, needed_fields
 from pytikv.model.errors import SchemaError
+from pytikv.model.inferred.description.changes import Difference
+from pytikv.model.inferred.description.verdicts import (
+    borrowed_revisions,
+    have_one_default,
+    ignored_revision,
+    needed_fields,
+)
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import property_of

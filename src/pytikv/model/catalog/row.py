@@ -23,9 +23,9 @@ from typing import Any, Final
 from pytikv._pickles import loads_older_pickles
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.catalog.links import Link, place_in, place_text
-from pytikv.model.description.facts import Facts
-from pytikv.model.description.memory import Memory
 from pytikv.model.description.stored_form import without_empty
+from pytikv.model.inferred.description.facts import Facts
+from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.storage.place import Place
 
 READY: Final = "ready"

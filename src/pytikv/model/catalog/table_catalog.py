@@ -35,19 +35,19 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog import link_refusals
-from pytikv.model.catalog.admission import Admission
-from pytikv.model.catalog.comparisons import Comparisons
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import LeasedCondition, Leases, View
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import MISSING, CatalogRow
-from pytikv.model.catalog.sharing import Sharing
 from pytikv.model.catalog.stored_links import read_links_to
 from pytikv.model.catalog.transitions import Transitions, is_empty
-from pytikv.model.catalog.upgrade_proofs import UpgradeProofs
 from pytikv.model.errors import SchemaError
+from pytikv.model.inferred.catalog.admission import Admission
+from pytikv.model.inferred.catalog.comparisons import Comparisons
+from pytikv.model.inferred.catalog.sharing import Sharing
+from pytikv.model.inferred.catalog.upgrade_proofs import UpgradeProofs
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import MAX_TIMESTAMP

@@ -10,8 +10,8 @@ import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from pytikv.model.description.changes import Change
 from pytikv.model.description.field_types import Schema, alternatives, type_text
+from pytikv.model.inferred.description.changes import Change
 from pytikv.model.records.renames import stored_renames
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import Part

@@ -23,7 +23,7 @@ from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, for_deleting, runtime_of
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError, WrongType
-from pytikv.model.changes.deployment import checked_tables
+from pytikv.model.inferred.changes.deployment import checked_tables
 from pytikv.model.patterns.lease import Lease, LeaseLost
 from pytikv.model.storage.walk import BATCH, Pace, Progress
 from pytikv.model.table import Table

@@ -16,8 +16,8 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
+from pytikv.model.inferred.rows.fewer_fields import BorrowedEntries, BorrowedRevisions, Gaps
 from pytikv.model.rows.expiry import Expiry, is_expired, rely_on, time_of
-from pytikv.model.rows.fewer_fields import BorrowedEntries, BorrowedRevisions, Gaps
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues

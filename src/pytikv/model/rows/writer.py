@@ -13,13 +13,13 @@ from pytikv.errors import TikvError
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, read_only, shown
+from pytikv.model.inferred.rows.read_checks import ReadChecks
 from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending, read_to_write
-from pytikv.model.rows.read_checks import ReadChecks
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.writes import Way
 from pytikv.model.storage.layout import given_key

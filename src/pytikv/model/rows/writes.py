@@ -18,13 +18,13 @@ from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowExists, UniqueViolation
+from pytikv.model.inferred.rows.kept_fields import KeptFields
+from pytikv.model.inferred.rows.read_checks import ReadChecks
 from pytikv.model.rows.changes import INSERT, PUT, UPDATE, Write, apply_updates, decide, follow_duty, revise
-from pytikv.model.rows.kept_fields import KeptFields
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant, Steps
 from pytikv.model.rows.pending import Pending, read_to_write
-from pytikv.model.rows.read_checks import ReadChecks
 
 R = TypeVar("R")
 

@@ -30,10 +30,11 @@ from pytikv.jobs.parts import Label, Part
 from pytikv.jobs.stored import forget_job, forget_jobs
 from pytikv.model.catalog.row import CatalogRow, version_mark
 from pytikv.model.catalog.shared_indexes import sharers
-from pytikv.model.description.evidence import records_within
 from pytikv.model.description.matching import TOP
-from pytikv.model.description.memory import Names
 from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.inferred.changes.settled_fields import SettledFields
+from pytikv.model.inferred.description.evidence import records_within
+from pytikv.model.inferred.description.memory import Names
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.rows.plain_updates import PlainUpdates
@@ -46,7 +47,6 @@ from pytikv.model.storage.walk import Found, Pace, Progress, repeatable
 from pytikv.model.upkeep.builds import Build, build_label
 from pytikv.model.upkeep.checks import CheckReport, Problem
 from pytikv.model.upkeep.claims import Claims
-from pytikv.model.upkeep.settled_fields import SettledFields
 from pytikv.model.upkeep.table_job import TableJob, revise
 from pytikv.settings.strictness import Hazard, report
 

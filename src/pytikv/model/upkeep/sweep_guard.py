@@ -14,9 +14,9 @@ from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import StorageError
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.description.differences import has_same_expiry
 from pytikv.model.description.stored_form import decode
 from pytikv.model.errors import SchemaError
+from pytikv.model.inferred.description.differences import has_same_expiry
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.key_encoding import Range
 

@@ -17,7 +17,7 @@ from pytikv.model import SchemaError, Table
 from pytikv.model.catalog.row import BUILDING, LEAVING, READY, CatalogRow
 from pytikv.model.catalog.stored_links import read_links
 from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.changes.link_steps import LinkSteps
+from pytikv.model.inferred.changes.link_steps import LinkSteps
 from pytikv.model.upkeep.backlog import backlog
 from pytikv.model.upkeep.discovery import StoredTable, stored_tables
 from pytikv.model.upkeep.footprint import TEXT_CATALOGS

@@ -7,9 +7,9 @@ import pytest
 
 from pytikv.model import Desc, Index, Ref, SchemaError, Table, apply, plan
 from pytikv.model.catalog.linking import Linking
-from pytikv.model.description.changes import Change
-from pytikv.model.description.differences import differences
 from pytikv.model.description.value import RefDescription
+from pytikv.model.inferred.description.changes import Change
+from pytikv.model.inferred.description.differences import differences
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.upkeep.dropping import drop_table
 from tests.model.catalog.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps

@@ -1,0 +1,1 @@
+"""Compare a declaration with what the store remembers, before a program reads or writes."""

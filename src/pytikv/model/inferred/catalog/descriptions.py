@@ -1,0 +1,130 @@
+"""Read, store and delete the description of a table.
+
+It has a key of its own, because programs read the catalog row again and again. That row has only its digest, which
+tells them when to read the description.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import Reader, run_alone
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog.followed import refuse_followed
+from pytikv.model.catalog.leases import Leases
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.description.matching import Matching
+from pytikv.model.description.stored_form import Stored, decode, digest_of, encode, with_releases
+from pytikv.model.description.value import Description
+from pytikv.model.errors import SchemaError
+from pytikv.model.inferred.description.facts import UNREVIEWED, Facts
+from pytikv.model.inferred.description.releases import WRITES
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.storage.walk import until_determined
+
+T = TypeVar("T")
+
+_MAX_EARLIER: Final = 64
+
+
+async def run_repeatable(backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    """Like `run_alone`, also after a commit with an unknown outcome."""
+    return await until_determined(lambda: run_alone(backend, work))
+
+
+async def read_stored(reader: Reader, place: Place) -> Stored | None:
+    """Return the stored description of a table, or None. Raises SchemaError if it cannot be decoded."""
+    value = await reader.get(place.description_key)
+    return None if value is None else decode(value, place)
+
+
+async def write_description(txn: AsyncTransaction, description: Description, stored: Stored | None) -> None:
+    """Let a description replace the `stored` one. The catalog row remembers what that would forget."""
+    place, digest = description.place, digest_of(description)
+    if stored is None:
+        await txn.put(place.description_key, encode(description))
+    elif not stored.is_of(description):
+        earlier = [one for one in (*stored.earlier, stored.digest) if one != digest]
+        # The facts take over the classes that pytikv 0.3.0 has noted here.
+        releases = {name: one for name, one in stored.releases.items() if name not in ("newest", "reader")}
+        await txn.put(place.description_key, with_releases(encode(description, earlier[-_MAX_EARLIER:]), releases))
+    has_no_rows = stored is None and await is_empty(txn, [prefix_range(place.rows_head)])
+
+    def edit(row: CatalogRow) -> None:
+        row.description = digest
+        row.memory = row.memory.after_storing(None if stored is None else stored.description, description)
+        if stored is not None:
+            row.facts = row.facts.with_earlier(stored).after_storing(stored.description, description)
+        else:
+            row.facts = Facts(lacking=frozenset() if has_no_rows else None)
+
+    await edit_row(txn, place, edit)
+
+
+def note_writer(row: CatalogRow, stored: Description, writer: Description, *, is_strict: bool) -> None:
+    """Record in a catalog row that a program writes the table without replacing its stored description."""
+    row.memory = row.memory.after_write(stored, writer, is_strict=is_strict)
+    row.facts = row.facts.after_use(stored, writer, WRITES if is_strict else UNREVIEWED)
+    # A strict client reports the fields that it omits only when it writes such a row; see `rows.fewer_fields`.
+    if not is_strict:
+        row.facts = row.facts.with_gaps(row.facts.gaps(stored, writer))
+
+
+async def note_repair(backend: TxnBackend, description: Description, indexes: frozenset[str]) -> None:
+    """Mark indexes as repaired, unless another description has replaced `description` in the meantime."""
+    key = description.place.catalog_key
+
+    async def note(txn: AsyncTransaction) -> None:
+        row = CatalogRow.decode(await txn.get(key))
+        if row.description == digest_of(description):
+            row.memory = row.memory._replace(unrepaired=row.memory.unrepaired - indexes)
+            await txn.put(key, row.encode())
+
+    await run_repeatable(backend, note)
+
+
+async def edit_row(txn: AsyncTransaction, place: Place, edit: Callable[[CatalogRow], None]) -> None:
+    """Let a function change the catalog row of a table, if there is one. Write it only if it has changed."""
+    value = await txn.get(place.catalog_key)
+    if value is None:
+        return
+    row = CatalogRow.decode(value)
+    edit(row)
+    if row != CatalogRow.decode(value):
+        await txn.put(place.catalog_key, row.encode())
+
+
+async def save_description(backend: TxnBackend, description: Description) -> bool:
+    """Store a description, whatever the table had. Return whether it had another one or none.
+
+    Other programs notice the change within a lease. If the new description retires fields that they use, this call
+    waits for that long. Their writers must first record those fields again, or a strict `migrate` would remove them.
+    """
+    place = description.place
+    leases = Leases.of(backend, place.catalog_key)
+
+    async def save(txn: AsyncTransaction) -> tuple[bool, bool]:
+        try:
+            stored = await read_stored(txn, place)
+        except SchemaError:
+            stored = None
+        if is_new := stored is None or not stored.is_of(description):
+            await refuse_followed(txn, description.name, place.catalog_key)
+        retires = False
+        if stored is not None and stored.releases:
+            has_others = bool(CatalogRow.decode(await txn.get(place.catalog_key)).memory.undescribed)
+            retires = has_others or any(one.removed for one in Matching(stored.description, description).records)
+        await write_description(txn, description, stored)
+        return is_new, retires
+
+    try:
+        is_new, retires = await run_repeatable(backend, save)
+    finally:
+        leases.revoke()
+    if retires:
+        await leases.outwait(backend)
+    return is_new

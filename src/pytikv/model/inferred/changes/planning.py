@@ -1,0 +1,446 @@
+"""Find the steps for one table: gather the evidence from the store, and let `description` judge the differences."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import math
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from pytikv._moved import pickled_in
+from pytikv._pickles import loads_older_pickles
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, is_strict, now_ts, snapshot_at
+from pytikv.model.catalog.duties import IndexStatus
+from pytikv.model.catalog.row import READY, CatalogRow
+from pytikv.model.catalog.stored_links import read_links
+from pytikv.model.description.matching import Matching
+from pytikv.model.description.stored_form import Stored, digest_of
+from pytikv.model.description.value import Description
+from pytikv.model.errors import SchemaError
+from pytikv.model.inferred.catalog.admission import Review
+from pytikv.model.inferred.catalog.descriptions import read_stored
+from pytikv.model.inferred.changes.history import History
+from pytikv.model.inferred.changes.late_indexes import stopped_writes
+from pytikv.model.inferred.changes.link_steps import LinkSteps
+from pytikv.model.inferred.changes.samples import Sample
+from pytikv.model.inferred.changes.trial import Trial
+from pytikv.model.inferred.changes.upgrade_trial import UpgradeTrial
+from pytikv.model.inferred.description.changes import AFTER, BEFORE, LATER, STOPPED, TIMES, Change, Difference
+from pytikv.model.inferred.description.differences import GROUP_MOVE, differences, stopped_queries
+from pytikv.model.inferred.description.evidence import Evidence
+from pytikv.model.inferred.description.facts import lineage_names
+from pytikv.model.inferred.description.misreads import misreads
+from pytikv.model.inferred.description.releases import Releases, first_digest, is_same_declaration
+from pytikv.model.inferred.description.verdicts import Verdict
+from pytikv.model.records.fields import is_flat
+from pytikv.model.rows.expiry import time_at
+from pytikv.model.storage.walk import Pace
+from pytikv.model.table import Table
+from pytikv.model.upkeep.maintenance import Maintenance
+from pytikv.types import MAX_TIMESTAMP
+
+logger: Final = logging.getLogger("pytikv")
+
+_NEED_ALL_ROWS: Final = (Change.DEFAULT_CHANGED, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED)
+"""The changes that are safe if all rows are known to be up to date."""
+_UNAFFECTED: Final = ". No stored row is affected now"
+
+
+@pickled_in("pytikv.model.planning")
+@loads_older_pickles
+@dataclasses.dataclass(frozen=True, slots=True)
+class Step:
+    """Something that is due or unsafe in a table."""
+
+    table: str
+    action: str
+    """`apply` does "describe", "migrate", "build", "repair", and for references "link" and "unlink". The steps "drop",
+    "unsafe" and "note" need you."""
+    name: str
+    """The index, field or reference, or an empty text if the step concerns the whole table."""
+    reason: str
+    when: str = AFTER
+    """When it is due: "before" or "after" the deployment, in a "later" release, or with the old release "stopped"."""
+    is_refused: bool = dataclasses.field(default=False, compare=False, repr=False)
+    """Whether a strict client refuses the table, or rows of the sample, because of this step."""
+    is_accepted: bool = dataclasses.field(default=False, compare=False, repr=False)
+    """Whether `accept` has stored this step as reviewed."""
+    stops_clients: bool = dataclasses.field(default=False, compare=False, repr=False)
+    """Whether it is refused, and the client of `plan` is strict or strict clients use the table."""
+
+    @property
+    def subject(self) -> str:
+        """The table and the name, as in `user.status`."""
+        return f"{self.table}.{self.name}" if self.name else self.table
+
+    def __str__(self) -> str:
+        return f"{self.action} {self.subject}: {self.reason} [{TIMES[self.when]}]"
+
+
+@dataclasses.dataclass(slots=True)
+class Plan:
+    """The steps of one table."""
+
+    misfits: list[Step]
+    """The unsafe steps that `apply` refuses, because the stored rows do not fit."""
+    found: list[Difference] = dataclasses.field(default_factory=list)
+    """The changes that need a decision."""
+    due: list[Step] = dataclasses.field(default_factory=list)
+    """In the order in which they must be done."""
+    recoded: frozenset[str] = frozenset()
+    """The indexes whose entries other code may have computed, and that are right after the steps."""
+    lacks_mark: bool = False
+    """Whether no migration is due, and the catalog does not say so yet. Later samples may not be the whole table."""
+    review: Review = dataclasses.field(default_factory=Review)
+    stopped: list[Difference] = dataclasses.field(default_factory=list)
+    """The writes that wait for an index. They need a decision where strict clients are in use."""
+    changed_rows: dict[str, str] = dataclasses.field(default_factory=dict)
+    """The fields that the class reads with other values than the sampled rows store, each with an example."""
+    warnings: dict[Difference, Step] = dataclasses.field(default_factory=dict)
+    """The other unsafe steps, and the notes. `plan_of` adds them."""
+
+
+async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> Plan:
+    """Return the steps of a table. With the `pace` of `apply`, proofs may read all rows and not only the sample."""
+    # The sample must be read also with a class that a strict client refuses.
+    plain = db.with_options(strict=False) if is_strict(db) else db
+    review = await table.rows.catalog.admission.review(backend_of(db))
+    is_used_strictly = is_strict(db) or bool(review.releases.known)
+    if pace is not None and review.doubt is not None and is_used_strictly:
+        sample = None  # `apply` ends the doubt, so no row may come back changed
+    planned = await _plan_of(plain, table, sample, pace, review, strict=is_strict(db))
+    ignored = review.doubt.accepted_fields if review.doubt else ()
+    changed_rows = {field: text for field, text in planned.changed_rows.items() if field not in ignored}
+    planned = dataclasses.replace(planned, changed_rows=changed_rows, review=review.with_changed_rows(changed_rows))
+    return dataclasses.replace(planned, warnings=_warnings(table, planned, is_used_strictly))
+
+
+def _warnings(table: Table[Any], planned: Plan, is_used_strictly: bool) -> dict[Difference, Step]:
+    """Return all changes that need a decision, each with a strict client's verdict. `accept` stores only these."""
+    review = planned.review
+    risky = {(one.change, one.name): one for one in review.changes}
+    doubted = {(one.change, one.name): one for one in (review.doubt.steps if review.doubt else ())}
+    # For code in doubt, prefer the review's reason, because it gives examples of changed rows.
+    with_rows = {kind: risky[kind] for kind in doubted.keys() & risky.keys()}
+    found = [with_rows.get((one.change, one.name), one) for one in planned.found]
+    actions = {one: one.change.verdict for one in found}
+    if is_used_strictly:
+        # A strict client reads no rows at first, so it can object to what the sample has shown to be safe.
+        listed = {(one.change, one.name) for one in found}
+        missing = [one for kind, one in (doubted | risky).items() if kind not in listed]
+        actions |= {_with_finding(one, rows_fit=not planned.misfits): "note" for one in missing}
+        actions |= {one: one.change.verdict for one in planned.stopped}
+        actions |= {one: "note" for one in review.omitted if (one.change, one.name) not in listed}
+
+    steps = {}
+    for one, action in actions.items():
+        when = BEFORE if one.reason.endswith(_UNAFFECTED) else one.change.when
+        steps[one] = step = Step(table.name, action, one.name, one.reason, when, is_accepted=not review.waits_for(one))
+        if not step.is_accepted and (one.change, one.name) in risky:
+            steps[one] = _refused(step, is_used_strictly)
+    if is_used_strictly and (objection := table.rows.catalog.admission.objection()):
+        steps[Difference(Change.OTHER, "", objection)] = _refused(Step(table.name, "", "", objection, BEFORE), True)
+    return steps
+
+
+def _refused(step: Step, is_used_strictly: bool) -> Step:
+    action = "unsafe" if is_used_strictly else step.action
+    return dataclasses.replace(step, action=action, is_refused=True, stops_clients=is_used_strictly)
+
+
+def _with_finding(difference: Difference, *, rows_fit: bool) -> Difference:
+    """Add what the sample has shown to a change that only the review of a strict client has found."""
+    if rows_fit and difference.change in _NEED_ALL_ROWS:
+        return difference._replace(reason=difference.reason + _UNAFFECTED)
+    return difference
+
+
+async def _plan_of(
+    db: AsyncTransactionClient,
+    table: Table[Any],
+    sample: int | None,
+    pace: Pace | None,
+    review: Review,
+    *,
+    strict: bool,
+) -> Plan:
+    backend, catalog = backend_of(db), table.rows.catalog
+    stored = await _release_before(db, table)
+    row = CatalogRow.decode(await snapshot_at(backend, None).get(catalog.key))
+    try:
+        await catalog.learn_upgrades(backend, row)
+        report = await catalog.report(backend, tries_upgrades=False)
+        await catalog.refuse_expiry(backend)
+        links = LinkSteps(table, row, await read_links(snapshot_at(backend, None), table.schema.place))
+    except SchemaError as error:
+        return Plan([Step(table.name, "unsafe", "", str(error), BEFORE)])
+    if misread := await _misread(db, table, stored, row, math.inf if pace else sample or math.inf):
+        return Plan([misread])
+
+    ready = {name for name, status in report.items() if status.state == "ready"}
+    trial = Trial(table, ready, time_at(await now_ts(backend)), review.doubt)
+    verdict = None
+    if stored is not None:
+        verdict = Verdict(stored.description, row.facts.with_earlier(stored), table.description, has_unreviewed=False)
+    before = None if verdict is None else verdict.before
+    history = History(table, before, row.memory, trial.misfits)
+    upgrades = UpgradeTrial(table, before)
+    rows = Sample(db, table, sample)
+    async for snapshot, page in rows.pages():
+        readable = await trial.look(snapshot, page)
+        history.look(readable)
+        upgrades.look(readable)
+        await links.look(snapshot, readable)
+        await history.look_at_groups(snapshot, readable, catalog.declaration.duty(row).other_groups)
+        if sample is None and pace is not None and pace.rate is not None:
+            await backend.rt.sleep(len(page) / pace.rate)
+
+    blocked = catalog.declaration.duty(row).blocked
+    if strict and stored is not None:
+        blocked = catalog.declaration.lost_indexes(row, stored.description, table.description)
+    findings = _Findings(
+        table,
+        stored,
+        row,
+        report,
+        trial,
+        history,
+        upgrades,
+        links,
+        rows.has_all_rows,
+        review.releases,
+        verdict,
+        blocked,
+    )
+    lost_fields = await history.lost_fields(await db.snapshot())
+    migrates = not trial.has_damage and await _is_migration_due(db, findings, pace)
+    return findings.plan(lost_fields, migrates=migrates)
+
+
+async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Stored | None:
+    """Return the stored description of a table, or else that of its namesake with the other style of keys."""
+    place, snapshot = table.schema.place, snapshot_at(backend_of(db), None)
+    try:
+        found = await read_stored(snapshot, place)
+        return found or await read_stored(snapshot, place._replace(is_text=not place.is_text))
+    except SchemaError as error:
+        logger.warning("the declaration is compared only with the rows: %s", error)
+        return None
+
+
+async def _misread(
+    db: AsyncTransactionClient, table: Table[Any], stored: Stored | None, row: CatalogRow, limit: float
+) -> Step | None:
+    if stored is None or stored.description.keys != table.description.keys:
+        return None
+    found = misreads(stored.description, table.description, row.memory)
+    misread = await table.rows.catalog.comparisons.rows.confirmed(await db.snapshot(), found, limit=limit)
+    if misread is None:
+        return None
+    return Step(table.name, "unsafe", misread.name, misread.text(table.name), BEFORE)
+
+
+async def _is_migration_due(db: AsyncTransactionClient, findings: _Findings, pace: Pace | None) -> bool:
+    table = findings.table
+    if findings.trial.has_older_rows or any(status.state == "unmigrated" for status in findings.report.values()):
+        return True
+    if await table.rows.catalog.unproven(backend_of(db)):
+        return True
+    if findings.has_all_rows or table.schema.is_text:
+        return False
+    if findings.row.oldest_version(MAX_TIMESTAMP) < table.version:
+        return True
+    # Programs that use pytikv 0.1.0 write older rows without a trace in the catalog.
+    return pace is not None and await Maintenance(db, table.rows, pace, None).needs_migration()
+
+
+@dataclasses.dataclass
+class _Findings:
+    """What the store has shown about one table. Its methods do no I/O."""
+
+    table: Table[Any]
+    stored: Stored | None
+    row: CatalogRow
+    report: dict[str, IndexStatus]
+    trial: Trial
+    history: History
+    upgrades: UpgradeTrial
+    links: LinkSteps
+    has_all_rows: bool
+    releases: Releases
+    verdict: Verdict | None
+    """None if the table has no description."""
+    blocked: Mapping[str, str]
+    """The indexes that a write may take out of use."""
+
+    def plan(self, lost_fields: dict[str, str], *, migrates: bool) -> Plan:
+        faults = self.trial.misfits.found(self.trial.seen) + self.links.misfits.found(self.trial.seen)
+        for name, group in lost_fields.items():
+            faults.append((name, f"is stored in the group {group!r}, which is not declared"))
+        misfits = [self._step("unsafe", name, reason, BEFORE) for name, reason in faults]
+        found = self._differences({one.name for one in misfits})
+        found += [Difference(Change.PARENT_MISSING, *stray) for stray in self.links.strays.found(self.trial.seen)]
+
+        before = None if self.stored is None else self.stored.description
+        recoded = self.row.memory.to_repair(before, self.table.description)
+        # A build may write rows as this release does, and would store upgraded ones.
+        is_upgraded = migrates and self.table.upgrades is not None
+        may_write_early = not is_upgraded and not any(one.change.when in (STOPPED, LATER) for one in found)
+        due = [*self._describing(), *self._upkeep(recoded, migrates=migrates, may_write_early=may_write_early)]
+        undeclared = {step.name for step in due if step.action == "drop"}
+        marks = self.table.rows.catalog.declaration.marks
+        lacks_mark = not migrates and any(self.row.indexes.get(mark) != READY for mark in marks[-1:])
+        late = [step.name for step in due if (step.action, step.when) == ("build", AFTER)]
+        stopped = list(stopped_writes(self.table.description, late))
+        changed_rows = dict(self.trial.changed.found(self.trial.seen))
+        return Plan(misfits, found, due, recoded - undeclared, lacks_mark, stopped=stopped, changed_rows=changed_rows)
+
+    def _step(self, action: str, name: str, reason: str, when: str) -> Step:
+        return Step(self.table.name, action, name, reason, when)
+
+    # --- what needs a decision ----------------------------------------------------------------------------------------
+
+    def _differences(self, misfits: set[str]) -> list[Difference]:
+        declared, evidence = self.table.description, self._evidence()
+        if self.stored is None or self.verdict is None:
+            found = list(stopped_queries(None, declared, evidence))
+        else:
+            found = [*self.verdict.differences(evidence, differences), *self._unknown_releases(self.stored)]
+        # One line for each kind of change is enough, and a row that does not fit says more than any.
+        by_kind = {(one.change, one.name or one.reason): one for one in (*found, *self._found_in_sample())}
+        return [one for one in by_kind.values() if one.change.verdict != "safe" and one.name not in misfits]
+
+    def _unknown_releases(self, stored: Stored) -> Iterator[Difference]:
+        known = {*stored.earlier, stored.digest, *(one.digest for one in self.releases.known)}
+        known |= {first_digest(stored.description), *(one.first for one in self.releases.known)}
+        if self.row.memory.writers - known - self._digests():
+            reason = (
+                "a release has written rows without storing its description, so plan cannot compare with it: run apply "
+                "with the release that is deployed"
+            )
+            yield Difference(Change.APPLY_SKIPPED, "", reason)
+
+    def _digests(self) -> set[str]:
+        """Return the digests that the versions of pytikv have for the declaration."""
+        return {digest_of(self.table.description), first_digest(self.table.description)}
+
+    def _evidence(self) -> Evidence:
+        row, declaration = self.row, self.table.rows.catalog.declaration
+        oldest = row.oldest_version(MAX_TIMESTAMP)
+        in_use = [name for name, state in row.index_states.items() if state == READY]
+        wrong = [self.table.schema.indexes[name] for name, _ in self.trial.wrong_entries.found(self.trial.seen)]
+        stored = None if self.stored is None else self.stored.description
+        return Evidence(
+            memory=row.memory,
+            former_names=declaration.renames(row).keys() & row.renamed.keys(),
+            oldest_version=oldest,
+            is_rewritten=stored is not None and oldest > row.memory.reshaped_at(stored),
+            filled=() if stored is None else row.facts.filled_places(stored, self.table.description),
+            has_all_rows=self.has_all_rows,
+            has_rows=self.trial.seen > 0,
+            lacking=self.history.lacking,
+            present=self.history.present,
+            converted=self.history.converted,
+            unconverted=self.history.unconverted,
+            wrongly_covered={field for index in wrong for field in index.covering},
+            unbuilt={name for name, status in self.report.items() if status.state != "ready"},
+            changed={name: change for name in in_use if (change := declaration.change(row, name))},
+            blocked={name: self.blocked[name] for name in in_use if name in self.blocked},
+        )
+
+    def _found_in_sample(self) -> Iterator[Difference]:
+        """Yield the changes that only the rows show."""
+        table, trial = self.table, self.trial
+        yield from self.upgrades.differences(trial.seen)
+        in_place = self.history.in_place.found(trial.seen)
+        for name, reason in in_place:
+            yield Difference(Change.CONVERTED_IN_PLACE, name, reason)
+        for name in sorted(trial.upgraded_indexes) if self.history.converted and not in_place else ():
+            reason = "an upgrade changes its entries, so this release's queries fail until apply has run"
+            yield Difference(Change.CONVERTED_IN_PLACE, name, reason)
+        for name, group in self.history.moved_fields():
+            yield Difference(Change.FIELD_MOVED, name, f"moves into the group {group!r}: {GROUP_MOVE}")
+        wrong = {name for name, _ in trial.wrong_entries.found(trial.seen)}
+        for name, index in table.schema.indexes.items():
+            runs_code = not self._is_plain(name) or table.rows.records.runs_code
+            if (name in wrong and runs_code) or not trial.changed_fields.isdisjoint((*index.fields, *index.covering)):
+                yield from self._of_other_entries(name)
+
+    def _of_other_entries(self, name: str) -> Iterator[Difference]:
+        """Judge an index for which the code of the class gives other entries than the rows have."""
+        if self.stored is None or not self.stored.description.has_meanings:
+            reason = (
+                "either a validator, property or condition has changed, or pytikv before 0.2.0 has computed "
+                "other entries: queries miss these rows until apply has run"
+            )
+            yield Difference(Change.CODE_CHANGED, name, reason)
+        elif self.stored.digest not in self._digests():
+            reason = "a validator, property or condition has changed, so queries miss rows of the other release"
+            duplicates = ", and duplicates can get in" if self.table.schema.indexes[name].is_unique else ""
+            yield Difference(Change.VALIDATOR_CHANGED, name, reason + duplicates)
+
+    def _is_plain(self, name: str) -> bool:
+        index = self.table.schema.indexes[name]
+        return index.where is None and self.table.rows.records.fields.keys() >= set(index.fields)
+
+    # --- what apply does ----------------------------------------------------------------------------------------------
+
+    def _describing(self) -> Iterator[Step]:
+        advice = ", so plan misses some changes: run apply with the classes that wrote the rows"
+        if self.stored is None:
+            if self.trial.seen:
+                yield self._step("describe", "", "the store has no description of the table" + advice, BEFORE)
+        elif not self.stored.description.has_meanings:
+            reason = "the stored description has no names of members, constraints and fingerprints"
+            yield self._step("describe", "", reason + advice, BEFORE)
+        elif not is_same_declaration(self.stored, self.table.description):
+            reason = "the stored description is that of another release" + self._removals(self.stored.description)
+            yield self._step("describe", "", reason, AFTER)
+
+    def _removals(self, stored: Description) -> str:
+        """Return a sentence about the fields that `apply` lets a strict `migrate` delete, or an empty text."""
+        facts, declared = self.row.facts, self.table.description
+        known = [stored, *(its for _, its in facts.described(stored))]
+        removed = facts.removed_by(stored, declared) & frozenset().union(*map(lineage_names, known))
+        # The fields of a nested record go with the field that contains it.
+        names = [name for name in removed if "/" not in name or name.partition("/")[0] not in removed]
+        listed = ", ".join(repr(name.replace("/", ".")) for name in sorted(names))
+        return f". This one has removed {listed}, which a strict migrate may delete after apply" if names else ""
+
+    def _upkeep(self, recoded: frozenset[str], *, migrates: bool, may_write_early: bool) -> Iterator[Step]:
+        for name, reason in self.links.to_remove():
+            yield self._step("unlink", name, reason, AFTER)
+        for name, reason in self.trial.misplaced.found(self.trial.seen):
+            yield self._step("repair", name, reason, AFTER)
+        if migrates:
+            how = "" if self.table.upgrades else "; without an upgrade function their values stay as they are"
+            yield self._step("migrate", "", f"rows may be older than version {self.table.version}{how}", AFTER)
+        for name, status in self.report.items():
+            if status.state not in ("ready", "undeclared", "unmigrated"):
+                yield self._step("build", name, status.reason, self._time_of_build(name, may_write_early))
+        suspect = sorted(recoded & self.report.keys()) if self.trial.seen else []
+        wrong = dict.fromkeys(suspect, "other code may have computed some of its entries")
+        for name, reason in (wrong | dict(self.trial.wrong_entries.found(self.trial.seen))).items():
+            if self.report[name].state in ("ready", "unmigrated"):
+                yield self._step("repair", name, reason, AFTER)
+        for name, reason in self.links.to_store(has_rows=self.trial.seen > 0):
+            yield self._step("link", name, reason, AFTER)
+        for name, status in self.report.items():
+            if status.state == "undeclared":
+                yield self._step("drop", name, "the store has this index, and the table does not declare it", LATER)
+
+    def _time_of_build(self, name: str, may_write_early: bool) -> str:
+        """A new index can be built early if the release before can maintain it. Its queries then work at once."""
+        if self.report[name].state == "changed":
+            return STOPPED
+        if self.stored is None or self.verdict is None:
+            return AFTER
+        if name in self.stored.description.indexes or not self._is_plain(name):
+            return AFTER
+        index, fields = self.table.schema.indexes[name], self.table.rows.records.fields
+        matches = Matching(self.verdict.before, self.table.description).fields
+        kept = {one.name for one in matches if one.old.name == one.new.name and not one.unmatched}
+        is_known = kept >= {*index.fields, *index.covering} and all(is_flat(fields[one].hint) for one in index.covering)
+        return BEFORE if is_known and may_write_early else AFTER

@@ -1,0 +1,1 @@
+"""Describe a declaration with its code, and compare descriptions. No I/O."""

@@ -1,0 +1,1 @@
+"""What the reads and writes of a strict client do for the other classes of their table."""

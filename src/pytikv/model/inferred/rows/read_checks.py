@@ -1,0 +1,89 @@
+"""Refuse the rows that a strict client would read with other values than they store, while its code is in doubt.
+
+`catalog.doubts` decides when code is in doubt. Reads test `Admission.has_doubts` first, so other tables pay nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Any
+
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.inferred.catalog.doubts import Doubt
+from pytikv.model.inferred.rows.stored_values import ChangedValue, StoredValues
+from pytikv.model.rows.new_rows import Encoder
+from pytikv.model.storage.layout import given_key
+
+
+class _ChangedRowError(RowError, SchemaError):
+    """A RowError because it names a row, and a SchemaError because `accept` lifts the refusal."""
+
+
+class ReadChecks:
+    """The checks of one declared table. Threads and tasks may share it."""
+
+    def __init__(self, encoder: Encoder[Any], catalog: Catalog) -> None:
+        self._encoder = encoder
+        self._catalog = catalog
+        self._last: tuple[Doubt, StoredValues] | None = None
+
+    def changes(self, doubt: Doubt, values: Sequence[bytes], record: Any) -> list[ChangedValue]:
+        """Return the fields that code in doubt has changed in a record. Raises RowError if it cannot be encoded."""
+        last = self._last
+        if last is None or last[0] is not doubt:
+            declared, encoder = self._catalog.comparisons.declared, self._encoder
+            last = self._last = (doubt, StoredValues(declared, encoder.records, encoder.codec, doubt))
+        return last[1].changes(values, record)
+
+    def require(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: Any) -> None:
+        """Raise RowError if a client must not use the record that it has decoded from all values of a row."""
+        if (doubt := self._catalog.admission.doubt(backend)) is not None:
+            self._require(doubt, row_key, values, record, ())
+
+    def require_page(self, backend: TxnBackend, found: Sequence[tuple[bytes, bytes]], records: Sequence[Any]) -> None:
+        """Like `require`, for stored keys and values of a table without groups."""
+        if (doubt := self._catalog.admission.doubt(backend)) is not None:
+            for (row_key, value), record in zip(found, records, strict=True):
+                self._require(doubt, row_key, (value,), record, ())
+
+    def require_update(
+        self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], replaced: Collection[str]
+    ) -> None:
+        """Like `require`, before an update. The fields in `replaced` are exempt, since the update sets them."""
+        if (doubt := self._catalog.admission.doubt(backend)) is None:
+            return
+        try:
+            record = self._encoder.stored.record(row_key, values)
+        except RowError:
+            return  # the update corrects the row, or raises this error itself
+        self._require(doubt, row_key, values, record, replaced)
+
+    def _require(
+        self, doubt: Doubt, row_key: bytes, values: Sequence[bytes], record: Any, replaced: Collection[str]
+    ) -> None:
+        try:
+            changes = self.changes(doubt, values, record)
+        except RowError as error:
+            raise self._encoder.stored.named(error, row_key) from error.__cause__
+        for change in changes:
+            if change.field not in replaced:
+                raise self._error(doubt, row_key, change)
+
+    def _error(self, doubt: Doubt, row_key: bytes, change: ChangedValue) -> RowError:
+        table, key = self._encoder.schema.name, given_key(self._encoder.layout.key_of_row(row_key))
+        subjects = dict.fromkeys(f"{table}.{one.name}".rstrip(".") for one in doubt.steps_for(change.field))
+        return _ChangedRowError(
+            f"table {table!r} has changed code that nobody has accepted, so a strict client does not read a row that "
+            f"would come back changed: {changed_text(key, change)}. Correct the code. If it is right, run: pytikv "
+            f"table accept {' '.join(subjects)} --tables MODULE",
+            table=table,
+            field=change.field,
+            key=key,
+        )
+
+
+def changed_text(key: Any, change: ChangedValue) -> str:
+    """Describe a changed value for a message."""
+    return f"the row {shown(key)} has {shown(change.stored)} in {change.field}, which is read as {shown(change.read)}"
