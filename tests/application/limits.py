@@ -160,7 +160,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn": "_FORCED _MOST_PAIRS _MOST_BYTES",
         **dict.fromkeys(["model.description", "model.patterns", "model.reflection"], "*"),
         **dict.fromkeys(["model.inferred.changes", "model.inferred.description"], "*"),
-        "model": "_MAX_EARLIER MAX_OTHER_KEYS _PAIRS_IN_SNAPSHOT _FIRST_STOCK _MAX_STOCK",
+        "model": "_MAX_EARLIER MAX_WRITERS MAX_OTHER_KEYS _PAIRS_IN_SNAPSHOT _FIRST_STOCK _MAX_STOCK",
     },
 }
 """The other numbers, by the reason why they keep their values. `*` matches any part of a name."""

@@ -258,8 +258,8 @@ def test_a_reader_with_the_class_of_the_writers_writes_nothing_and_asks_once(db,
     assert list(db.snapshot().scan(b"", b"\xff")) == before
 
     running(db, one)
-    monkeypatch.delattr(type(one.rows.catalog.admission), "review")
-    monkeypatch.delattr(type(one.rows.catalog.admission), "_edit")
+    monkeypatch.delattr(type(one.rows.catalog.inferred.admission), "review")
+    monkeypatch.delattr(type(one.rows.catalog.inferred.admission), "_edit")
     assert running(db, one).select().all(db) == [one.cls(1)]
 
 

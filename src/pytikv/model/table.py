@@ -33,11 +33,12 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import TakesFields, is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.catalog.ignored_rules import IgnoredRules
+from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.description.sources import keep_code
 from pytikv.model.description.value import Description
 from pytikv.model.earlier_queries.methods import EarlierQueries
 from pytikv.model.errors import read_only
-from pytikv.model.inferred.description.declared import describer
 from pytikv.model.queries.language.columns import Columns
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Assignments
@@ -175,7 +176,9 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         layout = declared_layout(self.schema, records, row_codec)
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
         stored = StoredRows(layout, records, row_codec, self.upgrades)
-        self.rows = Rows(Encoder(records, row_codec, layout, stored), None, ids, revision)
+        declaration = Declaration(layout, records, row_codec, self.upgrades.version if self.upgrades else 0)
+        catalog = Catalog(declaration, stored, options=self._options)
+        self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision)
         if updated is not None:
             self.rows.writer.add(Updated(updated, self.schema, records, revision))
         self.queries = Queries(self.rows, bytes(secret))
@@ -186,8 +189,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         self._options["refs"] = {} if refs is None else checked_refs(refs, self.rows)
         self.references = Relations(self, self._options["refs"])
         self.rows.writer.add(References(self.references))
-        self.rows.catalog.admission.ignored = IgnoredRules(self.rows.catalog.declaration, records, self._options)
-        self.rows.catalog.comparisons.describe = describer(self.schema, records, row_codec, self._options)
+        keep_code(self.schema, records, self._options["upgrade"])
         self.rows.origin = _Origin(self.references, {"cls": cls, "version": version, **self._options}).reduce
 
     def __getstate__(self) -> dict[str, Any]:
@@ -200,7 +202,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def _declaration_for_workers(self) -> tuple[str, str]:
         from pytikv.model.inferred.description.facts import fields_digest
 
-        return f"table {self.name!r}", fields_digest(self.rows.catalog.comparisons.declared)
+        return f"table {self.name!r}", fields_digest(self.description)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
@@ -231,7 +233,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     @property
     def description(self) -> Description:
         """The declaration as data, in the form that the store keeps it."""
-        return self.rows.catalog.comparisons.declared
+        return self.rows.catalog.inferred.comparisons.declared
 
     @property
     def c(self) -> Columns:
@@ -514,6 +516,11 @@ class ReflectedTable(Table[dict[str, Any]]):
         self.upgrades = None
         self.version = reflection.description.version
         self.queries = Queries(self.rows, b"", is_read_only=True)
+
+    @property
+    def description(self) -> Description:
+        """The description in the store, or what the rows show if there is none."""
+        return self._reflection.description
 
     def __reduce__(self) -> tuple[Any, ...]:
         return ReflectedTable, (self._reflection,)

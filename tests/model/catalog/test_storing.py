@@ -229,7 +229,7 @@ def test_a_repair_is_noted_only_for_the_description_that_it_was_made_for(db):
 def test_a_writer_is_noted_once_and_needs_no_transaction_after_that(db):
     async def settle(core, table):
         catalog = table.rows.catalog
-        return await catalog.comparisons.settle(backend_of(core), await catalog.load(backend_of(core)))
+        return await catalog.inferred.comparisons.settle(backend_of(core), await catalog.load(backend_of(core)))
 
     for fields in [(), (NAME,)]:
         first = release(*fields)
@@ -237,7 +237,7 @@ def test_a_writer_is_noted_once_and_needs_no_transaction_after_that(db):
 
 
 def test_a_description_is_remembered_only_under_its_own_digest(db):
-    first, second, reader = release(), release(NAME), release(version=1).rows.catalog.comparisons
+    first, second, reader = release(), release(NAME), release(version=1).rows.catalog.inferred.comparisons
     row = CatalogRow({}, {}, description=digest_of(first.description))
     for held, wanted in [(second, second), (first, first), (second, first)]:
         write_pairs(db, {KEY: encode(held.description)})

@@ -37,7 +37,7 @@ def mark(start):
 
 
 def describe(table):
-    return lambda core: save_description(backend_of(core), table.rows.catalog.comparisons.declared)
+    return lambda core: save_description(backend_of(core), table.rows.catalog.inferred.comparisons.declared)
 
 
 CHANGES = {

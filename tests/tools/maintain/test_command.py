@@ -49,7 +49,7 @@ def test_an_embedded_store(tables, run, tmp_path):
 
 def test_a_failing_sweep_does_not_stop_the_other_duties(store):
     Table("login", store.tables.Login, key="id").put(store.db, store.tables.Login(1, PAST))
-    declared = store.tables.logins.rows.catalog.comparisons.declared
+    declared = store.tables.logins.rows.catalog.inferred.comparisons.declared
     runtime_of(store.db).run(save_description(backend_of(core_of(store.db)), declared))
     done = store.run(*ONCE)
     assert (done.code, "safe point" in done.out) == (1, True)

@@ -15,25 +15,17 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from pytikv.model.catalog import groups
-from pytikv.model.catalog.borrowed import Borrowed, borrow
 from pytikv.model.catalog.index_forms import Form, described_index, difference, index_form, names_of, row_form, widened
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version, version_mark
-from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
-from pytikv.model.inferred.description.changes import Difference
-from pytikv.model.inferred.description.verdicts import (
-    borrowed_revisions,
-    have_one_default,
-    ignored_revision,
-    needed_fields,
-)
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import property_of
 from pytikv.model.records.renames import stored_renames, to_fields
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.place import Place
+from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.upgrades import Upgrades
 
@@ -48,6 +40,17 @@ class IndexStatus(NamedTuple):
 
     state: str
     reason: str = ""
+
+
+class Borrowed(NamedTuple):
+    """A borrowed index, with the layout and the row decoder of the small class that was built for it."""
+
+    layout: Layout
+    stored: StoredRows[Any]
+    takes_new_rows: bool
+    """Whether the writer may add rows without the `lacking` fields: these have defaults that the index accepts."""
+    lacking: frozenset[str]
+    """The indexed fields that the writer's class lacks, by the lender's names."""
 
 
 class Duty(NamedTuple):
@@ -83,14 +86,10 @@ class Duty(NamedTuple):
     """Whether the table was restored under another name."""
     borrowed: Mapping[str, Borrowed] = {}
     """The indexes that a strict writer computes from stored values. They are not in `layout`."""
-    gaps: frozenset[str] = frozenset()
-    """The fields that every row stores so far, and that a strict writer may leave out; see `description.facts`."""
-    needed: tuple[Difference, ...] = ()
-    """The fields that a strict writer lacks, and that other programs may need in a new row."""
-    revisions: tuple[tuple[str, ...], ...] = ()
-    """The revision fields that a strict writer increments although its class lacks them, each with its stored names."""
-    ignored_revision: tuple[Difference, ...] = ()
-    """A difference for the stored description's revision field, if a strict writer cannot increment that field."""
+    first: tuple[Any, ...] = ()
+    """The participants that the catalog's rules put before those of the table; see `rows.participants`."""
+    last: tuple[Any, ...] = ()
+    """Likewise, those that need the final records."""
 
     @property
     def indexes(self) -> Mapping[str, IndexSchema]:
@@ -132,7 +131,7 @@ class Declaration:
         names = {field: names_of(field, records, codec.renamed) for field in records.fields}
         self.groups = {group: {one for field in held for one in names[field]} for group, held in schema.groups.items()}
         self._names = names
-        self._all_names = {one for of_field in names.values() for one in of_field}
+        self.all_names = {one for of_field in names.values() for one in of_field}
         self.forms: dict[str, Form] = {
             name: index_form(schema, one, records, codec.renamed) for name, one in schema.indexes.items()
         }
@@ -145,20 +144,18 @@ class Declaration:
         self.children_by_name: Callable[[], Mapping[Place, Declaration]] = dict
         """Returns the tables that declare a reference to the stored table, through whichever object."""
         self.cls = records.cls
-        self.is_reflected = records.kind == "reflected"
-        self.cls = records.cls
-        self._records = records
-        self._codec = codec
+        self.records = records
+        self.codec = codec
 
     def renames(self, row: CatalogRow) -> dict[str, str]:
         """Return the old names that any release has declared for the fields of this class, each with its field."""
-        fields = {self._records.wire_names.get(name, name): name for name in self._records.fields}
+        fields = {self.records.wire_names.get(name, name): name for name in self.records.fields}
         return {old: fields[new] for old, new in to_fields(row.renamed | self.renamed, fields).items()}
 
     def _difference(self, row: CatalogRow, stored: Form, declared: Form) -> str:
         # The class may keep the old name of a field as a property.
         def has_field(name: str) -> bool:
-            return self._records.part(name) is not None and name not in self.renames(row)
+            return self.records.part(name) is not None and name not in self.renames(row)
 
         return difference(stored, declared, has_field, row.renamed)
 
@@ -166,7 +163,7 @@ class Declaration:
         """Return the table's `own` upgrades, so that they refuse the rows which need one of the `lost` versions."""
         if not lost:
             return own
-        return (own or Upgrades({}, self.schema, self._records, self._codec)).refusing(max(lost))
+        return (own or Upgrades({}, self.schema, self.records, self.codec)).refusing(max(lost))
 
     @property
     def marks(self) -> list[str]:
@@ -176,7 +173,7 @@ class Declaration:
 
     def index_functions(self, index: IndexSchema) -> list[object]:
         """Return the code that computes the entries of a declared index: its condition and its properties."""
-        properties = [property_of(self._records.cls, name) for name in index.fields]
+        properties = [property_of(self.records.cls, name) for name in index.fields]
         return [index.where, *(found[1] for found in properties if found is not None)]
 
     def moved(self, row: CatalogRow) -> str:
@@ -184,7 +181,7 @@ class Declaration:
         if not row.rows:
             return ""
         change = self._difference(row, row.rows, self.rows)
-        return change or groups.lacking_group(row.rows, self.groups, self._all_names)
+        return change or groups.lacking_group(row.rows, self.groups, self.all_names)
 
     def change(self, row: CatalogRow, name: str) -> str:
         """Describe the difference between a declared index and its stored entries. Empty if none is known."""
@@ -277,14 +274,14 @@ class Declaration:
                 if self.version < version:
                     blocked[name] = f"its version is {self.version}"
             elif name not in self.forms or self.change(row, name):
-                found = described_index(name, row.forms.get(name), self.schema, self._records, self.renames(row))
+                found = described_index(name, row.forms.get(name), self.schema, self.records, self.renames(row))
                 if isinstance(found, str):
                     blocked[name] = found
                 else:
                     indexes[name] = found
         layout = self.layout
         if indexes != self.schema.indexes:
-            layout = type(layout)(dataclasses.replace(self.schema, indexes=indexes), self._records, self._codec)
+            layout = type(layout)(dataclasses.replace(self.schema, indexes=indexes), self.records, self.codec)
         ready = frozenset(name for name in indexes if row.indexes.get(name) == READY)
         usable = {name: row.since.get(name, 0) for name in self.forms if self.state(row, name) == READY}
         known = self.stored_names | self.renamed.keys()
@@ -307,57 +304,6 @@ class Declaration:
             children=self.children_in(row),
             is_copy=bool(row.original),
         )
-
-    def strict_duty(self, row: CatalogRow, duty: Duty, stored: Description, declared: Description) -> Duty:
-        """Add to the `duty` of a row what a strict writer does for the fields that its class lacks."""
-        lenders = [stored, *(its for _, its in reversed(row.facts.described(stored)))] if duty.blocked else []
-        in_use, applied = row.facts.in_use(stored), [stored, *row.facts.other_services(stored)]
-        borrowed = {name: one for name in duty.blocked if (one := self._borrowed(row, name, lenders, in_use))}
-        unique = {name for name, one in borrowed.items() if one.layout.schema.indexes[name].is_unique}
-        ready = {name for name in borrowed if row.indexes[name] == READY}
-        return duty._replace(
-            live=duty.live.union(borrowed),
-            ready=duty.ready | ready,
-            unsettled=duty.unsettled | (unique - ready),
-            blocked={name: why for name, why in duty.blocked.items() if name not in borrowed},
-            borrowed=borrowed,
-            gaps=row.facts.gaps(stored, declared),
-            needed=tuple(field for one in applied for field in needed_fields(one, declared)),
-            revisions=borrowed_revisions(in_use, declared),
-            ignored_revision=tuple(ignored_revision(stored, declared)),
-        )
-
-    def lost_indexes(self, row: CatalogRow, stored: Description, declared: Description) -> dict[str, str]:
-        """Return the indexes that some write of a strict client cannot maintain, each with the reason."""
-        duty = self.duty(row)
-        borrowed = self.strict_duty(row, duty, stored, declared).borrowed
-        kept = {name for name, one in borrowed.items() if one.takes_new_rows}
-        return {name: why for name, why in duty.blocked.items() if name not in kept}
-
-    def _borrowed(
-        self, row: CatalogRow, name: str, lenders: list[Description], in_use: list[Description]
-    ) -> Borrowed | None:
-        form = row.forms.get(name)
-        # If the class has all fields of the index, their types are what blocks it, and borrowing would not help.
-        if not form or name in self.forms or self._all_names.issuperset(_names_in(form)):
-            return None
-        links = [link for link in row.links_of(self.schema.place) if link.is_served_by(form)]
-        known = [[not self._all_names.isdisjoint(names) for names in link.names] for link in links]
-        # If the class has only some fields of a reference, the writer could change them without checking the parent.
-        if any(any(parts) and not all(parts) for parts in known):
-            return None
-        for lender in lenders:
-            if found := borrow(name, form, lender, self.stored_names, row.renamed):
-                # A default other than None would refer to a parent row that no writer has checked.
-                defaults = [lender.fields[one].default for link in links for one in link.fields if one in lender.fields]
-                takes_new_rows = found.takes_new_rows and all(one == (None,) for one in defaults)
-                # One entry cannot serve classes that read different defaults from the row.
-                return found._replace(takes_new_rows=takes_new_rows and have_one_default(in_use, lender, found.lacking))
-        return None
-
-
-def _names_in(form: Form) -> list[str]:
-    return [*(field.removeprefix("-") for field in form["fields"]), *form.get("covers", ())]
 
 
 def _unique(indexes: Mapping[str, IndexSchema]) -> frozenset[str]:

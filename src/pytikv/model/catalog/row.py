@@ -18,15 +18,16 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections.abc import Callable
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from pytikv._pickles import loads_older_pickles
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.catalog.links import Link, place_in, place_text
 from pytikv.model.description.stored_form import without_empty
-from pytikv.model.inferred.description.facts import Facts
-from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.storage.place import Place
+
+if TYPE_CHECKING:
+    from pytikv.model.inferred.description.facts import Facts
+    from pytikv.model.inferred.description.memory import Memory
 
 READY: Final = "ready"
 BUILDING: Final = "building"
@@ -34,6 +35,10 @@ LEAVING: Final = "leaving"
 MISSING: Final = "missing"
 _OPTIONAL: Final = ("began", "outdated", "upgraded", "renamed", "noted", "foreign")
 """The dicts of a row that are stored as they are, unless they are empty."""
+MAX_WRITERS: Final = 8
+"""The most programs that `memory` lists. A further one would write without a trace."""
+_OF_ALL_ROWS: Final = frozenset({"lacking", "filling"})
+"""The facts that hold only while all writers keep them."""
 _SEAL: Final = "sealed"
 """A member of `memory` with the digest of the description that the facts refer to.
 
@@ -52,7 +57,6 @@ def marked_version(name: str) -> int:
     return int(name[1:]) if name.startswith("@") else 0
 
 
-@loads_older_pickles
 @dataclasses.dataclass(slots=True)
 class CatalogRow:
     """The decoded row.
@@ -71,12 +75,12 @@ class CatalogRow:
             on all writers do, or 0 if that is not known yet.
         foreign: The indexes whose text keys belong to the table that this one is a copy of, each with its name.
         description: The digest of the stored description (see `descriptions`), or empty.
-        memory: What the table remembers of its releases.
+        stored_memory: `memory` as JSON. Only tables without migrations decode it.
         links: The references to parents. In a copy that an earlier version has made, they are the original's.
         children: The tables that have links to this one.
         original: The name of the table that this one was restored from, until `apply` stores a link for it.
         unknown: Members that a later release wrote.
-        facts: What the rows can contain.
+        stored_facts: `facts`, likewise.
     """
 
     indexes: dict[str, str]
@@ -91,12 +95,12 @@ class CatalogRow:
     noted: dict[str, int] = dataclasses.field(default_factory=dict)
     foreign: dict[str, str] = dataclasses.field(default_factory=dict)
     description: str = ""
-    memory: Memory = dataclasses.field(default_factory=Memory)
+    stored_memory: dict[str, Any] = dataclasses.field(default_factory=dict)
     links: list[Link] = dataclasses.field(default_factory=list)
     children: set[Place] = dataclasses.field(default_factory=set)
     original: str = ""
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
-    facts: Facts = dataclasses.field(default_factory=Facts)
+    stored_facts: dict[str, Any] = dataclasses.field(default_factory=dict)
 
     @staticmethod
     def decode(value: bytes | None) -> CatalogRow:
@@ -106,14 +110,15 @@ class CatalogRow:
         indexes = held.pop("indexes", {}) | marks
         work = {name: bytes.fromhex(at) for name, at in held.pop("work", {}).items()}
         others = {name: held.pop(name, {}) for name in ("since", "rows", "forms", *_OPTIONAL)}
-        description, remembered = held.pop("description", ""), held.pop("memory", {})
-        memory = Memory.decode(remembered)
-        is_complete = remembered.get(_SEAL) == description and memory.has_room
-        others["facts"] = Facts.decode(held.pop("facts", {}), is_complete=is_complete)
+        description, memory, facts = held.pop("description", ""), held.pop("memory", {}), held.pop("facts", {})
+        # An earlier version may have written rows without updating the facts. Any row may lack any field then.
+        if memory.pop(_SEAL, None) != description or len(memory.get("writers", ())) >= MAX_WRITERS:
+            facts = {name: fact for name, fact in facts.items() if name not in _OF_ALL_ROWS}
+        others.update(stored_memory=memory, stored_facts=facts)
         others["links"] = list(map(Link.decode, held.pop("links", ())))
         others["children"] = set(map(place_in, held.pop("children", ())))
         others["original"] = held.pop("original", "")
-        return CatalogRow(indexes, work, **others, description=description, memory=memory, unknown=held)
+        return CatalogRow(indexes, work, **others, description=description, unknown=held)
 
     def encode(self) -> bytes:
         """Return the value to store."""
@@ -129,17 +134,46 @@ class CatalogRow:
             "versions": {str(marked_version(name)): state for name, state in states if marked_version(name)},
             **{name: getattr(self, name) for name in _OPTIONAL},
             "description": self.description,
-            "memory": self.memory.encode() | ({_SEAL: self.description} if self.facts.knows_rows else {}),
-            "facts": self.facts.encode(),
+            "memory": self.stored_memory
+            | ({_SEAL: self.description} if self.stored_facts.keys() & _OF_ALL_ROWS else {}),
+            "facts": self.stored_facts,
             "links": [link.encode() for link in self.links],
             "children": sorted(map(place_text, self.children)),
             "original": self.original,
         }
         return json.dumps(held | without_empty(optional) | self.unknown, default=sorted).encode()
 
+    def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:
+        # Earlier versions pickled the attributes that they had.
+        CatalogRow.__init__(self, {}, {})
+        for name, value in state[1].items():
+            setattr(self, name, value)
+
     def __reduce__(self) -> tuple[Any, ...]:
         # A reflected table contains its row. In the stored form, earlier versions can load it too.
         return CatalogRow.decode, (self.encode(),)
+
+    @property
+    def memory(self) -> Memory:
+        """What a table without migrations remembers of its releases."""
+        from pytikv.model.inferred.description.memory import Memory
+
+        return Memory.decode(self.stored_memory)
+
+    @memory.setter
+    def memory(self, memory: Memory) -> None:
+        self.stored_memory = json.loads(json.dumps(memory.encode(), default=sorted))
+
+    @property
+    def facts(self) -> Facts:
+        """What the rows of a table without migrations can contain."""
+        from pytikv.model.inferred.description.facts import Facts
+
+        return Facts.decode(self.stored_facts)
+
+    @facts.setter
+    def facts(self, facts: Facts) -> None:
+        self.stored_facts = json.loads(json.dumps(facts.encode(), default=sorted))
 
     @property
     def index_states(self) -> dict[str, str]:

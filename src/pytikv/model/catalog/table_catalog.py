@@ -9,17 +9,16 @@ An index is right, or a query that needs it raises SchemaError. Three parts ensu
 * Whoever changes the row waits for the views of others to run out (`transitions`). Nobody changes it in a copy that
   follows, whose writers would not see that (`followed`).
 
-No read or write passes if the declaration would misread the rows, and no row is read that needs an upgrade which the
-declaration has lost. The catalog row is read outside the caller's transaction, at most about once in a lease for each
-connection, so it causes no conflicts.
+The catalog's `rules` decide whether the declaration may read and write at all. The catalog row is read outside the
+caller's transaction, at most about once in a lease for each connection, so it causes no conflicts.
 """
 
 from __future__ import annotations
 
-import logging
+import functools
 import weakref
-from collections.abc import Callable, Hashable
-from typing import Any, Final
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
@@ -34,54 +33,70 @@ from pytikv.client.txn.for_tables.access import (
 )
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
-from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.followed import is_followed
+from pytikv.model.catalog.ignored_rules import IgnoredRules
 from pytikv.model.catalog.leases import LeasedCondition, Leases, View
-from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import MISSING, CatalogRow
-from pytikv.model.catalog.stored_links import read_links_to
-from pytikv.model.catalog.transitions import Transitions, is_empty
+from pytikv.model.catalog.rules import RecordChecks, Rules
+from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
-from pytikv.model.inferred.catalog.admission import Admission
-from pytikv.model.inferred.catalog.comparisons import Comparisons
-from pytikv.model.inferred.catalog.sharing import Sharing
-from pytikv.model.inferred.catalog.upgrade_proofs import UpgradeProofs
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.settings.strictness import Hazard, report
-from pytikv.types import MAX_TIMESTAMP
 
-logger: Final = logging.getLogger("pytikv")
+if TYPE_CHECKING:
+    from pytikv.model.inferred.rules import InferredRules
 
 _UNMIGRATED: Final = IndexStatus("unmigrated", "an upgrade changes its values in rows that are not migrated yet")
 
 
 class Catalog:
-    """The catalog of one declared table. Threads and tasks may share it."""
+    """The catalog of one declared table. Threads and tasks may share it.
 
-    def __init__(self, declaration: Declaration, stored: StoredRows[Any]) -> None:
+    `options` are the arguments of its `Table`. Without `rules`, it infers them from these at its first use.
+    """
+
+    def __init__(
+        self,
+        declaration: Declaration,
+        stored: StoredRows[Any],
+        rules: Rules | None = None,
+        options: Mapping[str, Any] | None = None,
+    ) -> None:
         self.declaration = declaration
         self.key = declaration.layout.catalog_key
         self._schema = declaration.schema
-        self.comparisons = Comparisons(declaration.layout, stored)
-        self.admission = Admission(declaration, self.comparisons, self.forget_duty)
-        self.sharing = Sharing(declaration, self.comparisons, self.admission)
+        self._stored = stored
+        self._rules = rules
+        self._options = options or {}
+        self.ignored = IgnoredRules(declaration, declaration.records, options) if options else None
+        """The SQL rules of the class that have no effect."""
+        self.record_checks: RecordChecks | None = None
+        """What reads must check. The rules set it once any store needs it, so other tables pay nothing."""
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
         """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
         self._fitting: tuple[Callable[[], object], Leases, View | None] = (lambda: None, Leases(b""), None)
         """The backend, its leases and the view that `_view` has last found to fit."""
-        self._proofs = UpgradeProofs(declaration, stored)
-        self._stored = stored
-        self._declared_upgrades = stored.upgrades
-        self._lost_upgrades: frozenset[int] = frozenset()
         names = (sorted(declaration.stored_names), declaration.renamed)
-        self._identity = repr(
-            (declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names)
-        )
-        self._last: tuple[bytes | None, Duty] = (None, declaration.duty(CatalogRow({}, {})))
-        self._writing: dict[bool, tuple[bytes | None, Duty]] = {}
-        """Like `_last`, by whether the client is strict. It is set only if `Comparisons.settle` had nothing to do."""
+        self.identity = repr((declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names))
+        self.forget_duty()
+
+    @property
+    def rules(self) -> Rules:
+        """The rules that apply to the declaration."""
+        if self._rules is None:
+            self._rules = self.inferred
+        return self._rules
+
+    @functools.cached_property
+    def inferred(self) -> InferredRules:
+        """The rules of a table without migrations. A program with only managed tables never imports them."""
+        from pytikv.model.inferred.rules import InferredRules
+
+        # Threads that come here at once must get the same object.
+        rules: InferredRules = vars(self).setdefault("inferred", InferredRules(self, self._stored, self._options))
+        return rules
 
     def add_link(self, link: Link, parent: Catalog) -> None:
         """Add a reference to the declarations of this table and its parent."""
@@ -93,98 +108,48 @@ class Catalog:
 
     def forget_duty(self) -> None:
         """Compute the duty again at the next write."""
-        self._last = (None, self.declaration.duty(CatalogRow({}, {})))
-        self._writing = {}
+        declaration = self.declaration
+        # One table may serve several stores in turn, as in a copy.
+        self._duties = functools.lru_cache(maxsize=4)(lambda value: declaration.duty(CatalogRow.decode(value)))
+
+    def forget_views(self) -> None:
+        """Ask the rules again at the next read or write."""
+        self._fitting = (lambda: None, Leases(b""), None)
+        self._readable = (lambda: None, Leases(b""), 0, 0)
 
     def duty_of(self, view: View) -> Duty:
         """Return what writers must maintain according to a view."""
-        last = self._last
-        if last[0] != view.value:
-            last = self._last = (view.value, self.declaration.duty(view.row))
-        return last[1]
+        return self._duties(view.value)
 
-    async def writers_duty(self, backend: TxnBackend, view: View) -> Duty:
-        """Like `duty_of`, with what only a strict writer does."""
-        if not backend.config.strict:
-            return self.duty_of(view)
-        last = self._writing.get(True)
-        if last is not None and last[0] == view.value:
-            return last[1]
-        return await self._strict_duty(backend, view.row, self.duty_of(view))
-
-    async def _strict_duty(self, backend: TxnBackend, row: CatalogRow, duty: Duty) -> Duty:
-        stored = await self.comparisons.stored(backend, row)
-        return duty if stored is None else self.declaration.strict_duty(row, duty, stored, self.comparisons.declared)
+    async def _admit(self, backend: TxnBackend) -> None:
+        if self.ignored is not None:
+            self.ignored.report(strict=backend.config.strict)
+        await self.rules.admit(backend)
 
     async def _view(self, backend: TxnBackend, moment: int) -> View:
         """Return a view that holds at a timestamp. Raises SchemaError if the table cannot find its rows."""
         last_backend, leases, view = self._fitting
         if view is not None and last_backend() is backend and leases.cached(moment) is view:
             return view
-        await self.admission.require(backend)
+        await self._admit(backend)
         leases = Leases.of(backend, self.key)
-        if self._identity in leases.introduced:
+        if self.identity in leases.introduced:
             view = leases.cached(moment) or await leases.view(backend, moment)
-            if view.value is not None and await self._fits(backend, view):
+            if view.value is not None and await self.rules.fits(backend, view):
                 self._fitting = (weakref.ref(backend), leases, view)
                 return view
         return await self.load(backend)
 
-    async def _fits(self, backend: TxnBackend, view: View) -> bool:
-        """Tell whether the declaration finds and understands the rows that a view describes."""
-        await self.learn_upgrades(backend, view.row)
-        await self.admission.renew(backend, view)
-        if backend.config.strict and view.row.renamed:
-            await self.comparisons.refuse_old_names(backend, view.row)
-        return not self.duty_of(view).moved and not await self.comparisons.misread(backend, view)
-
-    async def learn_upgrades(self, backend: TxnBackend, row: CatalogRow) -> None:
-        """Let reads refuse the rows that need an upgrade which an earlier release had, and this one has not."""
-        if not self.declaration.version:
-            return
-        stored, own = await self.comparisons.stored(backend, row), self._declared_upgrades
-        # Earlier versions of pytikv noted the upgrades only in the description.
-        known = row.memory.upgrades.union(() if stored is None else stored.upgrades)
-        lost = frozenset(old for old in known if old < self.declaration.version and not (own and own.has(old)))
-        if lost != self._lost_upgrades:
-            self._lost_upgrades = lost
-            self._stored.upgrades = self.declaration.refusing(own, lost)
-            # The table may be used with several stores, each with its own past.
-            self._fitting = (lambda: None, Leases(b""), None)
-            self._readable = (lambda: None, Leases(b""), 0, 0)
-
-    async def _refuse_misfit(self, backend: TxnBackend, view: View) -> None:
-        """Raise SchemaError if the declaration would misread the table. An empty table takes any declaration."""
-        if await self._fits(backend, view):
-            return
-        if await is_empty(snapshot_at(backend, None), self.declaration.layout.everything()):
-            return
-        self._refuse_moved(self.duty_of(view).moved)
-        if misread := await self.comparisons.misread(backend, view):
-            raise SchemaError(f"{misread.text(self._schema.name)}. pytikv table plan lists the differences")
-
     async def load(self, backend: TxnBackend) -> View:
         """Note the declaration in the row, and return the row as it is now. Raises SchemaError like `_view`."""
-        await self.admission.require(backend)
+        await self._admit(backend)
         leases = Leases.of(backend, self.key)
-        view = await leases.read(backend)
-        if not self.declaration.is_noted(view.value):
-            await Transitions(self.declaration, backend).introduce()
-            view = await leases.read(backend)
-        duty = self.duty_of(view)
-        self._refuse_moved(duty.moved)
-        await self._refuse_misfit(backend, view)
-        if self._identity not in leases.introduced:
-            leases.introduced.add(self._identity)
-            for name in sorted(duty.ready - self._schema.indexes.keys()):
-                logger.warning(
-                    "table %r has an index %r that this program does not declare. It maintains the index all the same: "
-                    "when no program uses it, call table.drop_index(db, %r)",
-                    *(self._schema.name, name, name),
-                )
+        view = await self.rules.introduce(backend, await leases.read(backend))
+        leases.introduced.add(self.identity)
         return view
 
-    def _refuse_moved(self, change: str) -> None:
+    def refuse_moved(self, change: str) -> None:
+        """Raise SchemaError unless the result of `Declaration.moved` is empty."""
         if change.startswith("groups"):
             raise SchemaError(
                 f"table {self._schema.name!r} has rows that another release stored with other groups ({change}): "
@@ -205,15 +170,11 @@ class Catalog:
             return guard.duty
         backend = backend_of(txn)
         leases = Leases.of(backend, self.key)
-        if self._identity not in leases.introduced or (backend.config.strict and not self.admission.lets_write(leases)):
+        view = leases.cached(txn.start_ts)
+        if view is None or self._rules is None or self.identity not in leases.introduced:
             return None
-        view, last = leases.cached(txn.start_ts), self._writing.get(backend.config.strict)
-        if view is None or last is None or view.value != last[0]:
-            return None
-        duty = last[1]
-        if duty.moved or duty.new_groups or (duty.unchecked and duty.unchecked != leases.unchecked):
-            return None
-        if (duty.links or duty.children) and self._relations(duty) not in leases.linked:
+        duty = self._rules.known_duty(backend, leases, view, self.duty_of(view))
+        if duty is None:
             return None
         conditions[self] = _Guard(self, backend, leases, view, duty)
         return duty
@@ -227,51 +188,9 @@ class Catalog:
             return duty
         backend = backend_of(txn)
         view = await self._view(backend, txn.start_ts)
-        if self.duty_of(view).new_groups:
-            await Transitions(self.declaration, backend).add_groups()
-            view = await self.load(backend)
-        if await self.comparisons.settle(backend, view):
-            view = await self.load(backend)
-        await self.admission.note_writer(backend, is_upkeep=is_upkeep)
-        while (duty := await self.writers_duty(backend, view)).blocked:
-            await self.sharing.abandon(backend, duty.blocked)
-            view = await self.load(backend)
-        if self.comparisons.is_settled(backend, view):
-            self._writing[backend.config.strict] = (view.value, duty)
-        leases = Leases.of(backend, self.key)
-        if (duty.links or duty.children) and self._relations(duty) not in leases.linked:
-            await self._prepare_links(backend, duty, warns=not is_upkeep)
-            leases.linked.add(self._relations(self.duty_of(await self.load(backend))))
-            return await self.duty(txn, is_upkeep=is_upkeep)
-        if not is_upkeep:
-            self._warn_of_unchecked(leases, duty)
-        conditions_of(txn)[self] = _Guard(self, backend, leases, view, duty)
+        view, duty = await self.rules.prepare_writes(backend, view, self.duty_of(view), is_upkeep=is_upkeep)
+        conditions_of(txn)[self] = _Guard(self, backend, Leases.of(backend, self.key), view, duty)
         return duty
-
-    def _relations(self, duty: Duty) -> Hashable:
-        return duty.links, duty.children, len(self.declaration.parents), self._schema.expires
-
-    async def _prepare_links(self, backend: TxnBackend, duty: Duty, *, warns: bool) -> None:
-        if duty.children:
-            await self.refuse_expiry(backend)
-        if self.declaration.parents:
-            await Linking(self.declaration, backend).introduce(warns=warns)
-
-    async def refuse_expiry(self, backend: TxnBackend) -> None:
-        """Raise SchemaError if the rows of the table expire, and the store has a link to it."""
-        if self._schema.expires is not None:
-            for one in await read_links_to(snapshot_at(backend, None), self._schema.place):
-                raise link_refusals.expiring_parent(one.link)
-
-    def _warn_of_unchecked(self, leases: Leases, duty: Duty) -> None:
-        for name in sorted(duty.unchecked - leases.unchecked):
-            logger.warning(
-                "the unique index %r of table %r is not built, so a write can repeat the value of an older row: run "
-                "pytikv table apply",
-                name,
-                self._schema.name,
-            )
-        leases.unchecked = duty.unchecked
 
     async def read(self, txn: AsyncTransaction) -> CatalogRow:
         """Read the row in a transaction. A pessimistic transaction locks it."""
@@ -285,7 +204,7 @@ class Catalog:
         if isinstance(guard, _Guard):
             duty = self.declaration.duty(row)
             if guard.duty.borrowed:
-                duty = await self._strict_duty(backend_of(txn), row, duty)
+                duty = await self.rules.duty_at_commit(backend_of(txn), row, row, duty)
             guard.check(duty)
 
     # --- readers ------------------------------------------------------------------------------------------------------
@@ -310,16 +229,16 @@ class Catalog:
         if self.may_read(txn):
             return
         backend = backend_of(txn)
-        await self.admission.require(backend)
+        await self._admit(backend)
         leases = Leases.of(backend, self.key)
         # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
         view = leases.recent(backend) if reads_newest(txn) else None
         if view is None:
             view = await leases.view(backend, await read_ts(txn))
-        if await self._fits(backend, view):
+        if await self.rules.fits(backend, view):
             self._readable = (weakref.ref(backend), leases, view.until, view.generation)
         else:
-            await self._refuse_misfit(backend, await leases.read(backend))
+            await self.rules.refuse_misfit(backend, await leases.read(backend))
 
     async def _refusal(self, backend: TxnBackend, view: View, index: str, moment: int) -> SchemaError | None:
         since = self.duty_of(view).usable.get(index)
@@ -333,7 +252,7 @@ class Catalog:
                 f"index {index!r} of table {self._schema.name!r} was built after this transaction or snapshot began: "
                 "begin a new one"
             )
-        if self._proofs.at_risk and await self._proofs.is_changed(backend, view.row, index, moment):
+        if self.declaration.upgrades_to and await self.inferred.proofs.is_changed(backend, view.row, index, moment):
             return self._not_ready(view.row, index, _UNMIGRATED)
         return None
 
@@ -358,8 +277,8 @@ class Catalog:
             return  # the row may have changed since the entry was read
         backend, moment = backend_of(txn), await read_ts(txn)
         row = (await self._view(backend, moment)).row
-        if self._proofs.is_open(row, index, moment):
-            self._proofs.note_change(backend, index)
+        if self.declaration.upgrades_to and self.inferred.proofs.is_open(row, index, moment):
+            self.inferred.proofs.note_change(backend, index)
             raise self._not_ready(row, index, _UNMIGRATED)
         doubted = Leases.of(backend, self.key).doubted
         if backend.config.strict or index not in doubted:
@@ -378,7 +297,7 @@ class Catalog:
             return {}
         row = (await self.load(backend)).row
         states = {name: self.declaration.state(row, name) for name in self._schema.indexes}
-        return states | dict.fromkeys(await self._proofs.unmigrated(backend, row, tries_upgrades=True), MISSING)
+        return states | dict.fromkeys(await self._unmigrated(backend, row, tries_upgrades=True), MISSING)
 
     async def report(self, backend: TxnBackend, *, tries_upgrades: bool = True) -> dict[str, IndexStatus]:
         """Return the status of the declared indexes, and of those that only the store has. Writes nothing.
@@ -388,21 +307,20 @@ class Catalog:
         view = await Leases.of(backend, self.key).read(backend)
         names = [*self._schema.indexes, *view.row.index_states]
         report = {name: self.declaration.status(view.row, name) for name in names}
-        unmigrated = await self._proofs.unmigrated(backend, view.row, tries_upgrades=tries_upgrades)
+        unmigrated = await self._unmigrated(backend, view.row, tries_upgrades=tries_upgrades)
         moved = self.declaration.moved(view.row)
         is_ready = not moved and all(report[name].state == "ready" for name in self._schema.indexes)
         if not is_ready and await self._is_new(backend, view, None):
             report |= dict.fromkeys(self._schema.indexes, IndexStatus("ready"))
         else:
-            self._refuse_moved(moved)
+            self.refuse_moved(moved)
         return report | dict.fromkeys(unmigrated, _UNMIGRATED)
 
-    async def unproven(self, backend: TxnBackend) -> list[str]:
-        """Return the indexes for which queries must try the upgrades on the rows, until a migration has finished."""
-        if not self._proofs.at_risk or await is_empty(snapshot_at(backend, None), self.declaration.layout.ranges(None)):
+    async def _unmigrated(self, backend: TxnBackend, row: CatalogRow, *, tries_upgrades: bool) -> list[str]:
+        # Only a table without migrations can have upgrades.
+        if not self.declaration.upgrades_to:
             return []
-        row = (await Leases.of(backend, self.key).read(backend)).row
-        return [name for name in self._proofs.at_risk if self._proofs.is_open(row, name, MAX_TIMESTAMP)]
+        return await self.inferred.proofs.unmigrated(backend, row, tries_upgrades=tries_upgrades)
 
 
 class _Guard(LeasedCondition):
@@ -419,19 +337,9 @@ class _Guard(LeasedCondition):
 
     async def renew(self) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
-        self.check(await self._catalog.writers_duty(self._backend, view))
-        # The migration may have passed the place of a row that this transaction adds.
-        if view.row.facts.began != self._view.row.facts.began and await self._leaves_gaps(view.row):
-            raise TransactionAborted(
-                f"a migration of table {self._catalog.declaration.schema.name!r} began while the transaction ran, so "
-                "it was rolled back: retry it"
-            )
+        duty = self._catalog.duty_of(view)
+        self.check(await self._catalog.rules.duty_at_commit(self._backend, self._view.row, view.row, duty))
         self._view = view
-
-    async def _leaves_gaps(self, row: CatalogRow) -> bool:
-        comparisons = self._catalog.comparisons
-        stored = await comparisons.stored(self._backend, row)
-        return stored is not None and bool(row.facts.gaps(stored, comparisons.declared))
 
     def check(self, duty: Duty) -> None:
         """Raise TransactionAborted if the writes do not fulfil a later duty."""

@@ -11,7 +11,6 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from pytikv.model.description.field_types import Schema, alternatives, type_text
-from pytikv.model.inferred.description.changes import Change
 from pytikv.model.records.renames import stored_renames
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import Part
@@ -48,7 +47,8 @@ class FieldDescription(NamedTuple):
 class DefaultFault(NamedTuple):
     """Why a field's default is no value for the rows that lack the field."""
 
-    change: Change
+    is_computed: bool
+    """Whether a validator computes the value at each read. Otherwise the default does not fit the field."""
     reason: str
 
 

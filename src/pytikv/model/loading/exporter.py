@@ -205,7 +205,7 @@ class FileExport:
 
 def _class_digest(table: Table[Any]) -> str:
     """Return a text that changes with the fields of a table's class, their types and their order."""
-    return digest((list(table.rows.records.fields), table.rows.catalog.comparisons.digest))[:12]
+    return digest((list(table.rows.records.fields), table.rows.catalog.rules.digest()))[:12]
 
 
 def _is_moved(file: Path, target: Path) -> bool:

@@ -61,7 +61,7 @@ class PlainRows:
     def _suffice_for(self, duty: Duty) -> bool:
         if duty.layout is not self._rows.layout or duty.leaves_notes or duty.links:
             return False
-        return all(one.allows_plain_rows for one in self._rows.writer.way.participants if one.takes_part(duty))
+        return all(one.allows_plain_rows for one in self._rows.writer.way.participants_for(duty))
 
     def collect(self, line: int, record: Any, given: Given) -> Collected:
         """Check and encode a record, which the source may change afterwards. Raises RowError."""

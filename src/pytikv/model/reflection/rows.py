@@ -13,7 +13,9 @@ from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.index_forms import Form, described_index
 from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.rules import Rules
 from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.description.stored_form import digest_of
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, read_only
 from pytikv.model.records.framing import VERSION
@@ -53,9 +55,8 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
     codec, schema = DictCodec(description, records), _schema(reflection, records)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
     stored = _StoredDicts(layout, records, codec, range(waits_below, description.version + 1))
-    return Rows(
-        Encoder(records, codec, layout, stored), _Catalog(Declaration(layout, records, codec, 0), stored, reflection)
-    )
+    own = _Catalog(Declaration(layout, records, codec, 0), stored, _Rules(schema, reflection))
+    return Rows(Encoder(records, codec, layout, stored), own)
 
 
 def _is_of_one_kind(classes: Sequence[str]) -> bool:
@@ -130,32 +131,37 @@ class _StoredDicts(StoredRows[Row]):
         return row
 
 
-class _Catalog(Catalog):
-    def __init__(self, declaration: Declaration, stored: StoredRows[Row], reflection: Reflection) -> None:
-        super().__init__(declaration, stored)
-        self.comparisons.describe = lambda: reflection.description
-        self._rows_form = reflection.catalog.rows
+class _Rules(Rules):
+    """A reflection serves until the table gets another key or further groups."""
 
-    async def _view(self, backend: TxnBackend, moment: int) -> View:
-        view = await Leases.of(backend, self.key).view(backend, moment)
-        return view if await self._fits(backend, view) else await self.load(backend)
+    def __init__(self, schema: TableSchema, reflection: Reflection) -> None:
+        self._schema = schema
+        self._reflection = reflection
 
-    async def load(self, backend: TxnBackend) -> View:
-        view = await Leases.of(backend, self.key).read(backend)
-        await self._refuse_misfit(backend, view)
+    async def introduce(self, backend: TxnBackend, view: View) -> View:
+        await self.refuse_misfit(backend, view)
         return view
 
-    async def _fits(self, backend: TxnBackend, view: View) -> bool:
-        then, now = self._rows_form, view.row.rows
+    async def fits(self, backend: TxnBackend, view: View) -> bool:
+        then, now = self._reflection.catalog.rows, view.row.rows
         has_groups = self._schema.groups.keys() >= set(now.get("groups", ()))
         return has_groups and (not then or not now or key_shape(then) == key_shape(now))
 
-    async def _refuse_misfit(self, backend: TxnBackend, view: View) -> None:
-        if not await self._fits(backend, view):
+    async def refuse_misfit(self, backend: TxnBackend, view: View) -> None:
+        if not await self.fits(backend, view):
             raise SchemaError(f"table {self._schema.name!r} has another key or other groups by now: reflect it again")
 
-    async def learn_upgrades(self, backend: TxnBackend, row: CatalogRow) -> None:
-        """Do nothing. A row that waits for an upgrade is shown as it is stored."""
+    def digest(self, index: str | None = None) -> str:
+        return digest_of(self._reflection.description)
+
+
+class _Catalog(Catalog):
+    async def _view(self, backend: TxnBackend, moment: int) -> View:
+        view = await Leases.of(backend, self.key).view(backend, moment)
+        return view if await self.rules.fits(backend, view) else await self.load(backend)
+
+    async def load(self, backend: TxnBackend) -> View:
+        return await self.rules.introduce(backend, await Leases.of(backend, self.key).read(backend))
 
     async def doubt(self, txn: Reader, index: str) -> None:
         """Do nothing. The class may compute an entry from other values than those that are stored."""

@@ -11,12 +11,11 @@ from collections.abc import Callable, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv._dates import datetime
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Part, Reader, backend_of, existence, is_serializable, part_reader
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
-from pytikv.model.inferred.rows.fewer_fields import BorrowedEntries, BorrowedRevisions, Gaps
 from pytikv.model.rows.expiry import Expiry, is_expired, rely_on, time_of
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
 from pytikv.model.rows.ids import Ids
@@ -39,9 +38,7 @@ R = TypeVar("R")
 class Rows(Generic[R]):
     """The rows of one table. Reads skip the expired ones. `ids` and `revision` are the arguments of its `Table`."""
 
-    def __init__(
-        self, encoder: Encoder[R], catalog: Catalog | None = None, ids: object = None, revision: str | None = None
-    ) -> None:
+    def __init__(self, encoder: Encoder[R], catalog: Catalog, ids: object = None, revision: str | None = None) -> None:
         self.schema = schema = encoder.schema
         self.records = records = encoder.records
         self.codec = codec = encoder.codec
@@ -51,8 +48,7 @@ class Rows(Generic[R]):
         self.has_exact_fields = stored.has_exact_fields
         self.inexact_fields = stored.inexact_fields
         upgrades_to = stored.upgrades.version if stored.upgrades else 0
-        self.catalog = catalog or Catalog(Declaration(layout, records, codec, upgrades_to), stored)
-        self._admission = self.catalog.admission
+        self.catalog = catalog
         self.other_versions = OtherVersions(schema.name, codec, upgrades_to, has_revisions=revision is not None)
         self._is_reflected = records.kind == "reflected"
         self._head = codec.head
@@ -66,9 +62,6 @@ class Rows(Generic[R]):
         participants = (
             None if ids is None else Ids(ids, schema, records, revision),
             self._former_keys,
-            Gaps(self.catalog),
-            BorrowedRevisions(self.catalog),
-            BorrowedEntries(self.catalog),
             Indexes(),
             self._expiry,
             None if revision is None else Revisions.declared(revision, schema, records),
@@ -78,7 +71,6 @@ class Rows(Generic[R]):
             UncheckedValues(),
         )
         self.writer: Writer[R] = Writer(encoder, self.catalog, self.other_versions, tuple(filter(None, participants)))
-        self.checks = self.writer.checks
         self.origin: Callable[[], tuple[Any, ...]] | None = None
         """Implements `__reduce__`. A declared table sets it, so that jobs can send this object to their workers."""
         self.relatives: Sequence[object] = ()
@@ -122,7 +114,7 @@ class Rows(Generic[R]):
         if self._expiry is not None:
             record = self._if_alive(txn, row_key, (value,), self._expiry, await time_of(txn))
             return self._relied_on(txn, (encoded,), [record])[0]
-        if value.startswith(self._head) and not self._admission.has_doubts:
+        if value.startswith(self._head) and self.catalog.record_checks is None:
             try:
                 return self.codec.decode_one(value)
             except RowError:
@@ -134,9 +126,14 @@ class Rows(Generic[R]):
         if not values[0].startswith(self._head) and not self._is_reflected:
             self.other_versions.note(txn, row_key, values[0])
         record = self.stored.record(row_key, values)
-        if self._admission.has_doubts:
-            self.checks.require(backend_of(txn), row_key, values, record)
+        if (checks := self.catalog.record_checks) is not None:
+            checks.require(backend_of(txn), row_key, values, record)
         return record
+
+    def check_record(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: R) -> None:
+        """Raise RowError if a client must not use a record that was decoded without `record`."""
+        if (checks := self.catalog.record_checks) is not None:
+            checks.require(backend, row_key, values, record)
 
     def _if_alive(
         self, txn: Reader, row_key: bytes, values: Sequence[bytes], expiry: Expiry, now: datetime.datetime
@@ -162,8 +159,8 @@ class Rows(Generic[R]):
         records = self.codec.decode_page([value for _, value in found])
         if records is None:
             return [self.record(txn, row_key, (value,)) for row_key, value in found]
-        if self._admission.has_doubts:
-            self.checks.require_page(backend_of(txn), found, records)
+        if (checks := self.catalog.record_checks) is not None:
+            checks.require_page(backend_of(txn), found, records)
         return records
 
     async def get_many(self, txn: Reader, keys: Sequence[Any]) -> list[R | None]:

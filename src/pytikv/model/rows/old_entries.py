@@ -8,7 +8,7 @@ from typing import Any
 
 from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.model.catalog.borrowed import Borrowed
+from pytikv.model.catalog.duties import Borrowed
 from pytikv.model.rows.changes import Write
 from pytikv.model.rows.drift import Drift, drift_of, with_record
 from pytikv.model.rows.new_rows import MAX_KEY, SURELY_STORABLE

@@ -78,9 +78,9 @@ class Participant:
 class Steps:
     """The hooks that the participants of a duty override, so that a write calls no others."""
 
-    def __init__(self, candidates: Sequence[Participant], duty: Duty) -> None:
+    def __init__(self, participants: Sequence[Participant], duty: Duty) -> None:
         self.duty = duty
-        self.participants = used = tuple(one for one in candidates if one.takes_part(duty))
+        self.participants = used = tuple(participants)
         self.old_fields = tuple(one.old_field for one in used if one.old_field is not None)
         self.prepare = [one.prepare for one in used if type(one).prepare is not Participant.prepare]
         self.stamp = [one.stamp for one in used if type(one).stamp is not Participant.stamp]

@@ -40,7 +40,8 @@ class PlainUpdates(Generic[R]):
     def are_possible(self, duty: Duty) -> bool:
         """Tell whether the transaction can make plain updates under its duty."""
         rows, schema = self._rows, self._rows.schema
-        if self._txn.is_pessimistic or rows.catalog.admission.doubt(backend_of(self._txn)) is not None:
+        checks = rows.catalog.record_checks
+        if self._txn.is_pessimistic or (checks is not None and checks.are_due(backend_of(self._txn))):
             return False
         # Each row must be one map, whose entries follow from its stored fields.
         if schema.is_text or schema.groups or rows.records.kind in ("protobuf", "reflected"):
@@ -54,7 +55,7 @@ class PlainUpdates(Generic[R]):
             return False
         if any(field not in self._fixed for link in duty.links for field in link.fields):
             return False
-        return all(one.allows_plain_updates for one in rows.writer.way.participants if one.takes_part(duty))
+        return all(one.allows_plain_updates for one in rows.writer.way.participants_for(duty))
 
     async def migrate(self, values: Mapping[bytes, bytes], *, keeps_unknown: bool) -> dict[bytes, bytes]:
         """Write rows of older versions with the present one. Return the new values of the rows that were plain."""

@@ -13,7 +13,6 @@ from pytikv.errors import TikvError
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, read_only, shown
-from pytikv.model.inferred.rows.read_checks import ReadChecks
 from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import Encoder, NewRow
@@ -36,8 +35,7 @@ class Writer(Generic[R]):
         self, encoder: Encoder[R], catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]
     ) -> None:
         self.encoder = encoder
-        self.checks = ReadChecks(encoder, catalog)
-        self.way = Way(catalog, self.checks, others, participants)
+        self.way = Way(catalog, others, participants)
         self.add = self.way.add
         self.ids: Ids[R] | None = next((one for one in participants if isinstance(one, Ids)), None)
         self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)

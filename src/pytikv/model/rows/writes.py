@@ -16,10 +16,9 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.rules import RecordChecks
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowExists, UniqueViolation
-from pytikv.model.inferred.rows.kept_fields import KeptFields
-from pytikv.model.inferred.rows.read_checks import ReadChecks
 from pytikv.model.rows.changes import INSERT, PUT, UPDATE, Write, apply_updates, decide, follow_duty, revise
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.other_versions import OtherVersions
@@ -32,28 +31,32 @@ R = TypeVar("R")
 class Way:
     """The participants of one table, and the steps that its writes take with them. Threads and tasks may share it."""
 
-    def __init__(
-        self, catalog: Catalog, checks: ReadChecks, others: OtherVersions, participants: tuple[Participant, ...]
-    ) -> None:
-        # The rules that keep what other releases have stored come last, because they need the final records.
-        self._last = (KeptFields(catalog), others)
-        self.participants = (*participants, *self._last)
+    def __init__(self, catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]) -> None:
+        self.participants = participants
         self._catalog = catalog
-        self._checks = checks
         self._others = others
-        self.steps = Steps(self.participants, catalog.declaration.duty(CatalogRow({}, {})))
+        self.steps = self._new_steps(catalog.declaration.duty(CatalogRow({}, {})))
         """The steps for the latest duty."""
 
     def add(self, participant: Participant) -> None:
         """Let a further rule take part, after those that were given."""
-        self.participants = (*self.participants[: -len(self._last)], participant, *self._last)
-        self.steps = Steps(self.participants, self.steps.duty)
+        self.participants = (*self.participants, participant)
+        self.steps = self._new_steps(self.steps.duty)
+
+    def participants_for(self, duty: Duty) -> list[Participant]:
+        """Return the rules that take part in the writes of a duty, in their order."""
+        # The rules that keep what other releases have stored come last, because they need the final records.
+        candidates = (*duty.first, *self.participants, *duty.last, self._others)
+        return [one for one in candidates if one.takes_part(duty)]
+
+    def _new_steps(self, duty: Duty) -> Steps:
+        return Steps(self.participants_for(duty), duty)
 
     def _steps_for(self, duty: Duty) -> Steps:
         steps = self.steps
         # The rule for rows of other versions joins when the program has met the first one.
         if steps.duty is not duty or (self._others.is_used and self._others not in steps.participants):
-            steps = self.steps = Steps(self.participants, duty)
+            steps = self.steps = self._new_steps(duty)
         return steps
 
     async def run(self, txn: AsyncTransaction, write: Write[R], within: Pending | None = None) -> list[NewRow[R]]:
@@ -136,14 +139,14 @@ class Way:
             await pending.fetch(write, [place for row in partial for place in stored.places(row.encoded_key)])
             write.find_old_rows()
         if write.kind == UPDATE:
-            if self._catalog.admission.has_doubts:
-                self._check_old_rows(write, backend_of(pending.txn))
+            if (checks := self._catalog.record_checks) is not None:
+                self._check_old_rows(checks, write, backend_of(pending.txn))
             apply_updates(write, write_limit_bytes(pending.txn))
             for row in write.rows:
                 assert row.old is not None
                 self._others.note(pending.txn, row.row_key, row.old.values[0])
 
-    def _check_old_rows(self, write: Write[R], backend: TxnBackend) -> None:
+    def _check_old_rows(self, checks: RecordChecks, write: Write[R], backend: TxnBackend) -> None:
         """Refuse to update a row that an unaccepted validator or hook would read with changed values.
 
         An update may go ahead if it replaces all of these values with constants.
@@ -151,7 +154,7 @@ class Way:
         for row in write.rows:
             assert row.old is not None
             fields, compute = (write.fields, write.compute) if row.fields is None else (row.fields, row.compute)
-            self._checks.require_update(backend, row.row_key, row.old.values, () if compute else fields)
+            checks.require_update(backend, row.row_key, row.old.values, () if compute else fields)
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""

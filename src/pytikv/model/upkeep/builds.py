@@ -139,7 +139,7 @@ class Build(TableJob):
 
         ledger = await stored_ledger(self._db, self._schema.place, self._label, self._began)
         # The entries of an earlier call do not fit a corrected condition or property.
-        code = self._catalog.comparisons.declared.code.get(f"index {self._name}", "")
+        code = self._catalog.rules.digest(self._name)
         ledger.options = {"the code of the index": code}
         self._fence = ledger.fence
         # Versions up to 0.3.0 keep their position in the catalog.

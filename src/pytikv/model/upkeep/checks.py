@@ -176,7 +176,7 @@ class Check(TableJob):
             catalog = (await self._catalog.load(self._backend)).row
         else:
             catalog = await self._db.run(self._catalog.read)
-            await self._catalog.learn_upgrades(self._backend, catalog)
+            await self._catalog.rules.learn_upgrades(self._backend, catalog)
         if finds_orphans:
             self._links = self._declaration.duty(catalog).links
         names = [name for name in indexes if self._declaration.state(catalog, name) == READY]
@@ -291,7 +291,7 @@ class Check(TableJob):
         for row in rows:
             try:
                 record = stored.record_of(row)
-                self._rows.checks.require(backend_of(txn), row.row_key, row.values, record)
+                self._rows.check_record(backend_of(txn), row.row_key, row.values, record)
                 entries = layout.entries(record, row.encoded_key, row.key, names)
                 if self._may_misplace and layout.is_former_key(row.key, layout.key_of(record)):
                     reason = "its key has a number of another class than the field declares"

@@ -269,7 +269,7 @@ class Maintenance(TableJob):
         records = []
         for row in await self._stored.whole(functools.partial(read_to_write, txn), old):
             record = self._stored.record_of(row)
-            self._rows.checks.require(backend_of(txn), row.row_key, row.values, record)
+            self._rows.check_record(backend_of(txn), row.row_key, row.values, record)
             if self._stored.upgrades is not None:
                 changed |= self._stored.changed_by_upgrade(row, self._schema.indexes.keys() - changed)
             if convert is not None:
@@ -291,7 +291,7 @@ class Maintenance(TableJob):
 
     async def _removed_names(self, row: CatalogRow) -> Names:
         """Return the names of the removed fields, if this release is known to be the newest."""
-        comparisons = self._catalog.comparisons
+        comparisons = self._catalog.inferred.comparisons
         stored = await comparisons.stored(self._backend, row)
         if stored is None or self._schema.is_text or stored.version >= self._declaration.version:
             return {}
@@ -330,7 +330,7 @@ class Maintenance(TableJob):
         return {row.row_key for row in due}
 
     def _has_any(self, names: Names, fields: _Fields) -> bool:
-        declared, records = self._catalog.comparisons.declared, [(TOP, fields)]
+        declared, records = self._catalog.inferred.comparisons.declared, [(TOP, fields)]
         for field in declared.fields.values():
             records += records_within(declared, field.schema, fields.get(field.stored_name))
         return any(not members.keys().isdisjoint(names.get(record, ())) for record, members in records)

@@ -67,7 +67,7 @@ class NamedCheck(Check):
         label = label_of(place, "check", f".{name}", f"table {place.name}")
         # If any of this has changed, the earlier findings answer another question, so the check starts again.
         links = [(link.fields, link.target.place) for link in self._links]
-        identity = (self._repairs, indexes, links, self._catalog.comparisons.digest)
+        identity = (self._repairs, indexes, links, self._catalog.rules.digest())
         ledger = await stored_ledger(self._db, place, label, identity)
         await self._walker(related=self._parents).inspect(ledger, passes, self._keep, self._tell_tally, self._finish)
         if not self._has_finished:

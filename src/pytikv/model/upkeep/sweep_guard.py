@@ -14,9 +14,7 @@ from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import StorageError
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.description.stored_form import decode
 from pytikv.model.errors import SchemaError
-from pytikv.model.inferred.description.differences import has_same_expiry
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.key_encoding import Range
 
@@ -40,8 +38,6 @@ class SweepGuard:
         self._rows = rows
         self._allows_new = allows_new
         self._place = rows.schema.place
-        self._accepted: bytes | None = None
-        """The last stored description that passed the check."""
 
     async def ranges(self, reader: Reader) -> list[Range]:
         """Return the ranges that a sweep may write to. They include the indexes of other releases."""
@@ -50,16 +46,7 @@ class SweepGuard:
 
     async def other_expiry(self, reader: Reader) -> str:
         """Say how the stored description differs from the declaration in its expiry. Return "" if it does not."""
-        value = await reader.get(self._place.description_key)
-        if value is None or value == self._accepted:
-            return ""
-        stored, own = decode(value, self._place), self._rows.catalog.comparisons
-        is_new = own.digest not in stored.earlier
-        if (is_new and self._allows_new) or has_same_expiry(stored.description, own.declared):
-            self._accepted = value
-            return ""
-        theirs, ours = stored.description.expires, own.declared.expires
-        return f"the stored description has expires={theirs!r}, and the declaration has expires={ours!r}"
+        return await self._rows.catalog.rules.other_expiry(reader, allows_new=self._allows_new)
 
     async def check(self, reader: Reader) -> None:
         """Raise SweepRefused unless the table may be swept."""

@@ -110,7 +110,7 @@ class RecordChange(Generic[R]):
         try:
             record = self._rows.stored.record(self._row_key, stored)
             if self._backend is not None:
-                self._rows.checks.require(self._backend, self._row_key, stored, record)
+                self._rows.check_record(self._backend, self._row_key, stored, record)
         except RowError as error:
             raise self._located(error, name) from error.__cause__
         return record

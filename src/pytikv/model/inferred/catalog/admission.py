@@ -26,6 +26,7 @@ from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.description.stored_form import Stored, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
+from pytikv.model.inferred.catalog.borrowed import lost_indexes
 from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.inferred.catalog.descriptions import read_stored, run_repeatable
 from pytikv.model.inferred.catalog.doubts import (
@@ -109,16 +110,11 @@ def _upgrade_refusal(table: str, version: int) -> str:
 class Admission:
     """The review of one declared table. Threads and tasks may share it."""
 
-    def __init__(self, declaration: Declaration, comparisons: Comparisons, on_first_writer: Callable[[], None]) -> None:
+    def __init__(self, declaration: Declaration, comparisons: Comparisons, ignored: IgnoredRules | None) -> None:
         self._declaration = declaration
         self._comparisons = comparisons
         self._key = declaration.layout.catalog_key
-        self._on_first_writer = on_first_writer
-        self.ignored: IgnoredRules | None = None
-        """The rules of the class that have no effect. A table sets it when its declaration is complete."""
-        self._is_prepared = False
-        self.has_writers = False
-        """Whether any strict client has written with this declaration. It spares other programs `KeptFields`."""
+        self._ignored = ignored
         self.has_doubts = False
         """Whether this declaration's code has been in doubt in any store. If not, reads need not call `doubt`."""
 
@@ -166,13 +162,11 @@ class Admission:
 
     def lets_write(self, leases: Leases) -> bool:
         """Tell whether a strict client may write without a further step."""
-        return self._is_prepared and leases.admitted.get(self._name) == WRITES
+        return leases.admitted.get(self._name) == WRITES
 
     async def require(self, backend: TxnBackend) -> None:
-        """Raise SchemaError if a strict client must not use the table. Warn others of rules that it ignores."""
-        if self.ignored is not None:
-            self.ignored.report(strict=backend.config.strict)
-        if not backend.config.strict or self._declaration.is_reflected:
+        """Raise SchemaError if a strict client must not use the table."""
+        if not backend.config.strict:
             return
         if self._name not in Leases.of(backend, self._key).admitted:
             await share(backend, (self._key, self._name), lambda: self._admit(backend))
@@ -206,8 +200,8 @@ class Admission:
     def objection(self) -> str:
         """Return why a strict client refuses the declaration whatever the store has, or an empty text."""
         try:
-            if self.ignored is not None:
-                self.ignored.report(strict=True)
+            if self._ignored is not None:
+                self._ignored.report(strict=True)
             self.refuse(Review(), strict=True)
         except SchemaError as error:
             return str(error)
@@ -215,13 +209,8 @@ class Admission:
 
     async def note_writer(self, backend: TxnBackend, *, is_upkeep: bool = False) -> None:
         """Prepare the writes of a strict client that has passed `require`. Upkeep may precede the deployment."""
-        if not backend.config.strict or self._declaration.is_reflected:
+        if not backend.config.strict:
             return
-        if not self._is_prepared:
-            self.has_writers = True
-            self._on_first_writer()
-            # Only now may another thread skip this, or it could write without `KeptFields`.
-            self._is_prepared = True
         leases, digest = Leases.of(backend, self._key), self._name
         if leases.admitted.get(digest) == _ONLY_READS:
             self.refuse(await self.review(backend), strict=True)
@@ -304,7 +293,7 @@ class Admission:
         The same holds for a release that was applied earlier, because a rollback must work without a further step.
         """
         declared, services = self._comparisons.declared, row.facts.other_services(stored.description)
-        lost = self._declaration.lost_indexes(row, stored.description, declared)
+        lost = lost_indexes(self._declaration, row, stored.description)
         revision = ignored_revision(stored.description, declared)
         is_applied = self._release.code == source_digest(stored.description)
         was_applied = is_applied or releases.is_replaced(self._release, stored)

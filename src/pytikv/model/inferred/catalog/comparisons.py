@@ -41,10 +41,8 @@ from pytikv.settings.strictness import Hazard, report
 class Comparisons:
     """What one declaration knows about stored descriptions. Threads and tasks may share it."""
 
-    describe: Callable[[], Description]
-    """Describes the declaration. `Table` sets it."""
-
-    def __init__(self, layout: Layout, stored: StoredRows[Any]) -> None:
+    def __init__(self, layout: Layout, stored: StoredRows[Any], describe: Callable[[], Description]) -> None:
+        self._describe = describe
         self._layout = layout
         self.rows = MisreadRows(layout, stored)
         self._stored: dict[str, Description | None] = {"": None}
@@ -57,7 +55,7 @@ class Comparisons:
     @functools.cached_property
     def declared(self) -> Description:
         """The description of the declaration. It is made when it is first needed, to keep imports quick."""
-        return self.describe()
+        return self._describe()
 
     @functools.cached_property
     def digest(self) -> str:

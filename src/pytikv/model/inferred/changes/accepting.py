@@ -41,10 +41,10 @@ async def accept_steps(
 
 async def _store(backend: TxnBackend, table: Table[Any], doubt: Doubt | None, shown: Collection[Difference]) -> None:
     catalog, names = table.rows.catalog, review_of(shown)
-    if doubt is not None and catalog.admission.code is not None and review_of(doubt.steps) <= names:
-        names.add(catalog.admission.code.accepted)
-    recoded = recoded_by(shown, catalog.admission.code, catalog.comparisons.declared)
-    if not await catalog.admission.accept(backend, names, recoded):
+    if doubt is not None and catalog.inferred.admission.code is not None and review_of(doubt.steps) <= names:
+        names.add(catalog.inferred.admission.code.accepted)
+    recoded = recoded_by(shown, catalog.inferred.admission.code, catalog.inferred.comparisons.declared)
+    if not await catalog.inferred.admission.accept(backend, names, recoded):
         raise SchemaError(f"table {table.name!r} has no description to store a review in: run pytikv table apply")
     if doubt is not None:
         # Programs with code in doubt check for a review only once in each lease, so wait until all have noticed it.
@@ -56,7 +56,7 @@ def _check(subject: str, plans: dict[Table[Any], Plan]) -> None:
     open_steps: set[str] = set()
     earlier: set[str] = set()
     for table, planned in plans.items():
-        if objection := table.rows.catalog.admission.objection():
+        if objection := table.rows.catalog.inferred.admission.objection():
             raise SchemaError(objection)
         for step in planned.misfits:
             if step.subject == subject:

@@ -182,7 +182,7 @@ async def _apply(
 
 
 def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> list[str]:
-    admission = table.rows.catalog.admission
+    admission = table.rows.catalog.inferred.admission
     if is_strict(db) and (objection := admission.objection()):
         return [objection]
     try:
@@ -204,7 +204,7 @@ async def _carry_out(
     await Transitions(table.rows.catalog.declaration, backend_of(db)).introduce()
     await _settle_code(db, table, planned)
     await save_description(backend_of(db), table.description)
-    await table.rows.catalog.admission.note_writer(backend_of(db))
+    await table.rows.catalog.inferred.admission.note_writer(backend_of(db))
     steps = [step for step in planned.due if step.action != "drop"]
     shared: dict[str, Progress] = {}
     for step in steps:
@@ -230,7 +230,7 @@ async def _carry_out(
 
 async def _settle_code(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> None:
     """Store whether code in doubt changes any row. If strict clients are in use, `plan_of` has tried all rows."""
-    admission = table.rows.catalog.admission
+    admission = table.rows.catalog.inferred.admission
     if admission.code and planned.review.doubt and (is_strict(db) or planned.review.releases.known):
         mark = admission.code.doubted if planned.changed_rows else admission.code.original
         await admission.accept(backend_of(db), [mark])

@@ -20,6 +20,7 @@ from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.admission import Review
+from pytikv.model.inferred.catalog.borrowed import lost_indexes
 from pytikv.model.inferred.catalog.descriptions import read_stored
 from pytikv.model.inferred.changes.history import History
 from pytikv.model.inferred.changes.late_indexes import stopped_writes
@@ -106,7 +107,7 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
     """Return the steps of a table. With the `pace` of `apply`, proofs may read all rows and not only the sample."""
     # The sample must be read also with a class that a strict client refuses.
     plain = db.with_options(strict=False) if is_strict(db) else db
-    review = await table.rows.catalog.admission.review(backend_of(db))
+    review = await table.rows.catalog.inferred.admission.review(backend_of(db))
     is_used_strictly = is_strict(db) or bool(review.releases.known)
     if pace is not None and review.doubt is not None and is_used_strictly:
         sample = None  # `apply` ends the doubt, so no row may come back changed
@@ -140,7 +141,7 @@ def _warnings(table: Table[Any], planned: Plan, is_used_strictly: bool) -> dict[
         steps[one] = step = Step(table.name, action, one.name, one.reason, when, is_accepted=not review.waits_for(one))
         if not step.is_accepted and (one.change, one.name) in risky:
             steps[one] = _refused(step, is_used_strictly)
-    if is_used_strictly and (objection := table.rows.catalog.admission.objection()):
+    if is_used_strictly and (objection := table.rows.catalog.inferred.admission.objection()):
         steps[Difference(Change.OTHER, "", objection)] = _refused(Step(table.name, "", "", objection, BEFORE), True)
     return steps
 
@@ -170,9 +171,9 @@ async def _plan_of(
     stored = await _release_before(db, table)
     row = CatalogRow.decode(await snapshot_at(backend, None).get(catalog.key))
     try:
-        await catalog.learn_upgrades(backend, row)
+        await catalog.inferred.learn_upgrades(backend, row)
         report = await catalog.report(backend, tries_upgrades=False)
-        await catalog.refuse_expiry(backend)
+        await catalog.inferred.refuse_expiry(backend)
         links = LinkSteps(table, row, await read_links(snapshot_at(backend, None), table.schema.place))
     except SchemaError as error:
         return Plan([Step(table.name, "unsafe", "", str(error), BEFORE)])
@@ -199,7 +200,7 @@ async def _plan_of(
 
     blocked = catalog.declaration.duty(row).blocked
     if strict and stored is not None:
-        blocked = catalog.declaration.lost_indexes(row, stored.description, table.description)
+        blocked = lost_indexes(catalog.declaration, row, stored.description)
     findings = _Findings(
         table,
         stored,
@@ -236,7 +237,7 @@ async def _misread(
     if stored is None or stored.description.keys != table.description.keys:
         return None
     found = misreads(stored.description, table.description, row.memory)
-    misread = await table.rows.catalog.comparisons.rows.confirmed(await db.snapshot(), found, limit=limit)
+    misread = await table.rows.catalog.inferred.comparisons.rows.confirmed(await db.snapshot(), found, limit=limit)
     if misread is None:
         return None
     return Step(table.name, "unsafe", misread.name, misread.text(table.name), BEFORE)
@@ -246,7 +247,7 @@ async def _is_migration_due(db: AsyncTransactionClient, findings: _Findings, pac
     table = findings.table
     if findings.trial.has_older_rows or any(status.state == "unmigrated" for status in findings.report.values()):
         return True
-    if await table.rows.catalog.unproven(backend_of(db)):
+    if await table.rows.catalog.inferred.unproven(backend_of(db)):
         return True
     if findings.has_all_rows or table.schema.is_text:
         return False

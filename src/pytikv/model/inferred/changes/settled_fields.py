@@ -56,7 +56,7 @@ class SettledFields(TableJob):
 
     async def begin(self, *, is_continued: bool) -> None:
         """Announce the fields that will be in every row, and wait until all writers know that they must report gaps."""
-        comparisons = self._catalog.comparisons
+        comparisons = self._catalog.inferred.comparisons
 
         async def announce(txn: AsyncTransaction, row: CatalogRow) -> None:
             if (stored := await comparisons.stored(self._backend, row)) is None:
@@ -81,7 +81,7 @@ class SettledFields(TableJob):
 
         That cannot be undone, so the result is empty unless the class is applied and its code is not in doubt.
         """
-        admission, comparisons = self._catalog.admission, self._catalog.comparisons
+        admission, comparisons = self._catalog.inferred.admission, self._catalog.inferred.comparisons
         if row.description != comparisons.digest or admission.doubt(self._backend) is not None:
             return frozenset()
         return frozenset(coded_fields(admission.code, comparisons.declared))
@@ -111,7 +111,7 @@ class SettledFields(TableJob):
             if self._is_due(row.values, names):
                 (due if self._fits(row) else left).append(row)
         if any(self._is_due(row.values, {}) for row in await self._stored.whole(txn.batch_get, left)):
-            await self._catalog.sharing.note_gaps(backend, self._filling)
+            await self._catalog.inferred.sharing.note_gaps(backend, self._filling)
         if due:
             await self._catalog.duty(txn, is_upkeep=True)
             trim = functools.partial(self._without, names) if names else None
@@ -138,12 +138,16 @@ class SettledFields(TableJob):
         return {row.row_key for alike in due.values() for row in alike}
 
     def _changed_fields(self, values: Sequence[bytes], record: Any) -> frozenset[str]:
-        return self._storing.intersection(one.field for one in self._rows.checks.changes(_ANY_CHANGE, values, record))
+        return self._storing.intersection(
+            one.field for one in self._rows.catalog.inferred.read_checks.changes(_ANY_CHANGE, values, record)
+        )
 
     def _changes_again(self, record: Any) -> bool:
         """Tell whether a record would be read with other values once it is stored, as when code doubles a number."""
         value = self._rows.codec.encode(record)
-        return bool(self._rows.checks.changes(_ANY_CHANGE, [value], self._rows.codec.decode([value])))
+        return bool(
+            self._rows.catalog.inferred.read_checks.changes(_ANY_CHANGE, [value], self._rows.codec.decode([value]))
+        )
 
     async def _note_unstored(self, backend: TxnBackend, fields: set[str]) -> None:
         def edit(row: CatalogRow) -> None:
@@ -155,10 +159,10 @@ class SettledFields(TableJob):
         """Store what the migration has shown about all rows."""
 
         async def end(txn: AsyncTransaction, row: CatalogRow) -> None:
-            facts, stored = row.facts, await self._catalog.comparisons.stored(self._backend, row)
+            facts, stored = row.facts, await self._catalog.inferred.comparisons.stored(self._backend, row)
             if stored is not None and facts.began == self._began:
                 facts = facts.after_filling(stored)
-            is_applied = row.description == self._catalog.comparisons.digest
+            is_applied = row.description == self._catalog.inferred.comparisons.digest
             if is_applied and (done := facts.storing & self._storing):
                 facts = facts._replace(unstored=facts.unstored - done, storing=facts.storing - done)
             # Retired classes stay while the table has undeclared indexes, because writers borrow their types.
@@ -186,8 +190,8 @@ class SettledFields(TableJob):
         return self._last_retired[1]
 
     async def _retired_in(self, backend: TxnBackend, catalog: CatalogRow) -> tuple[Names, list[str]]:
-        declared = self._catalog.comparisons.declared
-        stored = await self._catalog.comparisons.stored(backend, catalog)
+        declared = self._catalog.inferred.comparisons.declared
+        stored = await self._catalog.inferred.comparisons.stored(backend, catalog)
         if stored is None:
             return {}, []
         removed, in_use = catalog.memory.removed_names(stored, declared), _in_use(catalog, stored, declared)
@@ -232,7 +236,7 @@ class SettledFields(TableJob):
             fields = plain_fields(self._rows.codec, self._rows.records, values)
         except RowError:
             return False  # no class reads a default from a damaged row
-        declared = self._catalog.comparisons.declared
+        declared = self._catalog.inferred.comparisons.declared
         for head, record, members in _records(declared, fields):
             own = declared.definitions[record]["properties"] if record else self._declaration.stored_names
             lacking = [head + name for name in own if name not in members]
@@ -251,7 +255,7 @@ class SettledFields(TableJob):
         codec = self._rows.codec
         library = library_of(codec)
         fields = library.decode(codec.opened(value))
-        for _, record, members in list(_records(self._catalog.comparisons.declared, fields)):
+        for _, record, members in list(_records(self._catalog.inferred.comparisons.declared, fields)):
             for name in sorted(members.keys() & names.get(record, ())):
                 self._log_deletion(f"the field {f'{record}.{name}' if record else name!r}")
                 del members[name]

@@ -120,7 +120,7 @@ class Trial:
 
     def _note_changed_fields(self, doubt: Doubt, row: StoredRow, record: Any) -> None:
         try:
-            for change in self._rows.checks.changes(doubt, row.values, record):
+            for change in self._rows.catalog.inferred.read_checks.changes(doubt, row.values, record):
                 self.changed.add(change.field, "come back changed", changed_text(given_key(row.key), change))
         except RowError as error:
             self.changed.add(error.field, "come back changed", str(self._rows.stored.named(error, row.row_key)))

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from pytikv.model.description.sources import function_of
 from pytikv.model.description.value import Description, IndexDescription, RefDescription
-from pytikv.model.inferred.description.fingerprints import fingerprint, keep_code
+from pytikv.model.inferred.description.fingerprints import fingerprint
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import property_of
@@ -19,10 +20,7 @@ def describer(
 ) -> Callable[[], Description]:
     """Return a function that describes a table, from its checked parts and the arguments of its `Table`."""
     upgrades, ids = options["upgrade"], options["ids"]
-    functions = [*(index.where for index in schema.indexes.values() if index.where), *map(_function, upgrades.values())]
-    if functions or not records.has_exact_fields or _properties(schema, records):
-        keep_code(records.cls, functions)
-    # Tables of protobuf messages work without msgspec. The imports are not later, because a request must not wait.
+    # Tables of protobuf messages work without msgspec.
     if records.kind == "protobuf":
         from pytikv.model.description.message_types import described
     else:
@@ -64,15 +62,11 @@ def _refs(refs: Mapping[tuple[str, ...], Any]) -> tuple[RefDescription, ...]:
     return tuple(RefDescription(fields, parents[fields], refs[fields].on_delete) for fields in sorted(refs))
 
 
-def _function(upgrade: UpgradeFunction) -> UpgradeFunction:
-    return upgrade.function if isinstance(upgrade, Upgrade) else upgrade
-
-
 def _code(schema: TableSchema, records: Records[Any], upgrades: Mapping[int, UpgradeFunction]) -> dict[str, str]:
     """Return the fingerprints of the functions in a declaration."""
     code = {}
     for version, upgrade in upgrades.items():
-        code[f"upgrade {version}"] = fingerprint(_function(upgrade))
+        code[f"upgrade {version}"] = fingerprint(function_of(upgrade))
     for name, index in schema.indexes.items():
         properties = [property_of(records.cls, field) for field in index.fields if field not in records.fields]
         functions = [found[1] for found in properties if found is not None]

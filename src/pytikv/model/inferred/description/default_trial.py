@@ -18,7 +18,6 @@ import msgspec
 from pytikv._interrupts import pass_interrupt
 from pytikv.introspection.libraries import has_pydantic_schema, pydantic_fields
 from pytikv.model.description.value import DefaultFault
-from pytikv.model.inferred.description.changes import Change
 from pytikv.model.inferred.description.defaults import factory_of, is_constant
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.fields import ClassView, Field, has_records
@@ -77,7 +76,7 @@ def _of_validated(cls: Any, field: Field, default: Any, schema: Any) -> DefaultF
     if is_validated and traits.has_validator:
         if sees_others or _unfit(field, default, results):
             fault = "has a default that its validator computes, so old rows get it anew at each read"
-            return DefaultFault(Change.COMPUTED_ADDED, f"{fault}: remove validate_default, and backfill the field")
+            return DefaultFault(True, f"{fault}: remove validate_default, and backfill the field")
         return None
     # Without the other fields, the failure of a validator that gets them proves nothing.
     if sees_others and all(one is _REFUSED for one in results):
@@ -132,7 +131,7 @@ def _unfit(field: Field, default: Any, results: list[Any]) -> DefaultFault | Non
         advice = f"write `{declared} | None = None`, or choose a valid default"
         if type(None) in arms(field.hint):
             advice = "let its validator accept None" if default is None else f"write `{declared} = None`"
-    return DefaultFault(Change.UNFIT_ADDED, f"is new, and its default {_value_text(default)} {fault}: {advice}")
+    return DefaultFault(False, f"is new, and its default {_value_text(default)} {fault}: {advice}")
 
 
 def _hint_text(hint: Any) -> str:

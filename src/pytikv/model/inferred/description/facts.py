@@ -80,17 +80,11 @@ class Facts(NamedTuple):
     """Which applied classes had each field; see `lineage`. The keys come from `lineage_names`."""
 
     @staticmethod
-    def decode(held: Mapping[str, Any], *, is_complete: bool) -> Facts:
-        """Decode the member `facts` of the catalog row.
-
-        `is_complete` is false if an earlier version of pytikv may have written rows without updating the facts. Any row
-        may then lack any field.
-        """
+    def decode(held: Mapping[str, Any]) -> Facts:
+        """Decode the member `facts` of the catalog row."""
         classes = tuple(KnownClass(*(one[name] for name in KnownClass._fields)) for one in held.get("classes", ()))
         of_code: dict[str, Any] = {name: frozenset(held.get(name, ())) for name in ("unstored", "storing")}
         facts = Facts(classes, began=held.get("began", 0), lineage=held.get("lineage", {}), **of_code)
-        if not is_complete:
-            return facts
         lacking = None if held.get("lacking") is None else frozenset(held["lacking"])
         return facts._replace(lacking=lacking, filling=frozenset(held.get("filling", ())))
 

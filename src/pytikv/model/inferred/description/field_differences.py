@@ -122,7 +122,7 @@ class _Judge:
             yield Difference(Change.COMPUTED_ADDED, name, reason)
         is_filled = is_converted and not record.may_be_added
         if not is_filled and (fault := self._declared.try_default(record.new_name, field.name)):
-            yield Difference(fault.change, name, fault.reason)
+            yield Difference(Change.COMPUTED_ADDED if fault.is_computed else Change.UNFIT_ADDED, name, fault.reason)
 
     def _way_to_store(self, record: RecordMatch, is_converted: bool) -> str:
         """Return advice on how to store a new field in all rows. It is empty if an upgrade fills the field."""

@@ -11,11 +11,11 @@ import sys
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.introspection.code_texts import HelperReader, Reader, Rules, Types, ValueReader, keep_sources_of
+from pytikv.introspection.code_texts import HelperReader, Reader, Rules, Types, ValueReader
+from pytikv.model.description.sources import classes_within
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.inferred.description.fingerprint_parts import NOTHING, Parts
 from pytikv.model.records.fields import kind_of
-from pytikv.model.records.hints import class_of, reachable
 from pytikv.model.records.scalars import BY_CLASS
 
 REVISION: Final = 2
@@ -26,16 +26,7 @@ def _is_record(cls: type) -> bool:
     return kind_of(cls) is not None
 
 
-def _classes_within(owner: type) -> list[type]:
-    return [cls for cls in map(class_of, reachable(owner)) if cls is not None]
-
-
-TYPES: Final = Types(BY_CLASS, _is_record, _classes_within)
-
-
-def keep_code(owner: type, functions: list[Any]) -> None:
-    """Cache the source of a class and some functions, so that later edits of the files change no fingerprint."""
-    keep_sources_of([*_classes_within(owner), *functions])
+TYPES: Final = Types(BY_CLASS, _is_record, classes_within)
 
 
 def fingerprint(value: Any, owner: type | None = None) -> str:

@@ -7,16 +7,15 @@ they do not know, and replace a description whole.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
+from pytikv.model.catalog.row import MAX_WRITERS
 from pytikv.model.description.field_types import MEMBERS, Schema
 from pytikv.model.description.matching import TOP, FieldMatch, Matching
 from pytikv.model.description.stored_form import digest_of, without_empty
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.inferred.description.index_code import recoded_indexes
 from pytikv.model.records.renames import names_for
-
-_MAX_WRITERS: Final = 8
 
 Names = Mapping[str, frozenset[str]]
 """Stored names or protobuf numbers of fields, by the name of their record in the stored description."""
@@ -85,7 +84,7 @@ class Memory(NamedTuple):
     @property
     def has_room(self) -> bool:
         """Whether `writers` has room for another program."""
-        return len(self.writers) < _MAX_WRITERS
+        return len(self.writers) < MAX_WRITERS
 
     def after_write(self, stored: Description, writer: Description, *, is_strict: bool = False) -> Memory:
         """Return the memory after a write by a program whose description differs from the stored one.

@@ -12,8 +12,12 @@ from typing import Any
 
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model.catalog.duties import Duty
-from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, shown
+from pytikv.model.inferred.catalog.sharing import Sharing
+from pytikv.model.inferred.description.changes import Difference
+from pytikv.model.inferred.description.verdicts import borrowed_revisions, ignored_revision, needed_fields
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.changes import UPDATE, UPKEEP, RowChange, Write
@@ -22,6 +26,20 @@ from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import library_of
+
+
+def for_fewer_fields(
+    sharing: Sharing, row: CatalogRow, stored: Description, declared: Description
+) -> tuple[Participant, ...]:
+    """Return the participants for a strict writer, given the catalog row and the stored description."""
+    facts = row.facts
+    needed = [field for one in (stored, *facts.other_services(stored)) for field in needed_fields(one, declared)]
+    revisions = borrowed_revisions(facts.in_use(stored), declared)
+    return (
+        Gaps(sharing, facts.gaps(stored, declared), needed),
+        BorrowedRevisions(sharing, revisions, ignored_revision(stored, declared)),
+        BorrowedEntries(sharing),
+    )
 
 
 def _lacks_fields(write: Write[Any], row: RowChange[Any]) -> bool:
@@ -34,25 +52,29 @@ class Gaps(Participant):
 
     sees_records = False
 
-    def __init__(self, catalog: Catalog) -> None:
-        self._sharing = catalog.sharing
+    def __init__(self, sharing: Sharing, gaps: frozenset[str], needed: Sequence[Difference]) -> None:
+        self._sharing = sharing
+        self._gaps = gaps
+        """The fields that every row stores so far, and that the writer may leave out."""
+        self._needed = needed
+        """The fields that the writer lacks, and that other programs may need in a new row."""
 
     def takes_part(self, duty: Duty) -> bool:
-        return bool(duty.gaps or duty.needed)
+        return bool(self._gaps or self._needed)
 
     def may_skip_read(self, write: Write[Any]) -> bool:
         return False
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        backend, duty, written = backend_of(pending.txn), write.duty, write.written()
+        backend, written = backend_of(pending.txn), write.written()
         if any(_lacks_fields(write, row) for row, _ in written):
-            await self._sharing.require_review(backend, duty.needed)
-            await self._sharing.note_gaps(backend, duty.gaps)
+            await self._sharing.require_review(backend, self._needed)
+            await self._sharing.note_gaps(backend, self._gaps)
         elif written:
             # Even an update may add a nested record or omit a value, within the fields that the writer's class has.
             own = write.encoder.records
             names = {own.wire_names.get(name, name) for name in own.fields}
-            await self._sharing.note_gaps(backend, frozenset(gap for gap in duty.gaps if gap.split("/")[0] in names))
+            await self._sharing.note_gaps(backend, frozenset(gap for gap in self._gaps if gap.split("/")[0] in names))
 
 
 class BorrowedRevisions(Participant):
@@ -60,11 +82,15 @@ class BorrowedRevisions(Participant):
 
     sees_records = False
 
-    def __init__(self, catalog: Catalog) -> None:
-        self._sharing = catalog.sharing
+    def __init__(self, sharing: Sharing, revisions: Sequence[Sequence[str]], ignored: Sequence[Difference]) -> None:
+        self._sharing = sharing
+        self._revisions = revisions
+        """The stored names of each such field."""
+        self._ignored = ignored
+        """A difference for the described revision field, if the writer cannot increment it."""
 
     def takes_part(self, duty: Duty) -> bool:
-        return bool(duty.revisions or duty.ignored_revision)
+        return bool(self._revisions or self._ignored)
 
     def may_skip_read(self, write: Write[Any]) -> bool:
         return False
@@ -72,10 +98,10 @@ class BorrowedRevisions(Participant):
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
         if write.source == UPKEEP or not (written := write.written()):
             return
-        await self._sharing.require_review(backend_of(pending.txn), write.duty.ignored_revision)
-        for row, new in written if write.duty.revisions else ():
+        await self._sharing.require_review(backend_of(pending.txn), self._ignored)
+        for row, new in written if self._revisions else ():
             value, old = new.puts[new.row_key], None if row.old is None else row.old.values[0]
-            for names in write.duty.revisions:
+            for names in self._revisions:
                 value = _with_next_revision(write.encoder.codec, value, old, names)
             row.new = dataclasses.replace(new, puts=new.puts | {new.row_key: value})
 
@@ -98,8 +124,8 @@ class BorrowedEntries(Participant):
 
     sees_records = False
 
-    def __init__(self, catalog: Catalog) -> None:
-        self._sharing = catalog.sharing
+    def __init__(self, sharing: Sharing) -> None:
+        self._sharing = sharing
 
     def takes_part(self, duty: Duty) -> bool:
         return bool(duty.borrowed)

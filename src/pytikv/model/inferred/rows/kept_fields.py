@@ -13,11 +13,10 @@ from typing import Any
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import backend_of
-from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.leases import Leases
-from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.errors import RowError
+from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.extras import extra_names, may_have_extras, remove_extras
 from pytikv.model.rows.changes import LOAD, PROGRAM, PUT, Write
@@ -34,11 +33,8 @@ class KeptFields(Participant):
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def __init__(self, catalog: Catalog) -> None:
-        self._catalog = catalog
-
-    def takes_part(self, duty: Duty) -> bool:
-        return self._catalog.admission.has_writers
+    def __init__(self, comparisons: Comparisons) -> None:
+        self._comparisons = comparisons
 
     async def examine(self, write: Write[Any], pending: Pending) -> None:
         if write.kind != PUT or write.source not in (PROGRAM, LOAD) or not write.is_strict:
@@ -53,12 +49,12 @@ class KeptFields(Participant):
 
     async def _other_fields(self, backend: TxnBackend) -> dict[str, set[str]]:
         """Return the names that are fields in any release, by the name that their class has in this one."""
-        catalog = self._catalog
+        declared = self._comparisons.declared
         # A release notes its fields just before its first write, so a view within its lease may lack them.
-        row = (await Leases.of(backend, catalog.key).read(backend)).row
-        described = await catalog.comparisons.stored(backend, row)
+        row = (await Leases.of(backend, declared.place.catalog_key).read(backend)).row
+        described = await self._comparisons.stored(backend, row)
         found: dict[str, set[str]] = {}
-        for one in Matching(described, catalog.comparisons.declared).records if described else ():
+        for one in Matching(described, declared).records if described else ():
             # A description tells namesakes apart by underscores at the end.
             names = found.setdefault(one.new_name.rstrip("_"), set())
             names.update(one.old_fields)

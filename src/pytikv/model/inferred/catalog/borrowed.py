@@ -11,32 +11,73 @@ import functools
 import operator
 import types
 from collections.abc import Collection, Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
+from pytikv.model.catalog.duties import Borrowed, Declaration, Duty
 from pytikv.model.catalog.index_forms import Form, described_index
+from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.description.field_types import NULL, Schema, scalar_in
 from pytikv.model.description.stored_form import parts_of
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
+from pytikv.model.inferred.description.verdicts import have_one_default
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
 from pytikv.model.records.renames import to_fields
-from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.text_layout import declared_layout
 
 
-class Borrowed(NamedTuple):
-    """A borrowed index, with the layout and the row decoder of the small class that was built for it."""
+def with_borrowed_indexes(declaration: Declaration, row: CatalogRow, duty: Duty, stored: Description) -> Duty:
+    """Add to the `duty` of a row the indexes that a strict writer can borrow."""
+    lenders = [stored, *(its for _, its in reversed(row.facts.described(stored)))] if duty.blocked else []
+    in_use = row.facts.in_use(stored)
+    borrowed = {name: one for name in duty.blocked if (one := _borrowed(declaration, row, name, lenders, in_use))}
+    unique = {name for name, one in borrowed.items() if one.layout.schema.indexes[name].is_unique}
+    ready = {name for name in borrowed if row.indexes[name] == READY}
+    return duty._replace(
+        live=duty.live.union(borrowed),
+        ready=duty.ready | ready,
+        unsettled=duty.unsettled | (unique - ready),
+        blocked={name: why for name, why in duty.blocked.items() if name not in borrowed},
+        borrowed=borrowed,
+    )
 
-    layout: Layout
-    stored: StoredRows[Any]
-    takes_new_rows: bool
-    """Whether the writer may add rows without the `lacking` fields: these have defaults that the index accepts."""
-    lacking: frozenset[str]
-    """The indexed fields that the writer's class lacks, by the lender's names."""
+
+def lost_indexes(declaration: Declaration, row: CatalogRow, stored: Description) -> dict[str, str]:
+    """Return the indexes that some write of a strict client cannot maintain, each with the reason."""
+    duty = declaration.duty(row)
+    borrowed = with_borrowed_indexes(declaration, row, duty, stored).borrowed
+    kept = {name for name, one in borrowed.items() if one.takes_new_rows}
+    return {name: why for name, why in duty.blocked.items() if name not in kept}
+
+
+def _borrowed(
+    declaration: Declaration, row: CatalogRow, name: str, lenders: list[Description], in_use: list[Description]
+) -> Borrowed | None:
+    form = row.forms.get(name)
+    # If the class has all fields of the index, their types are what blocks it, and borrowing would not help.
+    if not form or name in declaration.forms or declaration.all_names.issuperset(_names_in(form)):
+        return None
+    links = [link for link in row.links_of(declaration.schema.place) if link.is_served_by(form)]
+    known = [[not declaration.all_names.isdisjoint(names) for names in link.names] for link in links]
+    # If the class has only some fields of a reference, the writer could change them without checking the parent.
+    if any(any(parts) and not all(parts) for parts in known):
+        return None
+    for lender in lenders:
+        if found := borrow(name, form, lender, declaration.stored_names, row.renamed):
+            # A default other than None would refer to a parent row that no writer has checked.
+            defaults = [lender.fields[one].default for link in links for one in link.fields if one in lender.fields]
+            takes_new_rows = found.takes_new_rows and all(one == (None,) for one in defaults)
+            # One entry cannot serve classes that read different defaults from the row.
+            return found._replace(takes_new_rows=takes_new_rows and have_one_default(in_use, lender, found.lacking))
+    return None
+
+
+def _names_in(form: Form) -> list[str]:
+    return [*(field.removeprefix("-") for field in form["fields"]), *form.get("covers", ())]
 
 
 def borrow(
