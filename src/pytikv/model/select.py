@@ -14,7 +14,7 @@ from __future__ import annotations
 import operator
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar, TypeVarTuple, overload
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, Self, TypeVar, TypeVarTuple, overload
 
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
@@ -30,7 +30,7 @@ from pytikv.model.queries.language.arguments import (
     functions_of,
     with_conditions,
 )
-from pytikv.model.queries.language.columns import Column, name_of
+from pytikv.model.queries.language.columns import Column, V_co, name_of
 from pytikv.model.queries.language.conditions import Condition, spelled
 from pytikv.model.queries.language.query import Query, pieces_of_query
 from pytikv.model.queries.language.subqueries import Row, Subquery
@@ -101,10 +101,14 @@ class Select(Subquery, Generic[T]):
     def _queries(self) -> Queries[Any]:
         return self._table.queries
 
-    def _with(self, query: Query, **attributes: object) -> Select[Any]:
-        changed: Select[Any] = Select(self._table)
+    def _with(self, query: Query, **attributes: object) -> Self:
+        changed = type(self)(self._table)
         vars(changed).update(vars(self), _query=query, **attributes)
         return changed
+
+    def _with_results(self, query: Query, **attributes: object) -> Select[Any]:
+        """Like `_with`, for a query whose results have another type."""
+        return self._with(query, **attributes)
 
     def __repr__(self) -> str:
         return spelled(self._pieces())
@@ -123,7 +127,7 @@ class Select(Subquery, Generic[T]):
 
     # --- options ------------------------------------------------------------------------------------------------------
 
-    def where(self, /, *conditions: Condition | Callable[[Any], object], **fields: object) -> Select[T]:
+    def where(self, /, *conditions: Condition | Callable[[Any], object], **fields: object) -> Self:
         """Add conditions, which a row must all meet.
 
         Args:
@@ -132,7 +136,7 @@ class Select(Subquery, Generic[T]):
         """
         return self._with(with_conditions(self._queries.types, self, self._query, conditions, fields))
 
-    def order_by(self, *fields: str | Column | Desc) -> Select[T]:
+    def order_by(self, *fields: str | Column | Desc) -> Self:
         """Replace the order. `Desc(field)` sorts downward. None is below all values, and ties go by the table's key.
 
         The key or an index must give this order, unless the query has `allow_sort`.
@@ -140,28 +144,28 @@ class Select(Subquery, Generic[T]):
         check_choice(self._queries.rows.records, "order_by", fields, takes_properties=True)
         return self._with(self._query._replace(order=checked_order(self._queries.types, fields)))
 
-    def limit(self, rows: int | None) -> Select[T]:
+    def limit(self, rows: int | None) -> Self:
         """Return at most so many rows. None removes the limit."""
         if rows is not None:
             check_count("limit", rows, low=0)
         return self._with(self._query._replace(limit=rows))
 
-    def offset(self, rows: int) -> Select[T]:
+    def offset(self, rows: int) -> Self:
         """Skip so many rows first. Only their keys are read, unless a filter, expiry or a validator needs the rows."""
         return self._with(self._query._replace(offset=check_count("offset", rows, low=0)))
 
-    def allow_scan(self) -> Select[T]:
+    def allow_scan(self) -> Self:
         """Allow reading the whole table if no key or index can search the conditions."""
         return self._with(self._query._replace(scan=True))
 
-    def allow_sort(self, max_rows: int = 10_000) -> Select[T]:
+    def allow_sort(self, max_rows: int = 10_000) -> Self:
         """Allow sorting in memory if no key or index gives the order.
 
         More than `max_rows` matching rows raise RowError, whatever the limit is. With a limit, only the best are kept.
         """
         return self._with(self._query._replace(max_sorted=check_count("max_rows", max_rows)))
 
-    def using(self, index: str) -> Select[T]:
+    def using(self, index: str) -> Self:
         """Read this index and try no other: only its rows if it is partial, and in its order if the query has none."""
         if not isinstance(index, str):
             raise WrongType(f"using takes the name of an index, not {type(index).__name__}")
@@ -174,16 +178,16 @@ class Select(Subquery, Generic[T]):
             raise InvalidArgument("only needs at least one field")
         check_choice(self._queries.rows.records, "only", fields, takes_properties=False)
         names = checked_fields(self._queries.rows.records, fields)
-        return self._with(self._query._replace(fields=names), _value=None)
+        return self._with_results(self._query._replace(fields=names), _value=None)
 
-    def values(self, field: str | Column) -> Select[Any]:
+    def values(self, field: str | Column[V_co, Any]) -> Select[V_co]:
         """Return the value of one field for each row. Such a query can be the argument of `in_`."""
         self._refuse_relatives("values")
         check_choice(self._queries.rows.records, "values", (field,), takes_properties=False)
         names = checked_fields(self._queries.rows.records, (field,))
-        return self._with(self._query._replace(fields=names), _value=name_of(field))
+        return self._with_results(self._query._replace(fields=names), _value=name_of(field))
 
-    def distinct(self, max_rows: int = 100_000) -> Select[T]:
+    def distinct(self, max_rows: int = 100_000) -> Self:
         """Return equal rows of `values` or `only` once, sorted by their fields.
 
         `order_by`, `offset` and `limit` apply to the distinct rows, and the order can use only their fields. More than
@@ -253,7 +257,7 @@ class Select(Subquery, Generic[T]):
 
     def _with_relative(self, relative: Relative) -> Select[Any]:
         check_relative(relative, self._query, gives_values=self._value is not None)
-        return self._with(self._query, _relatives=(*self._relatives, relative))
+        return self._with_results(self._query, _relatives=(*self._relatives, relative))
 
     def _refuse_relatives(self, method: str) -> None:
         if self._relatives:
@@ -378,7 +382,7 @@ class Select(Subquery, Generic[T]):
         self, snapshot: AsyncSnapshot | AsyncTransactionClient, *, types: Mapping[str, object] | None = None
     ) -> AsyncArrowRows: ...
     def arrow(self, snapshot: object, *, types: Mapping[str, object] | None = None) -> object:
-        """Return the rows as an Arrow stream, for pandas, Polars or DuckDB. Projection the extra `arrow`.
+        """Return the rows as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
 
         A transaction is refused, because it may change between two readings. `types` gives some fields other Arrow
         types, as in `Table.arrow`.

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
+from pytikv._typing import deprecated
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
@@ -170,6 +171,7 @@ class AsyncTransactionClient(AsyncAdministration):
         """Like `run`, with options that are made for each attempt."""
         return run_retried(self._factories.retried, self._backend, fn, args, tries, options)
 
+    @deprecated("Use db.run(function).")
     def attempts(
         self, attempts: int | None = None, *, pessimistic: bool = False, **options: Unpack[TransactionOptions]
     ) -> AsyncAttempts:

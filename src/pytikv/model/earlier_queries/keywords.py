@@ -25,6 +25,7 @@ from typing import Final, TypeVar, cast
 
 from pytikv._dates import datetime
 from pytikv._moved import pickled_in
+from pytikv._typing import deprecated
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.arguments import KeywordForm
@@ -41,6 +42,7 @@ _LISTS: Final = (list, set, frozenset)
 
 
 @pickled_in("pytikv.model.queries.keywords")
+@deprecated("Use select(table.c.field.startswith(text)).")
 class Prefix(KeywordForm):
     """The keyword form of `startswith`: `email=Prefix("a")` finds str or bytes that begin with this text.
 
@@ -60,6 +62,7 @@ class Prefix(KeywordForm):
 
 
 @pickled_in("pytikv.model.queries.keywords")
+@deprecated("Use select(table.c.field != value), or ~ before a condition.")
 class Not(KeywordForm):
     """The keyword form of `~`: `status=Not("paid")` or `Not(["a", "b"])`.
 

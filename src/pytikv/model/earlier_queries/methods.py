@@ -11,6 +11,7 @@ import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
+from pytikv._typing import deprecated
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -103,6 +104,7 @@ class EarlierQueries(Generic[R]):
         scan: bool = False,
         **keywords: object,
     ) -> AsyncIterator[R]: ...
+    @deprecated("Use select(...).iter(db) or select(...).all(db).")
     @_options(order_by=..., index=None, reverse=False, limit=None, where=None, scan=False, fields=None)
     def query(self, txn: object, *conditions: Condition, **keywords: object) -> object:
         """Iterate over the rows that meet all conditions: `users.query(db, users.c.age >= 18, city="Oslo")`.
@@ -147,6 +149,7 @@ class EarlierQueries(Generic[R]):
     def explain(
         self, txn: AsyncReadable, /, *conditions: Condition, **keywords: object
     ) -> Coroutine[Any, Any, Explanation]: ...
+    @deprecated("Use select(...).explain().")
     @_options(fields=None)
     def explain(self, /, *arguments: object, **keywords: object) -> object:
         """Describe how a query is run, such as "1 range of index 'age', filtered by city". Takes its arguments.
@@ -175,6 +178,7 @@ class EarlierQueries(Generic[R]):
     def first(
         self, txn: AsyncReadable, *conditions: Condition, **keywords: object
     ) -> Coroutine[Any, Any, R | None]: ...
+    @deprecated("Use select(...).first(db).")
     def first(self, txn: object, *conditions: Condition, **keywords: object) -> object:
         """Return the first row of a query, or None. Takes the arguments of `query` except `limit`.
 
@@ -187,6 +191,7 @@ class EarlierQueries(Generic[R]):
     def count(self, txn: Readable, *conditions: Condition, **keywords: object) -> int: ...
     @overload
     def count(self, txn: AsyncReadable, *conditions: Condition, **keywords: object) -> Coroutine[Any, Any, int]: ...
+    @deprecated("Use select(...).count(db).")
     def count(self, txn: object, *conditions: Condition, **keywords: object) -> object:
         """Return the number of rows of a query. Takes the arguments of `query` except `fields`.
 
@@ -225,6 +230,7 @@ class EarlierQueries(Generic[R]):
     def page(
         self, txn: AsyncReadable, *conditions: Condition, limit: int, cursor: str | None = None, **keywords: object
     ) -> Coroutine[Any, Any, Page[R]]: ...
+    @deprecated("Use select(...).limit(n).page(db, cursor).")
     @_options(cursor=None)
     def page(self, txn: object, *conditions: Condition, limit: int, **keywords: object) -> object:
         """Return up to `limit` rows of a query and a cursor for the next page, or None as the cursor of the last one.
@@ -256,9 +262,10 @@ class EarlierQueries(Generic[R]):
         types: Mapping[str, object] | None = None,
         **keywords: object,
     ) -> AsyncArrowRows: ...
+    @deprecated("Use select(...).arrow(db).")
     @_options(types=None)
     def arrow(self, snapshot: object, *conditions: Condition, **keywords: object) -> object:
-        """Return the rows of a query as an Arrow stream, for pandas, Polars or DuckDB. Projection the extra `arrow`.
+        """Return the rows of a query as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
 
         This is an earlier call. New programs should use `select(...).arrow(db)`.
 
@@ -306,6 +313,7 @@ class EarlierQueries(Generic[R]):
         on_progress: OnProgress | None = None,
         **keywords: object,
     ) -> Coroutine[Any, Any, Progress]: ...
+    @deprecated("Use select(...).update(db, ...) or select(...).backfill(db, function).")
     @_options(batch=BATCH, on_progress=None)
     def update_where(
         self, db: object, changes: Mapping[str, object], /, *conditions: Condition, **keywords: object
@@ -348,6 +356,7 @@ class EarlierQueries(Generic[R]):
         on_progress: OnProgress | None = None,
         **keywords: object,
     ) -> Coroutine[Any, Any, Progress]: ...
+    @deprecated("Use select(...).delete(db) or select(...).delete_in_steps(db).")
     @_options(batch=BATCH, on_progress=None)
     def delete_where(self, db: object, *conditions: Condition, **keywords: object) -> object:
         """Delete all rows of a query, in transactions of up to `batch` rows: `users.delete_where(db, c.age < 18)`.

@@ -25,6 +25,7 @@ import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final, Self, TypeVar, cast, overload
 
+from pytikv._typing import deprecated
 from pytikv.calls.blocks import surrounding_transactions
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_count
@@ -60,6 +61,7 @@ def optimistic(db: TransactionClient, fn: Callable[..., T], *args: Any, attempts
 def optimistic(
     db: AsyncTransactionClient, fn: Callable[..., Awaitable[T]], *args: Any, attempts: int | None = None
 ) -> Coroutine[Any, Any, T]: ...
+@deprecated("Use db.run(fn, *args, pessimistic=False).")
 def optimistic(db: Any, fn: Callable[..., Any], *args: Any, attempts: int | None = None) -> Any:
     """Run `fn(txn, *args)` in an optimistic transaction and return its result. Conflicts are retried."""
     return db.run(fn, *args, attempts=NOT_GIVEN if attempts is None else attempts, pessimistic=False)
@@ -71,6 +73,7 @@ def pessimistic(db: TransactionClient, fn: Callable[..., T], *args: Any, attempt
 def pessimistic(
     db: AsyncTransactionClient, fn: Callable[..., Awaitable[T]], *args: Any, attempts: int | None = None
 ) -> Coroutine[Any, Any, T]: ...
+@deprecated("Use db.run(fn, *args, pessimistic=True).")
 def pessimistic(db: Any, fn: Callable[..., Any], *args: Any, attempts: int | None = None) -> Any:
     """Run `fn(txn, *args)` in a pessimistic transaction and return its result. Deadlocks are retried.
 

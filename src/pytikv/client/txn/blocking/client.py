@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
+from pytikv._typing import deprecated
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.txn.admin.blocking import Administration
 from pytikv.client.txn.batches.record_batches import BatchWriter
@@ -136,6 +137,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         return self._run(fn, args, self._core._attempts(attempts), lambda: wanted)
 
     # By hand: the loop is a plain iterator.
+    @deprecated("Use db.run(function).")
     def attempts(
         self, attempts: int | None = None, *, pessimistic: bool = False, **options: Unpack[TransactionOptions]
     ) -> TransactionAttempts:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from enum import Enum
-from typing import Any, Final, Generic, NoReturn, TypeVar
+from types import GenericAlias
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeAlias, TypeVar
 
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
@@ -33,6 +34,16 @@ from pytikv.model.storage.table_schema import TableSchema
 
 R = TypeVar("R")
 
+# The defaults keep `Column` and `Column[int]` valid. Python's own TypeVar takes none before 3.13.
+if TYPE_CHECKING:
+    import typing_extensions
+
+    V_co = typing_extensions.TypeVar("V_co", covariant=True, default=Any)
+    A_contra = typing_extensions.TypeVar("A_contra", contravariant=True, default=V_co)
+else:
+    V_co = TypeVar("V_co", covariant=True)
+    A_contra = TypeVar("A_contra", contravariant=True)
+
 
 _INSTEAD: Final = {
     name: advice
@@ -59,7 +70,7 @@ class _NoSuchField(RowError, AttributeError):
     """`hasattr`, `copy` and `pickle` expect an AttributeError."""
 
 
-class Column(Operand):
+class Column(Operand, Generic[V_co, A_contra]):
     """A field or property of a table. Its operators and methods return a `Condition`.
 
     They raise RowError at once if a value does not have the field's type. What a value contains is judged by the query
@@ -67,9 +78,16 @@ class Column(Operand):
 
     `c.address.city` is a field of a nested record, and `c.settings["theme"]` an item of a dict. Such a value is None in
     a row that lacks it. Brackets also reach a nested field whose name a column uses itself: `c.author["name"]`.
+
+    For type checkers, a `Column[int]` has ints and is compared with ints. A second argument names all that it can be
+    compared with: `Column[Decimal, Decimal | int]`. A bare `Column` takes any value.
     """
 
     __slots__ = ("_element", "_is_listed", "_path", "_type")
+
+    if not TYPE_CHECKING:
+        # `Generic` would insist on both arguments.
+        __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(self, of_field: ValueType, of_element: ValueType | None, path: Path | None = None) -> None:
         """Use `Table.c` instead: this is for the library itself."""
@@ -109,28 +127,28 @@ class Column(Operand):
     def _subjects(self) -> Iterable[Subject]:
         return (self._path.root,)
 
-    def __eq__(self, value: object) -> Condition:  # type: ignore[override]  # `==` builds a condition
+    def __eq__(self, value: _Compared[A_contra] | None) -> Condition:  # type: ignore[override]  # `==` builds a condition
         return self._on_row(one_of(self._type.subject, self._members(self._type, (value,))))
 
-    def __ne__(self, value: object) -> Condition:  # type: ignore[override]  # `!=` builds a condition
+    def __ne__(self, value: _Compared[A_contra] | None) -> Condition:  # type: ignore[override]  # `!=` builds a condition
         return ~(self == value)
 
     def __hash__(self) -> int:
         return hash(self._type.subject)
 
-    def __lt__(self, value: object) -> Condition:
+    def __lt__(self, value: _Compared[A_contra]) -> Condition:
         return self._on_row(between(self._type.subject, None, self._bound(value)))
 
-    def __le__(self, value: object) -> Condition:
+    def __le__(self, value: _Compared[A_contra]) -> Condition:
         return self._on_row(between(self._type.subject, None, self._bound(value), includes_high=True))
 
-    def __gt__(self, value: object) -> Condition:
+    def __gt__(self, value: _Compared[A_contra]) -> Condition:
         return self._on_row(between(self._type.subject, self._bound(value), None, includes_low=False))
 
-    def __ge__(self, value: object) -> Condition:
+    def __ge__(self, value: _Compared[A_contra]) -> Condition:
         return self._on_row(between(self._type.subject, self._bound(value), None))
 
-    def between(self, low: object, high: object) -> Condition:
+    def between(self, low: _Compared[A_contra], high: _Compared[A_contra]) -> Condition:
         """Return the condition `low <= field <= high`. As in SQL, it includes both ends."""
         return (self >= low) & (self <= high)
 
@@ -152,7 +170,7 @@ class Column(Operand):
             raise self._type.subject.error("is neither less nor greater than None: use == None or != None")
         return converted(self._type, value)
 
-    def in_(self, values: Iterable[object] | Subquery) -> Condition:
+    def in_(self, values: Iterable[A_contra | None] | Subquery) -> Condition:
         """Return the condition that the field equals one of some values. No row meets it if there are none.
 
         The values may be those of another query, `table.select(...).values("field")`. It is read at the same snapshot.
@@ -164,19 +182,19 @@ class Column(Operand):
             raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
         return self._on_row(one_of(self._type.subject, self._members(self._type, take_all(values))))
 
-    def startswith(self, text: str | bytes) -> Condition:
+    def startswith(self: _TextColumn, text: str | bytes) -> Condition:
         """Return the condition that a str or bytes field begins with `text`."""
         return self._on_row(StartsWith(self._type.subject, checked_text(self._type, text)))
 
-    def endswith(self, text: str | bytes) -> Condition:
+    def endswith(self: _TextColumn, text: str | bytes) -> Condition:
         """Return the condition that a str or bytes field ends with `text`. No index can search it."""
         return self._on_row(EndsWith(self._type.subject, checked_text(self._type, text)))
 
-    def istartswith(self, text: str) -> Condition:
+    def istartswith(self: _TextColumn, text: str) -> Condition:
         """Like `startswith` for a str field, but ignore case as `str.casefold` does. No index can search it."""
         return self._on_row(FoldedStartsWith(self._type.subject, self._folded(text)))
 
-    def icontains(self, text: str) -> Condition:
+    def icontains(self: _TextColumn, text: str) -> Condition:
         """Like `contains` for a str field, but ignore case as `str.casefold` does. No index can search it."""
         return self._on_row(FoldedContains(self._type.subject, self._folded(text)))
 
@@ -261,6 +279,12 @@ class Column(Operand):
         )
 
     __bool__ = __contains__ = __invert__ = __and__ = __rand__ = __or__ = __ror__ = _no_condition
+
+
+_Compared: TypeAlias = R | Column[R | None, Any]
+"""The other side of a comparison: a value, or a column of such values."""
+_TextColumn: TypeAlias = Column[str | bytes | None, Any] | Column[Any, str] | Column[Any, bytes]
+"""A column that has texts, perhaps among other values."""
 
 
 def _has_hash(value: object) -> bool:
