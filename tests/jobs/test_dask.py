@@ -13,6 +13,8 @@ from pytikv.backup import backup, verify
 from pytikv.model import Table
 from tests.backup import workers
 from tests.backup.running import command
+from tests.jobs.orders import orders, some_orders
+from tests.jobs.test_workers_code import raise_by_files
 
 pytestmark = [pytest.mark.long, pytest.mark.process]
 
@@ -59,7 +61,7 @@ class Product:
     cents: int
 
 
-def test_a_backfill_changes_each_row_once_although_a_worker_is_killed(new_place, dask, fuse):
+def test_a_backfill_changes_each_row_once_although_a_worker_is_killed(new_place, dask, fuse, tmp_path):
     products = Table("product", Product, key="id")
     everything = products.select().allow_scan()
     with new_place("served v2").connect(strict=True) as db:
@@ -70,6 +72,10 @@ def test_a_backfill_changes_each_row_once_although_a_worker_is_killed(new_place,
         )
         assert not fuse.exists()
         assert everything.values("cents").all(db) == [1050] * 120
+
+        # A cluster takes seconds to start, so this one also shows that a file which is loaded by path reaches it.
+        orders().put_many(db, some_orders())
+        raise_by_files(db, tmp_path, dask.get_executor())
 
 
 def test_a_backup_outlives_a_killed_worker_and_the_command_restores_it(new_place, dask, fuse, tmp_path):

@@ -1,23 +1,15 @@
-"""Within one call, a job changes a row once, with the caller's code, and disturbs no other thread or job."""
+"""Within one call, a job changes a row once, and disturbs no other thread or job."""
 
-import contextlib
-import functools
-import importlib
-import sys
 import threading
-import types
 from concurrent.futures import Executor, Future
-from pathlib import Path
 
 import pytest
 
 from pytikv.backup import backup, restore
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, snapshot_at
-from pytikv.errors import InvalidArgument
 from pytikv.jobs import JobCancelled, WorkerFailed, fence, worker
 from pytikv.jobs.parts import Part
-from pytikv.jobs.releases import Release
 from pytikv.jobs.slots import RECEIPTS, RESERVED, Slot
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Index
@@ -191,137 +183,6 @@ def test_the_lanes_of_a_backfill_read_unique_entries_at_the_same_time(place):
         counts.clear()
         table.select().allow_scan().backfill(db, lambda row: {"customer": row.id + ROWS}, batch=10, jobs=4)
     assert max(counts) > 1
-
-
-# --- the workers' code ------------------------------------------------------------------------------------------------
-
-CHANGES = {
-    "function": "def change(row): return {'raised': @}",
-    "helper": "def helper(): return @\ndef change(row): return [helper() for _ in row]",
-    "cached helper": "import functools\n@functools.cache\ndef helper(): return @\ndef change(row): return helper()",
-    "constant": "from decimal import Decimal\nRATES = {'a': Decimal('@')}\ndef change(row): return RATES",
-    "default": "def change(row, by=@): return by",
-    "method": "class Rule:\n  def of(self): return @\nrule = Rule()\ndef change(row): return rule.of()",
-    "class constant": "class Rule:\n  BY = @\ndef change(row): return Rule.BY",
-    "imported constant": "from job_rates import BY\ndef change(row): return BY",
-    "other module": "import job_rates\ndef change(row): return job_rates.by()",
-    "inner import": "import job_rates as _\ndef change(row):\n  from job_rates import by\n  return by()",
-    "object": "import datetime as d\nCUT = d.datetime(2026, 1, @, tzinfo=d.UTC)\ndef change(row): return CUT",
-    "closure": "helper = (lambda by: lambda: by)(@)\ndef change(row): return helper()",
-    "choice": "def f1(): return 1\ndef f22(): return 2\nchosen = f@\ndef change(row): return chosen()",
-}
-NO_CHANGES = {
-    "comment": "# @\ndef change(row): return {1, 'a'}",
-    "state": "import uuid\nRUN = uuid.uuid4().hex\ndef change(row, run=RUN): return RUN",
-    "changed in place": "import uuid\nSEEN = {'a': []}\nSEEN['a'].append(uuid.uuid4())\ndef change(row): return SEEN",
-}
-
-
-@pytest.fixture
-def release(tmp_path, monkeypatch):
-    """Imports a module anew, with a number in place of `@`, and returns its function."""
-
-    def forget():
-        for name in ("job_code", "job_rates"):
-            sys.modules.pop(name, None)
-
-    def load_release(source, number):
-        forget()
-        (tmp_path / "job_code.py").write_text(source.replace("@f", "\0").replace("@", number).replace("\0", "@f"))
-        (tmp_path / "job_rates.py").write_text(f"BY = {number}\ndef by(): return {number}")
-        importlib.invalidate_caches()
-        return importlib.import_module("job_code").change
-
-    monkeypatch.syspath_prepend(tmp_path)
-    yield load_release
-    forget()
-
-
-def release_of(function, by_value=()):
-    of_caller = Release(by_value)
-    of_caller.note(function)
-    return of_caller
-
-
-@pytest.mark.parametrize("case", CHANGES | NO_CHANGES)
-def test_the_modules_of_a_function_must_be_equal_and_their_variables_need_not(release, case):
-    source = (CHANGES | NO_CHANGES)[case]
-    of_caller = release_of(release(source, "1"))
-    release(source, "1")
-    assert of_caller.require_same(earlier=[]) == []
-    release(source, "22")
-    with pytest.raises(InvalidArgument, match="module job_") if case in CHANGES else contextlib.nullcontext():
-        of_caller.require_same(earlier=[])
-
-
-def test_a_module_that_is_sent_by_value_may_differ(release):
-    of_caller = release_of(release(CHANGES["function"], "1"), by_value=["job_code"])
-    release(CHANGES["function"], "22")
-    assert of_caller.require_same(earlier=[]) == []
-
-
-def test_a_module_that_only_the_worker_has_imported_must_equal_its_file(release, tmp_path):
-    function = release("def change(row):\n  import job_rates", "1")
-    of_caller = release_of(function)
-    function(None)
-    assert of_caller.require_same(earlier=[]) == []
-    (tmp_path / "job_rates.py").write_text("BY = 22")
-    with pytest.raises(InvalidArgument, match="module job_rates"):
-        of_caller.require_same(earlier=sys.modules)
-
-
-def test_a_difference_elsewhere_in_an_installed_package_is_only_doubted(tmp_path, monkeypatch):
-    def install(name, source):
-        module = types.ModuleType(name)
-        module.__spec__, module.__file__ = object(), str(tmp_path / f"site-packages-{name}.py")
-        Path(module.__file__).write_text(source)
-        monkeypatch.setitem(sys.modules, name, module)
-
-    for name in ("job_lib", "job_lib.rules", "job_lib.rates"):
-        install(name, "BY = 1")
-    of_caller = release_of(type("Rule", (), {"__module__": "job_lib.rules"}))
-    install("job_lib.rates", "BY = 2")
-    assert of_caller.require_same(earlier=[]) == ["job_lib.rates"]
-    install("job_lib.rules", "BY = 2")
-    with pytest.raises(InvalidArgument, match=r"module job_lib\.rules"):
-        of_caller.require_same(earlier=[])
-
-
-@pytest.mark.parametrize("case", ["function", "method"])
-def test_a_function_tells_the_version_if_the_imported_file_was_replaced_unseen(release, tmp_path, case):
-    of_caller = release_of(release(CHANGES[case], "1"))
-    newest = (tmp_path / "job_code.py").read_text()
-    release(CHANGES[case], "22")
-    (tmp_path / "job_code.py").write_text(newest)
-    with pytest.raises(InvalidArgument, match="module job_code"):
-        of_caller.require_same(earlier=sys.modules)
-
-
-@pytest.mark.long
-def test_a_version_that_cannot_be_told_gives_one_warning(served, release, caplog):
-    class WithOwnImport(Inline):
-        def submit(self, function, /, *args):
-            release(CHANGES["function"], "1")
-            return super().submit(function, *args)
-
-    assert backfill(served, release(CHANGES["function"], "1"), executor=WithOwnImport()).changed == ROWS
-    assert caplog.text.count("may run another version of job_code") == 1
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("is_condition", [False, True])
-def test_a_worker_with_an_earlier_function_is_refused(served, release, is_condition):
-    class WithEarlierModule(Inline):
-        def submit(self, function, /, *args):
-            release("def change(row): return row.id > @", "22")
-            return super().submit(function, *args)
-
-    function = release("def change(row): return row.id > @", "1")
-    job = functools.partial(backfill, served, function)
-    if is_condition:
-        job = functools.partial(orders(index=[Index("customer", where=function)]).build_index, served, "customer")
-    with pytest.raises(InvalidArgument, match="another version of module job_code"):
-        job(executor=WithEarlierModule())
 
 
 @pytest.mark.long

@@ -1,146 +1,147 @@
-"""Which versions of the program's module files a process has imported.
-
-Python does not remember that. So a module's file is read when the module is first seen. That is certainly the imported
-version unless the file has changed since the process began. No variable is compared, since it may rightly differ.
-"""
+"""Which versions of the program's module files a process runs, or would run if it imported them now."""
 
 from __future__ import annotations
 
 import ast
 import contextlib
+import functools
 import hashlib
+import importlib.machinery
 import importlib.util
-import os
-import re
 import sys
-import time
 import types
-import uuid
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pytikv.introspection.functions import parsed
-from pytikv.introspection.sources import is_from_file, kept_source
+from pytikv.introspection.import_log import IMPORT_LOG, Imported, is_installed
+
+UNKNOWN: Final = "unknown"
+"""The version of a module whose source is lost. It proves nothing if two processes both have it."""
 
 
-class Version(NamedTuple):
-    """One import of a module. A forked process inherits it with its `serial`."""
-
+class _Outline(NamedTuple):
     digest: str
-    """Of the source. Comments and layout count only in an installed package."""
-    is_certain: bool
-    imports: list[str]
-    functions: dict[tuple[bytes, str], object]
-    """The loaded code, by Python's version and the function's name. It can settle a doubt about `digest`."""
-    serial: str
-
-    def differs_from(self, other: Version) -> bool:
-        """Tell whether two processes are known to have different versions."""
-        if self.digest != other.digest:
-            return True
-        if self.is_certain and other.is_certain:
-            return False
-        return any(code != other.functions.get(name, code) for name, code in self.functions.items())
+    imports: Collection[str] = ()
 
 
-def _age_of_process_s() -> float:
-    """Return 0 if neither Linux nor psutil, which comes with Dask, tells. Source: proc_pid_stat(5), field 22."""
-    if sys.platform == "linux":
-        with contextlib.suppress(OSError, LookupError, ValueError):
-            ticks = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[19])
-            return time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
-    psutil = sys.modules.get("psutil")
-    return 0.0 if psutil is None else time.time() - float(psutil.Process().create_time())
+def namespace_of(name: str) -> dict[str, Any]:
+    """Return the global names of a module, or nothing if it is not imported. A lazy module is not loaded."""
+    module = sys.modules.get(name)
+    return object.__getattribute__(module, "__dict__") if issubclass(type(module), types.ModuleType) else {}
 
 
-_STARTED_AT: Final = time.time() - _age_of_process_s()
-_seen: Final[dict[str, tuple[object, Version]]] = {}
-"""Each version with the module's `__spec__`, which a reload replaces."""
+def file_of(name: str) -> str:
+    """Return the file of a module without importing it, or "" if it has none."""
+    if name in sys.modules:
+        return str(namespace_of(name).get("__file__") or "")
+    spec = _spec_of(name)
+    return (spec.origin or "") if spec else ""
 
 
-def imported_versions(names: Collection[str], just_imported: Collection[str] = ()) -> dict[str, Version]:
+def _spec_of(name: str) -> importlib.machinery.ModuleSpec | None:
+    if name in sys.modules:
+        return namespace_of(name).get("__spec__")
+    package, _, last = name.rpartition(".")
+    if not package:
+        return importlib.machinery.PathFinder.find_spec(name)
+    folders = getattr(_spec_of(package), "submodule_search_locations", None)
+    return importlib.machinery.PathFinder.find_spec(last, list(folders)) if folders else None
+
+
+def is_of_program(name: str, packages: Collection[str]) -> bool:
+    """Tell whether a module is the program's own. Of the installed packages, only `packages` are."""
+    package = name.partition(".")[0]
+    if package in sys.stdlib_module_names or package == "pytikv":
+        return False
+    if package in packages:
+        return True
+    # A namespace package has folders, but no file.
+    place = file_of(name) or namespace_of(name).get("__path__")
+    return bool(place) and not is_installed(place)
+
+
+def versions_of(names: Iterable[str], packages: Collection[str]) -> dict[str, str]:
     """Return the versions of some modules, and of the program's modules that their import statements lead to."""
-    found: dict[str, Version] = {}
-    waiting, packages = sorted(names), {name.partition(".")[0] for name in names}
+    found: dict[str, str] = {}
+    waiting = sorted(names)
     for name in waiting:
-        module = sys.modules.get(name)
-        # A module of another class may be lazy, and reading its attributes would load it.
-        if name in found or type(module) is not types.ModuleType or not _is_of_program(name, vars(module), packages):
-            continue
-        with contextlib.suppress(OSError, SyntaxError, ValueError, RecursionError):
-            if name not in _seen or _seen[name][0] is not module.__spec__:
-                _seen[name] = module.__spec__, _version(vars(module), name in just_imported)
-            found[name] = _seen[name][1]
-            waiting += found[name].imports
+        if name not in found and is_of_program(name, packages) and file_of(name).endswith(".py"):
+            found[name], imports = _outline_of(name)
+            waiting += imports
     return found
 
 
-def is_outdated(name: str, version: Version) -> bool:
-    """Tell whether the file of an imported module now has another version."""
-    namespace = vars(sys.modules[name])
+def has_version(name: str, version: str) -> bool:
+    """Tell whether this process certainly runs no other version of a module."""
+    if name not in sys.modules and not file_of(name):
+        return True
+    return version != UNKNOWN and _outline_of(name).digest == version
+
+
+def _outline_of(name: str) -> _Outline:
+    imported = _source_of(name)
+    if imported is None:
+        return _Outline(UNKNOWN)
+    if is_installed(imported.path):
+        return _Outline(hashlib.sha256(imported.source).hexdigest(), _installed_imports(name))
+
+    package = name if imported.path.endswith("__init__.py") else name.rpartition(".")[0]
+    outline = _parse(imported.source, namespace_of(name).get("__package__") or package)
+    if name in sys.modules and any(_was_replaced(other, imported.serial) for other in outline.imports):
+        # After `from rates import RATE`, a reload of `rates` leaves the old value here.
+        return outline._replace(digest=UNKNOWN)
+    return outline
+
+
+def _source_of(name: str) -> Imported | None:
+    path = file_of(name)
+    if name in sys.modules:
+        return IMPORT_LOG.get(name, path)
     try:
-        return _digest(_read(Path(namespace["__file__"])), namespace) != version.digest
-    except (OSError, SyntaxError, ValueError):
-        return False
+        return Imported(path, Path(path).read_bytes())
+    except OSError:
+        return None
 
 
-def _is_of_program(name: str, namespace: Mapping[str, Any], packages: Collection[str]) -> bool:
-    package, file = name.partition(".")[0], str(namespace.get("__file__"))
-    if package in sys.stdlib_module_names or package == "pytikv" or not file.endswith(".py"):
-        return False
-    return package in packages or not is_installed(namespace)
+def _was_replaced(name: str, after: int) -> bool:
+    imported = _source_of(name) if name in sys.modules and is_of_program(name, ()) else None
+    return imported is not None and imported.replaces and imported.serial > after
 
 
-def is_installed(namespace: Mapping[str, Any]) -> bool:
-    """Tell whether a module belongs to an installed package."""
-    return re.search(r"(site|dist)-packages", str(namespace.get("__file__"))) is not None
+def _installed_imports(name: str) -> list[str]:
+    """Parsing a large library would take seconds, so all its loaded modules count."""
+    if "." in name:
+        return [name.partition(".")[0]]
+    return [other for other in list(sys.modules) if other.startswith(f"{name}.")]
 
 
-def _read(path: Path) -> str:
-    return importlib.util.decode_source(path.read_bytes())
+@functools.lru_cache(maxsize=4096)
+def _parse(source: bytes, package: str) -> _Outline:
+    """Comments and layout do not change the digest."""
+    try:
+        tree = parsed(importlib.util.decode_source(source)).tree
+        return _Outline(hashlib.sha256(ascii(ast.unparse(tree)).encode()).hexdigest(), set(_imports(tree, package)))
+    except (SyntaxError, ValueError, RecursionError):
+        return _Outline(hashlib.sha256(source).hexdigest())
 
 
-def _digest(source: str, namespace: Mapping[str, Any]) -> str:
-    text = source if is_installed(namespace) else ast.unparse(parsed(source).tree)
-    return hashlib.sha256(ascii(text).encode()).hexdigest()
-
-
-def _version(namespace: Mapping[str, Any], is_new: bool) -> Version:
-    path = Path(namespace["__file__"])
-    source, status = kept_source(namespace) or _read(path), path.stat()
-    is_certain = is_new or max(status.st_mtime, status.st_ctime) < _STARTED_AT
-    functions = {(importlib.util.MAGIC_NUMBER, one.co_qualname): _without_positions(one) for one in _codes(namespace)}
-    imports = list(_imports(source, namespace))
-    return Version(_digest(source, namespace), is_certain, imports, functions, uuid.uuid4().hex)
-
-
-def _codes(namespace: Mapping[str, Any]) -> list[types.CodeType]:
-    """Return the code of a module's own functions and methods."""
-    values = list(namespace.values()) if is_from_file(namespace) and not is_installed(namespace) else []
-    values += [member for one in values if issubclass(type(one), type) for member in vars(one).values()]
-    codes = [one.__code__ for one in values if type(one) is types.FunctionType]
-    return [code for code in codes if code.co_filename == namespace["__file__"]]
-
-
-def _imports(source: str, namespace: Mapping[str, Any]) -> Iterator[str]:
-    package = namespace.get("__package__")
-    if is_installed(namespace):
-        # Parsing a large library would take seconds, so all its loaded modules count.
-        top = namespace["__name__"].partition(".")[0]
-        is_top = namespace["__name__"] == top
-        yield from [name for name in list(sys.modules) if name.startswith(f"{top}.")] if is_top else [top]
-        return
-    for node in ast.walk(parsed(source).tree):
+def _imports(tree: ast.AST, package: str) -> Iterator[str]:
+    for node in ast.walk(tree):
         if isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
+            for alias in node.names:
+                yield from imported_by(alias.name, (), package)
         elif isinstance(node, ast.ImportFrom):
-            with contextlib.suppress(ImportError):
-                module = importlib.util.resolve_name("." * node.level + (node.module or ""), package)
-                yield from (module, *(f"{module}.{alias.name}" for alias in node.names))
+            members = [alias.name for alias in node.names]
+            yield from imported_by("." * node.level + (node.module or ""), members, package)
 
 
-def _without_positions(code: object) -> object:
-    if isinstance(code, types.CodeType):
-        return code.co_code, code.co_names, list(map(_without_positions, code.co_consts))
-    return code
+def imported_by(module: str, members: Iterable[str], package: str | None) -> Iterator[str]:
+    """Yield the modules that `from module import members` may import within a package."""
+    with contextlib.suppress(ImportError):
+        module = importlib.util.resolve_name(module, package)
+        yield from (f"{module}.{member}" for member in members)
+        while module:
+            yield module
+            module = module.rpartition(".")[0]

@@ -30,6 +30,7 @@ need no channel besides the executor.
 | `fence`, `table_notes` | steps commit only in one life of their table, and until their call ends |
 | `turns`, `dispatch` | what the work function gets; which part gets the next turn, and when |
 | `crews`, `worker` | where turns run; the code that runs in a worker process |
+| `releases`, `source_modules` | workers run the caller's code: it is compared, or sent as source |
 | `gate` | the program's code suspends no request |
 | `detached` | bookkeeping after a call's deadline |
 | `summary` | a ledger that only lists a job whose positions are kept elsewhere |

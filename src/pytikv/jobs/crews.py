@@ -24,7 +24,7 @@ from pytikv.calls.current import current_deadline
 from pytikv.calls.outcome import count_writes
 from pytikv.client.handover import blocking_client
 from pytikv.errors import DeadlineExceeded, TikvError
-from pytikv.jobs import detached, fence, releases, worker
+from pytikv.jobs import detached, fence, worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import Part
@@ -122,7 +122,7 @@ class _Pool:
         self._writes = writes
         self._futures: set[Future[Any]] = set()
         self._workers: set[str] = set()
-        self._doubts: set[str] = set()
+        self._variables: set[str] = set()
         self._is_broken = False
         self._heard_at = rt.now()
 
@@ -141,17 +141,20 @@ class _Pool:
             order = order._replace(fence=self._fence)
         ended = await self.result(lambda: self._task(order), order.seconds)
         self._workers.add(ended.worker)
-        self._warn_of(ended.doubts)
+        self._warn_of(ended.variables)
         async with self.gate.shared(), self.gate.alone():
             report(ended.part, ended.results)
         if ended.error is not None:
             raise ended.error
         return ended.units
 
-    def _warn_of(self, doubts: Sequence[str]) -> None:
-        if new := sorted(set(doubts) - self._doubts):
-            self._doubts.update(new)
-            logger.warning("a worker may run another version of %.200s: %s", ", ".join(new), releases.ADVICE)
+    def _warn_of(self, variables: Sequence[str]) -> None:
+        if new := sorted(set(variables) - self._variables):
+            self._variables.update(new)
+            logger.warning(
+                "a worker has its own value of %.200s: if it needs the caller's, pass that with functools.partial",
+                ", ".join(new),
+            )
 
     async def result(self, submit: Callable[[], Future[T]], seconds: float) -> T:
         """Submit a task that takes about `seconds`, and return its result. Raises WorkerFailed, DeadlineExceeded."""

@@ -1,64 +1,118 @@
-"""Refuse a worker that has imported other tables or modules than its caller. A pickle has only their names."""
+"""Refuse a worker that has other tables, code or constants than its caller. A pickle has only their names.
+
+The caller sends a digest of each global name that the job can reach. A worker with equal digests runs the job, whatever
+its files contain. If a digest differs although both have imported the same sources, the name is a variable, such as a
+cache, and the caller logs it. Any other difference refuses the worker.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import functools
-import sys
+import importlib
 import types
-from collections.abc import Collection
+from collections.abc import Collection, Hashable, Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.code_texts import is_library
-from pytikv.introspection.module_versions import Version, imported_versions, is_installed, is_outdated
+from pytikv.introspection.import_log import IMPORT_LOG
+from pytikv.introspection.module_versions import file_of, has_version, versions_of
+from pytikv.introspection.used_globals import GlobalName, UsedGlobals
+from pytikv.introspection.value_digests import ValueDigest, module_name
+from pytikv.jobs.source_modules import source_of
 
-ADVICE: Final = "start the workers again with the caller's release"
+_ADVICE: Final = "start the workers again with the caller's release, and the caller too if its own files have changed"
+
+IMPORT_LOG.start()
 
 
 class Release:
-    """The caller's tables and modules. `by_value`: the modules whose code the pickle contains."""
+    """The caller's tables and code.
 
-    def __init__(self, by_value: Collection[str]) -> None:
-        self._skipped = tuple(f"{name}." for name in (*by_value, "cloudpickle"))
-        self._tables: dict[int, tuple[Any, tuple[str, str]]] = {}
-        self._modules: set[str] = set()
-        self._versions: dict[str, Version] = {}
+    `pickled` are all objects in the pickle of the work function, and `by_value` the modules whose code that contains.
+    """
 
-    def note(self, value: Any) -> None:
-        """In the caller, take note of an object in the pickle of the work function."""
-        if hasattr(type(value), "_declaration_for_workers"):
-            self._tables[id(value)] = value, value._declaration_for_workers()
-        elif (name := _home_of(value)) and name not in self._modules and not f"{name}.".startswith(self._skipped):
-            self._modules.add(name)
-            self._versions |= imported_versions([name])
+    def __init__(self, pickled: Sequence[Any], by_value: Collection[str] = ()) -> None:
+        tables = [one for one in pickled if hasattr(type(one), "_declaration_for_workers")]
+        self._tables = [(table, table._declaration_for_workers()) for table in tables]
 
-    def require_same(self, earlier: Collection[str]) -> list[str]:
-        """In a worker, raise InvalidArgument for a difference. Return the modules that are in doubt."""
-        for table, (name, digest) in self._tables.values():
+        code = list(filter(_is_code_of_program, pickled))
+        self._packages = {module_name(one.__module__).partition(".")[0] for one in code}
+        used = UsedGlobals(self._packages)
+        modules = [one.__name__ for one in pickled if type(one) is types.ModuleType]
+        used.add_modules(name for name in modules if not _is_within(name, by_value))
+        for one in code:
+            _add_root(used, one, by_value)
+        used.follow()
+
+        self._digests = {name: found.digest for name, found in used.digests.items()}
+        self._session_state = set(filter(_is_session_state, used.digests))
+        self._versions = versions_of({name.module for name in used.digests}, self._packages)
+        self._unimported = versions_of(used.unimported, self._packages)
+        self.sources = list(filter(None, map(source_of, self._versions)))
+        """The modules that a worker must load before it can unpickle the job."""
+
+    def require_same(self) -> list[str]:
+        """In a worker, raise InvalidArgument for a difference. Return the variables that have other values."""
+        for table, (name, digest) in self._tables:
             if table._declaration_for_workers() != (name, digest):
-                raise InvalidArgument(f"a worker has other fields or types for {name} than the caller: {ADVICE}")
-        doubts = []
-        for name, own in self.own_versions(earlier).items():
-            # The caller lacks a module that only the body of a function imports.
-            wanted = self._versions.get(name)
-            differs = is_outdated(name, own) if wanted is None else own.differs_from(wanted)
-            # The rest of an installed package may be a library, whose version need not matter.
-            if differs and (name in self._modules or not is_installed(vars(sys.modules[name]))):
-                raise InvalidArgument(f"a worker has another version of module {name} than the caller: {ADVICE}")
-            if differs or (not own.is_certain and (wanted is None or own.serial != wanted.serial)):
-                doubts.append(name)
-        return doubts
+                raise InvalidArgument(f"a worker has other fields or types for {name} than the caller: {_ADVICE}")
+        # The caller has no values of a module that only the body of a function imports.
+        _require_versions(self._unimported, "the job may import it")
 
-    def own_versions(self, earlier: Collection[str]) -> dict[str, Version]:
-        """Return and remember this process's versions. `earlier`: the modules that it had before the present task."""
-        return imported_versions(self._modules, set(sys.modules).difference(earlier))
+        own = self._own_digests()
+        differing = [name for name, digest in self._digests.items() if own[name].digest != digest]
+        for name in differing:
+            if name.module not in self._versions and name not in self._session_state:
+                raise _refusal(name.module, f"{name} differs")
+        if differing:
+            _require_versions(self._versions, f"{differing[0]} differs")
+        elif hidden := [name for name, found in own.items() if not found.is_complete]:
+            _require_versions(self._versions, f"{hidden[0]} cannot be compared")
+        return [str(name) for name in differing if own[name].is_complete]
+
+    def _own_digests(self) -> dict[GlobalName, ValueDigest]:
+        for module in sorted({name.module for name in self._digests}):
+            # The code may import it only in a branch that never runs here.
+            with contextlib.suppress(Exception):
+                importlib.import_module(module)
+        return {name: ValueDigest(name.value, self._packages) for name in self._digests}
 
 
-def _home_of(value: Any) -> str:
-    """Return the module in which a worker looks up a function, class or module of the program, or ""."""
-    if type(value) is types.ModuleType:
-        return "" if is_installed(vars(value)) else value.__name__
-    if not isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)) or is_library(value):
-        return ""
-    # A lambda or a local function can only be sent by value.
-    return "" if "<" in getattr(value, "__qualname__", "") else str(value.__module__)
+def _require_versions(versions: dict[str, str], reason: str) -> None:
+    for module, version in versions.items():
+        if not has_version(module, version):
+            raise _refusal(module, reason)
+
+
+def _refusal(module: str, reason: str) -> InvalidArgument:
+    return InvalidArgument(f"a worker has another version of module {module} than the caller, and {reason}: {_ADVICE}")
+
+
+def _is_code_of_program(value: Any) -> bool:
+    if not isinstance(value, (type, types.FunctionType, functools._lru_cache_wrapper)):
+        return False
+    # The program's function may be inside a library's decorator.
+    is_own = not is_library(value) or not is_library(getattr(value, "__wrapped__", value))
+    return is_own and not _is_within(str(value.__module__), ["cloudpickle"])
+
+
+def _is_within(module: str, packages: Collection[str]) -> bool:
+    return any(f"{module}.".startswith(f"{package}.") for package in packages)
+
+
+def _add_root(used: UsedGlobals, code: Any, by_value: Collection[str]) -> None:
+    home, (first, *rest) = module_name(code.__module__), code.__qualname__.split(".")
+    found = GlobalName(home, first).value
+    for name in rest:
+        found = getattr(found, name, None)
+    if found is code and not _is_within(home, by_value):
+        used.add_name(GlobalName(home, first))
+    elif isinstance(code, types.FunctionType):
+        used.add_function(code, has_own_globals=True)
+
+
+def _is_session_state(name: GlobalName) -> bool:
+    """Tell whether a name may be a variable of an interactive session, which has no source that could prove it."""
+    return not file_of(name.module).endswith(".py") and (name.value is None or not isinstance(name.value, Hashable))

@@ -34,8 +34,8 @@ class Ended(NamedTuple):
     results: list[Any]
     error: BaseException | None = None
     worker: str = ""
-    doubts: Sequence[str] = ()
-    """The modules of which the worker may have imported another version than the caller."""
+    variables: Sequence[str] = ()
+    """The global variables of the job's code that have other values in the worker than in the caller."""
 
 
 class Turn:

@@ -30,6 +30,7 @@ from pytikv.client.txn.for_tables.access import runtime_of
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.releases import Release
+from pytikv.jobs.source_modules import ModuleSource
 from pytikv.jobs.turns import Ended, Order, Turn, Work
 from pytikv.rt.clock import monotonic
 
@@ -52,8 +53,9 @@ class Sealed(Generic[T]):
         return "<pytikv job>"
 
 
-Parcel = Sealed[tuple[str, bytes, bytes]]
-"""A unique name for one call of a job, a pickle of its clients' addresses, and one of its work function and tables."""
+Parcel = Sealed[tuple[str, bytes, bytes, list[ModuleSource]]]
+"""A unique name for one call of a job, a pickle of its clients' addresses, one of its work function and `Release`, and
+the modules that the second pickle needs."""
 
 
 def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
@@ -68,7 +70,8 @@ def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
             "interceptors at the top level of a module"
         ) from error
     try:
-        return Sealed((uuid.uuid4().hex, pickled_addresses, dumps((work, _release_of(executor, work)))))
+        of_caller = _release_of(executor, work)
+        return Sealed((uuid.uuid4().hex, pickled_addresses, dumps((work, of_caller)), of_caller.sources))
     except Exception as error:
         raise InvalidArgument(
             f"the job cannot be sent to the workers ({error}): define its functions and classes at the top level of a "
@@ -98,13 +101,15 @@ def _release_of(executor: Executor, work: object) -> Release:
     by_value = []
     if pickler is not pickle.Pickler:
         by_value = ["__main__", *sys.modules["cloudpickle"].list_registry_pickle_by_value()]
-    of_caller = Release(by_value)
-    _dumps(type("Noting", (pickler,), {"persistent_id": lambda _, value: of_caller.note(value)}), work)
-    return of_caller
+    pickled: dict[int, object] = {}
+    _dumps(type("Noting", (pickler,), {"persistent_id": lambda _, value: pickled.update({id(value): value})}), work)
+    return Release(list(pickled.values()), by_value)
 
 
-def _loads(pickled: bytes) -> Any:
+def _loads(pickled: bytes, sources: Sequence[ModuleSource] = ()) -> Any:
     try:
+        for source in sources:
+            source.load()
         return pickle.loads(pickled)
     except TikvError as error:
         error.add_note("This error is from a worker of the executor, which must reach the files of the job.")
@@ -143,10 +148,9 @@ class _Unpacked:
     """The work function of a parcel and its clients, for the threads of this process."""
 
     def __init__(self, parcel: Parcel, connections: _Connections) -> None:
-        _, addresses, pickled = parcel.content
-        earlier = set(sys.modules)
-        self.work, self.of_caller = _loads(pickled)
-        self.doubts: list[str] = self.of_caller.require_same(earlier)
+        _, addresses, pickled, sources = parcel.content
+        self.work, of_caller = _loads(pickled, sources)
+        self.variables: list[str] = of_caller.require_same()
         with contextlib.ExitStack() as stack:
             self.clients = stack.enter_context(connections.use(addresses))
             if isinstance(self.work, contextlib.AbstractContextManager):
@@ -244,11 +248,7 @@ def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended:
 
     def run() -> Ended:
         with _shelf().use(parcel) as one:
-            earlier = list(sys.modules)
-            ended = run_turn(one.clients, one.work, order.content)._replace(doubts=one.doubts)
-            if len(sys.modules) != len(earlier):
-                # Their files may change before the next job.
-                one.of_caller.own_versions(earlier)
+            ended = run_turn(one.clients, one.work, order.content)._replace(variables=one.variables)
         return ended if ended.error is None else ended._replace(error=_sendable(ended.error))
 
     # A forked worker inherits the deadline and the transaction of the call that started the pool, so use a new context.

@@ -7,6 +7,7 @@ import weakref
 from typing import Final
 
 from pytikv.client.txn.for_tables.access import OWNER_FINDERS
+from pytikv.introspection.import_log import IMPORT_LOG
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import TableSchema
@@ -82,3 +83,7 @@ def _check_names(schema: TableSchema) -> None:
                         f"{taken!r} of table {name!r}: rename it with Index(..., name='{schema.name}_{index}'), or "
                         "give the table a prefix"
                     )
+
+
+# Any process with tables may become the caller or a worker of a job, and must then know which sources it runs.
+IMPORT_LOG.start()

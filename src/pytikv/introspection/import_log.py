@@ -1,0 +1,88 @@
+"""Remember what the files of the program's modules contained when they were imported. Python itself does not.
+
+A deployment may replace the files of a running process. The log is an entry of `sys.meta_path` that finds no module, so
+it changes no import. It leaves out Python's own modules and installed packages.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.machinery
+import itertools
+import os
+import sys
+import time
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+
+class Imported(NamedTuple):
+    """The file of a module at its import. `replaces`: the process had imported another version before."""
+
+    path: str
+    source: bytes
+    serial: int = 0
+    replaces: bool = False
+
+
+def is_installed(path: object) -> bool:
+    """Tell whether a file or folder belongs to an installed package."""
+    return "site-packages" in str(path) or "dist-packages" in str(path)
+
+
+def _age_of_process_s() -> float | None:
+    """Return None if neither Linux nor psutil, which comes with Dask, tells. Source: proc_pid_stat(5), field 22."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError, LookupError, ValueError), open("/proc/self/stat", "rb") as file:
+            # The kernel rounds down, and no Python imports a module within its first tick.
+            ticks = int(file.read().rpartition(b")")[2].split()[19]) + 1
+            return time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
+    psutil = sys.modules.get("psutil")
+    return None if psutil is None else time.time() - float(psutil.Process().create_time())
+
+
+class ImportLog:
+    """The sources of the modules that this process has imported."""
+
+    def __init__(self) -> None:
+        self._imported: dict[str, Imported] = {}
+        self._serials = itertools.count(1)
+        self._process_began_at = time.time() - (_age_of_process_s() or 0)
+
+    def start(self) -> None:
+        """Log all later imports."""
+        if self not in sys.meta_path:
+            sys.meta_path.insert(0, self)
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: object = None, /) -> None:
+        """Read the file that is about to be imported, and leave the import to the other finders."""
+        package = name.partition(".")[0]
+        if package in sys.stdlib_module_names or package == "pytikv" or is_installed(path):
+            return
+        with contextlib.suppress(OSError, ImportError, LookupError, ValueError):
+            spec = importlib.machinery.PathFinder.find_spec(name, path)
+            if spec and spec.origin and spec.origin.endswith(".py") and not is_installed(spec.origin):
+                with open(spec.origin, "rb") as file:
+                    self.add(name, spec.origin, file.read())
+
+    def add(self, name: str, path: str, source: bytes) -> None:
+        """Note that a module is about to run."""
+        earlier = self._imported.get(name)
+        replaces = name in sys.modules if earlier is None else (earlier.replaces or earlier.source != source)
+        self._imported[name] = Imported(path, source, next(self._serials), replaces)
+
+    def get(self, name: str, path: str) -> Imported | None:
+        """Return what a module was imported from, or None if that is unknown."""
+        known = self._imported.get(name)
+        if known is not None and known.path == path:
+            return known
+        with contextlib.suppress(OSError), open(path, "rb") as file:
+            source, status = file.read(), os.fstat(file.fileno())
+            # The log has missed this import, but the file has not changed in the life of the process.
+            if max(status.st_mtime, status.st_ctime) < self._process_began_at:
+                known = self._imported[name] = Imported(path, source)
+                return known
+        return None
+
+
+IMPORT_LOG: Final = ImportLog()

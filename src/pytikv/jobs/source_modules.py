@@ -1,0 +1,60 @@
+"""Modules that are loaded by path, such as migration files. A job brings their source to its workers."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import sys
+import threading
+import types
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pytikv.introspection.import_log import IMPORT_LOG
+
+_ATTRIBUTE: Final = "__pytikv_source__"
+
+
+class ModuleSource(NamedTuple):
+    """The text of a module, and the path at which the caller has read it."""
+
+    path: str
+    source: bytes
+
+    @property
+    def name(self) -> str:
+        """The name in `sys.modules`. Each version has its own, so one worker can serve callers with different ones."""
+        digest = hashlib.sha256(ascii(tuple(self)).encode()).hexdigest()
+        return f"{Path(self.path).stem.replace('.', '_')}_{digest[:16]}"
+
+    def load(self) -> types.ModuleType:
+        """Return the module. It runs once in each process. Raises what its code raises."""
+        with _locks.setdefault(os.getpid(), threading.RLock()):
+            return sys.modules.get(self.name) or self._run()
+
+    def _run(self) -> types.ModuleType:
+        module = types.ModuleType(self.name)
+        vars(module).update({"__file__": self.path, _ATTRIBUTE: self})
+        IMPORT_LOG.add(self.name, self.path, self.source)
+        sys.modules[self.name] = module
+        try:
+            exec(compile(self.source, self.path, "exec", dont_inherit=True), vars(module))
+        except BaseException:
+            del sys.modules[self.name]
+            raise
+        return module
+
+
+_locks: Final[dict[int, threading.RLock]] = {}
+"""One for each process id, because a forked child must not wait for a thread of its parent."""
+
+
+def load_module(path: str | Path) -> types.ModuleType:
+    """Return a Python file as a module whose top-level functions and classes can be sent to any worker."""
+    return ModuleSource(str(path), Path(path).read_bytes()).load()
+
+
+def source_of(name: str) -> ModuleSource | None:
+    """Return the source of the module with this name, if `load_module` has made it."""
+    source: ModuleSource | None = getattr(sys.modules.get(name), "__dict__", {}).get(_ATTRIBUTE)
+    return source

@@ -1,0 +1,211 @@
+"""A worker runs a job only with the caller's code and constants, and is not refused for anything else."""
+
+import functools
+import importlib
+import multiprocessing
+import re
+import sys
+import types
+from concurrent.futures import ProcessPoolExecutor
+
+import pytest
+
+from pytikv.errors import InvalidArgument
+from pytikv.introspection.import_log import IMPORT_LOG
+from pytikv.jobs.releases import Release
+from pytikv.jobs.source_modules import load_module
+from pytikv.model import Index
+from tests.jobs.orders import ROWS, orders
+from tests.jobs.test_engine import Inline
+from tests.jobs.test_one_call import backfill
+from tests.jobs.test_table_jobs import filled, place, raised, served
+
+__all__ = ["filled", "place", "served"]
+
+USES_X = "\ndef change(row): return X"
+CHANGES = {
+    "function": "def change(row): return {'raised': @}",
+    "helper": "def helper(): return @\ndef change(row): return [helper() for _ in row]",
+    "cached helper": "import functools\n@functools.cache\ndef helper(): return @\ndef change(row): return helper()",
+    "constant": "from decimal import Decimal\nRATES = {'a': Decimal('@')}\ndef change(row): return RATES",
+    "default": "def change(row, by=@): return by",
+    "method": "class Rule:\n  def of(self): return @\nrule = Rule()\ndef change(row): return rule.of()",
+    "class constant": "class Rule:\n  BY = @\ndef change(row): return Rule.BY",
+    "imported constant": "from job_rates import BY\ndef change(row): return BY",
+    "other module": "import job_rates\ndef change(row): return job_rates.by()",
+    "inner import": "import job_rates as _\ndef change(row):\n  from job_rates import by\n  return by()",
+    "object": "import datetime as d\nCUT = d.datetime(2026, 1, @, tzinfo=d.UTC)\ndef change(row): return CUT",
+    "closure": "helper = (lambda by: lambda: by)(@)\ndef change(row): return helper()",
+    "choice": "def f1(): return 1\ndef f22(): return 2\nchosen = f@\ndef change(row): return chosen()",
+    "pattern": "import re\nX = re.compile('@', re.I)" + USES_X,
+    "partial": "import functools\nX = functools.partial(lambda by: by, @)" + USES_X,
+    "enum": "import enum\nclass X(enum.Enum): A = @" + USES_X,
+    "named tuple": "import typing\nclass X(typing.NamedTuple): by: int = @" + USES_X,
+    "dataclass": "import dataclasses\n@dataclasses.dataclass(slots=True, frozen=True)\nclass X: by: int = @" + USES_X,
+    "struct": "import msgspec\nclass X(msgspec.Struct): by: int = @" + USES_X,
+    "model": "import pydantic\nclass X(pydantic.BaseModel): by: int | None = @" + USES_X,
+    "property": "import abc\nclass X(abc.ABC):\n  @property\n  def by(self): return @" + USES_X,
+    "tools": "import logging, threading\nX = logging.getLogger('job'), threading.Lock(), {'a', 'b', @}" + USES_X,
+    "table": "from tests.jobs.orders import orders\nX = orders(version=@)" + USES_X,
+    "library's decorator": "import functools\n@functools.singledispatch\ndef change(row): return @",
+    "keyword": "def change(row): return dict(by@=1)",
+    "attribute by text": "import job_rates\ndef change(row): return getattr(job_rates, row)",
+    "module by text": "import importlib, job_rates\ndef change(row): return importlib.import_module('job_rates').BY",
+}
+COMPARED_BY_SOURCE = {
+    "hidden state": "import struct\nX = struct.Struct('@i')" + USES_X,
+    "deep value": "X = @\nfor _ in range(99): X = [X]" + USES_X,
+    "unimported": "def change(row):\n  import job_rates",
+    "name by text": "BY = @\ndef change(row): return globals()[row]",
+}
+STATE = "# @\nimport uuid\nRUN = [uuid.uuid4()]\ndef change(row): return RUN and {'raised': 1}"
+
+
+@pytest.fixture
+def release(tmp_path, monkeypatch):
+    """Imports a module as a new process would, with a number in place of `@`, and returns its function."""
+
+    def forget():
+        for name in ("job_code", "job_rates"):
+            sys.modules.pop(name, None)
+            IMPORT_LOG._imported.pop(name, None)
+
+    def load_release(source, number, folder=tmp_path):
+        forget()
+        (folder / "job_code.py").write_text(re.sub("@(?![a-z]{2})", number, source))
+        (folder / "job_rates.py").write_text(f"BY = {number}\ndef by(): return {number}")
+        importlib.invalidate_caches()
+        return importlib.import_module("job_code").change
+
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    monkeypatch.syspath_prepend(tmp_path)
+    yield load_release
+    forget()
+
+
+def refused(module="job_"):
+    return pytest.raises(InvalidArgument, match=f"another version of module {module}")
+
+
+@pytest.mark.long(after=3)
+@pytest.mark.parametrize("case", CHANGES | COMPARED_BY_SOURCE)
+def test_a_change_of_what_a_job_uses_refuses_the_worker(release, case):
+    source = (CHANGES | COMPARED_BY_SOURCE)[case]
+    of_caller = Release([release(source, "1")])
+    release(source, "1")
+    assert of_caller.require_same() == []
+    release(source, "22")
+    with refused():
+        of_caller.require_same()
+
+
+@pytest.mark.long(after=3)
+@pytest.mark.parametrize("case", CHANGES)
+def test_a_change_of_anything_else_does_not(release, case):
+    of_caller = Release([release("OTHER = 1\ndef unused(): return 1\n" + CHANGES[case], "1")])
+    release("OTHER = 2\n\n\ndef unused(): return 2\n" + CHANGES[case], "1")
+    assert of_caller.require_same() == []
+
+
+@pytest.mark.parametrize("is_logged", [False, True])
+@pytest.mark.parametrize("stale", ["caller", "worker"])
+def test_equal_files_do_not_hide_a_constant_that_was_imported_earlier(release, tmp_path, stale, is_logged):
+    def start(side):
+        function = release("X = @" + USES_X, "22" if side == stale else "1")
+        (tmp_path / "job_code.py").write_text("X = 1" + USES_X)
+        if not is_logged:
+            del IMPORT_LOG._imported["job_code"]
+        return function
+
+    of_caller = Release([start("caller")])
+    start("worker")
+    with pytest.raises(InvalidArgument, match=r"job_code\.X differs"):
+        of_caller.require_same()
+
+
+def test_a_reload_does_not_hide_the_constant_that_another_module_has_copied(release, tmp_path):
+    of_caller = Release([release(CHANGES["imported constant"], "1")])
+    release(CHANGES["imported constant"], "22")
+    (tmp_path / "job_rates.py").write_text("BY = 1\ndef by(): return 1")
+    importlib.reload(sys.modules["job_rates"])
+    with refused():
+        of_caller.require_same()
+    importlib.reload(sys.modules["job_code"])
+    assert of_caller.require_same() == []
+
+
+def test_a_function_that_is_sent_by_value_needs_only_the_modules_that_it_imports(release):
+    of_caller = Release([release(CHANGES["function"], "1")], by_value=["job_code"])
+    importing = Release([release(CHANGES["inner import"], "1")], by_value=["job_code"])
+    release(CHANGES["function"], "22")
+    assert of_caller.require_same() == []
+    with refused("job_rates"):
+        importing.require_same()
+
+
+def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch):
+    folder = tmp_path / "site-packages"
+    folder.mkdir()
+    monkeypatch.syspath_prepend(folder)
+    of_caller = Release([release(CHANGES["constant"], "1", folder)])
+    assert of_caller.require_same() == []
+    release(CHANGES["constant"], "22", folder)
+    with refused():
+        of_caller.require_same()
+
+
+def test_a_session_without_a_file_may_have_a_cache_but_no_other_constant(monkeypatch):
+    session = types.ModuleType("job_session")
+    monkeypatch.setitem(sys.modules, "job_session", session)
+    exec("BY, CACHE = 1, {}\ndef change(row): return BY, CACHE", vars(session))
+    of_caller = Release([session.change])
+    session.CACHE[1] = 1
+    assert of_caller.require_same() == ["job_session.CACHE"]
+    session.BY = 2
+    with refused():
+        of_caller.require_same()
+
+
+@pytest.mark.long
+def test_a_variable_of_equal_sources_gives_one_warning(served, release, caplog):
+    class WithOwnImport(Inline):
+        def submit(self, function, /, *args):
+            release(STATE, "22")
+            return super().submit(function, *args)
+
+    assert backfill(served, release(STATE, "1"), executor=WithOwnImport()).changed == ROWS
+    assert caplog.text.count("its own value of job_code.RUN") == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_condition", [False, True])
+def test_a_worker_with_an_earlier_function_is_refused(served, release, is_condition):
+    class WithEarlierModule(Inline):
+        def submit(self, function, /, *args):
+            release("def change(row): return row.id > @", "22")
+            return super().submit(function, *args)
+
+    function = release("def change(row): return row.id > @", "1")
+    job = functools.partial(backfill, served, function)
+    if is_condition:
+        job = functools.partial(orders(index=[Index("customer", where=function)]).build_index, served, "customer")
+    with pytest.raises(InvalidArgument, match="another version of module job_code"):
+        job(executor=WithEarlierModule())
+
+
+def raise_by_files(db, folder, executor):
+    """Run two versions of a file that the workers cannot read."""
+    path = folder / "0002_raise.py"
+    for number in (1, 20):
+        path.write_text(f"BY = {number}\ndef change(row): return {{'raised': row.raised + BY}}")
+        module = load_module(path)
+        path.unlink()
+        backfill(db, module.change, executor=executor)
+    assert raised(db) == [21] * ROWS
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_file_that_is_loaded_by_path_reaches_another_process(served, tmp_path):
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        raise_by_files(served, tmp_path, pool)
