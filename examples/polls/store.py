@@ -8,7 +8,7 @@ import pytikv
 from pytikv import Transaction
 from pytikv.model import Ref, ReferenceViolation, Sequence, Table
 
-db = pytikv.TransactionClient.connect(os.environ["PYTIKV_URL"], strict=True, timeout=5)
+db = pytikv.connect(os.environ["PYTIKV_URL"], timeout=5)
 atexit.register(db.close)
 
 

@@ -22,7 +22,7 @@ SAMPLES = [Product(sku="desk", price_cents=24900, stock=5), Product(sku="lamp", 
 def connect() -> AbstractAsyncContextManager[AsyncTransactionClient]:
     """Return the client of a worker, to be opened by `async with`."""
     url = os.environ.get("PYTIKV_URL", "embedded://:memory:")
-    return AsyncTransactionClient.connect(url, strict=True, slow_log=1.0)
+    return pytikv.connect_async(url, slow_log=1.0)
 
 
 async def add_samples(txn: AsyncTransaction) -> None:

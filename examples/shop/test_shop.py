@@ -169,7 +169,7 @@ def test_a_store_that_cannot_watch_gets_one_warning_and_its_orders_are_confirmed
     monkeypatch.setattr(jobs, "RETRY_S", 0.01)
     with (
         pytikv.testing.ServerProcess(api_version="1") as server,
-        TestClient(make_app(lambda: pytikv.AsyncTransactionClient.connect(server.url))) as shop,
+        TestClient(make_app(lambda: pytikv.connect_async(server.url))) as shop,
     ):
         log_in(shop)
         for _ in range(3):
@@ -227,7 +227,7 @@ def test_an_order_in_doubt_can_be_repeated(clean_tikv_server):
         return response
 
     lost = set()
-    connect = pytikv.AsyncTransactionClient.connect
+    connect = pytikv.connect_async
     with TestClient(make_app(lambda: connect(clean_tikv_server.url, interceptors=[lose_response]))) as shop:
         log_in(shop)
         assert buy(shop, "lamp").status_code == 200

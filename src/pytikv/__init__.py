@@ -1,11 +1,11 @@
 """A client for TiKV, the distributed key-value store.
 
-    with pytikv.RawClient.connect("embedded://:memory:") as kv:
-        kv.put(b"k", b"v")
+    with pytikv.connect("embedded://:memory:") as db:
+        db.run(lambda txn: txn.put(b"k", b"v"))
 
-`RawClient` reads and writes single keys, `TransactionClient` several keys together, and `pytikv.model` typed records.
-Each client has an `Async` twin. `connect` takes a URL: a store in this process (``embedded://``) or a cluster
-(``tikv://``).
+`connect` and `connect_async` open a client for transactions, and for the typed tables of `pytikv.model`. They take a
+URL: a store in this process (``embedded://``) or a cluster (``tikv://``). `RawClient` and `AsyncRawClient` read and
+write single keys without transactions.
 """
 
 # Clients and submodules are imported when they are first used. So `import pytikv` is fast, and a blocking program does
@@ -78,6 +78,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.backend.interface import GcState
     from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
     from pytikv.client.txn.client import AsyncTransactionClient
+    from pytikv.client.txn.connect import connect, connect_async
     from pytikv.client.txn.options import ReadOptions, TxnOptions
     from pytikv.client.txn.snapshot import AsyncSnapshot
     from pytikv.client.txn.transaction import AsyncTransaction
@@ -158,6 +159,8 @@ __all__ = [
     "WriteConflict",
     "WrongType",
     "__version__",
+    "connect",
+    "connect_async",
     "context",
     "deadline",
     "logging",
@@ -188,6 +191,8 @@ _LAZY = {
     "TransactionClient": "pytikv.client.txn.blocking.client",
     "TxnOptions": "pytikv.client.txn.options",
     "Watch": "pytikv.client.watch.blocking",
+    "connect": "pytikv.client.txn.connect",
+    "connect_async": "pytikv.client.txn.connect",
     "profile": "pytikv.observe.profile",
 }
 _MODULES = frozenset({"backup", "cluster", "k8s", "logging", "metrics", "model", "observe", "testing", "tracing"})

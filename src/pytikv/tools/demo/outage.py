@@ -61,7 +61,7 @@ def sell_through_outage(cluster: LocalCluster, buyers: int, say: Callable[[str],
     flights = [f"PY {number}" for number in range(_FLIGHTS)]
     sale = Sale(flights, "pessimistic", buyers=buyers, seats=_SEATS, limit_s=_END_S)
     events: list[tuple[float, str]] = []
-    with pytikv.TransactionClient.connect(cluster.url, strict=True) as db, ThreadPoolExecutor(1) as pool:
+    with pytikv.connect(cluster.url) as db, ThreadPoolExecutor(1) as pool:
         selling = pool.submit(sell, db, sale)
         began = time.perf_counter()
 

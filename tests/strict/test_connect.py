@@ -1,0 +1,42 @@
+"""`pytikv.connect` and `pytikv.connect_async` give a strict client without being asked."""
+
+import asyncio
+
+import pytest
+
+import pytikv
+
+URL = "embedded://:memory:"
+
+
+def test_the_shortest_program_does_not_commit_write_skew():
+    with pytikv.connect(URL) as db:
+        first, second = db.begin(), db.begin()
+        assert first.get(b"bob") is second.get(b"ann") is None
+        first.put(b"ann", b"last seat")
+        second.put(b"bob", b"last seat")
+        first.commit()
+        with pytest.raises(pytikv.ReadConflict):
+            second.commit()
+
+
+def test_the_asyncio_client_is_awaited_or_entered():
+    async def main():
+        async with pytikv.connect_async(URL, timeout=7) as entered, await pytikv.connect_async(url=URL) as awaited:
+            assert entered.config.timeout == 7
+            for db in (entered, awaited):
+                assert isinstance(db, pytikv.AsyncTransactionClient)
+                assert (db.config.strict, db.config.isolation) == (True, "serializable")
+
+    asyncio.run(main())
+
+
+def test_only_the_keyword_turns_strictness_off(monkeypatch):
+    monkeypatch.setenv("PYTIKV_STRICT", "0")
+    with pytikv.connect(f"{URL}?strict=false") as db, pytikv.connect(URL, strict=False) as lenient:
+        assert (db.config.strict, lenient.config.strict) == (True, False)
+
+
+def test_a_client_for_the_store_of_another_client_is_strict():
+    with pytikv.RawClient.connect(f"{URL}shared", timeout=7) as kv, pytikv.connect(kv) as db:
+        assert (db.config.strict, db.config.isolation, db.config.timeout) == (True, "serializable", 7)
