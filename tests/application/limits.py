@@ -121,6 +121,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn.state.buffer": "MUST_NOT_EXIST LOCKED* ASSERT_* DELETED UNWRITTEN UNCHANGED",
         "jobs": "FORMAT",
         "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
+        "model.schemas.expression_json": "FORMAT",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
     },
     "it measures time or patience, which the faults vary": {
@@ -134,7 +135,7 @@ FIXED: dict[str, dict[str, str]] = {
         "jobs": "MAX_JOBS _REVOKED_CALLS",
         "model": "_SHOWN _EXPLAINED _MAX_SPLIT KEPT_PROBLEMS",
         "model.queries": "MAX_CURSOR_CHARS MAX_DEPTH MAX_LEVELS MAX_COMBINATIONS MAX_DIGITS _FALLBACK_BYTES "
-        "_MAX_ERRORS",
+        "_MAX_ERRORS MAX_RULE_DEPTH",
         "model.records": "MAX_VALUE_BYTES _MAX_VERSION _MAX_DIGITS",
         "model.references": "MAX_ROWS MAX_BYTES",
         "model.storage": "MAX_SHARDS _MAX_DEPTH",

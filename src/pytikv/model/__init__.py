@@ -14,6 +14,7 @@ from pytikv._lazy import LazyNames
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.earlier_queries.keywords import Not, Prefix
 from pytikv.model.errors import (
+    CheckViolation,
     CursorError,
     ReferenceViolation,
     RowError,
@@ -28,6 +29,7 @@ from pytikv.model.queries.language.columns import Column, Columns
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Formula
 from pytikv.model.queries.language.query import QueryWarning
+from pytikv.model.queries.language.rules import columns
 from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.references.declaration import Ref
 from pytikv.model.select import Select
@@ -54,6 +56,7 @@ __all__ = [
     "AsyncArrowRows",
     "Avg",
     "CheckReport",
+    "CheckViolation",
     "Column",
     "Columns",
     "Condition",
@@ -94,6 +97,7 @@ __all__ = [
     "Upgrade",
     "accept",
     "apply",
+    "columns",
     "plan",
 ]
 

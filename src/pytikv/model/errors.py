@@ -84,6 +84,19 @@ class ReferenceViolation(RowError):
         self.parent = parent
 
 
+class CheckViolation(RowError):
+    """A row fails one of the table's `checks`. Nothing was written. The transaction can continue.
+
+    `check` is the name of the check, and `field` the field that it reads; several are joined by ", ".
+    """
+
+    def __init__(
+        self, message: str = "", *, table: str = "", field: str = "", check: str = "", key: Any = None
+    ) -> None:
+        super().__init__(message, table=table, field=field, key=key)
+        self.check = check
+
+
 class CursorError(InvalidArgument):
     """A cursor was changed, cut off, or belongs to another query."""
 

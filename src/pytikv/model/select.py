@@ -141,7 +141,7 @@ class Select(Subquery, Generic[T]):
 
         The key or an index must give this order, unless the query has `allow_sort`.
         """
-        check_choice(self._queries.rows.records, "order_by", fields, takes_properties=True)
+        check_choice(self._queries.types, "order_by", fields, takes_properties=True)
         return self._with(self._query._replace(order=checked_order(self._queries.types, fields)))
 
     def limit(self, rows: int | None) -> Self:
@@ -176,14 +176,14 @@ class Select(Subquery, Generic[T]):
         self._refuse_relatives("only")
         if not fields:
             raise InvalidArgument("only needs at least one field")
-        check_choice(self._queries.rows.records, "only", fields, takes_properties=False)
+        check_choice(self._queries.types, "only", fields, takes_properties=False)
         names = checked_fields(self._queries.rows.records, fields)
         return self._with_results(self._query._replace(fields=names), _value=None)
 
     def values(self, field: str | Column[V_co, Any]) -> Select[V_co]:
         """Return the value of one field for each row. Such a query can be the argument of `in_`."""
         self._refuse_relatives("values")
-        check_choice(self._queries.rows.records, "values", (field,), takes_properties=False)
+        check_choice(self._queries.types, "values", (field,), takes_properties=False)
         names = checked_fields(self._queries.rows.records, (field,))
         return self._with_results(self._query._replace(fields=names), _value=name_of(field))
 
@@ -322,7 +322,7 @@ class Select(Subquery, Generic[T]):
 
         If the field is a collection, a row counts once for each distinct element. A tuple of fixed length is one value.
         """
-        check_choice(self._queries.rows.records, "count_by", (field,), takes_properties=True)
+        check_choice(self._queries.types, "count_by", (field,), takes_properties=True)
         self._refuse_distinct("count_by")
         name = name_of(self._queries.columns[name_of(field)])
         return self._read_long("count_by", txn, self._queries.grouping.count_by, self._query.in_any_order(), name)

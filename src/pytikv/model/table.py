@@ -39,9 +39,10 @@ from pytikv.model.description.sources import keep_code
 from pytikv.model.description.value import Description
 from pytikv.model.earlier_queries.methods import EarlierQueries
 from pytikv.model.errors import read_only
-from pytikv.model.queries.language.columns import Columns
+from pytikv.model.queries.language.columns import Column, Columns
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Assignments
+from pytikv.model.queries.language.rules import declared_checks, declared_indexes
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.unique import row_by, row_by_for_update
 from pytikv.model.queries.writing.table_updates import TableUpdates
@@ -55,7 +56,9 @@ from pytikv.model.references.relations import Relations
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import IdSequence
 from pytikv.model.rows.new_rows import Encoder
+from pytikv.model.rows.row_checks import Checks, RowChecks
 from pytikv.model.rows.updated import Updated
+from pytikv.model.schemas.expressions import Expression
 from pytikv.model.select import Select
 from pytikv.model.storage.dispatch import (
     AsyncReadable,
@@ -74,7 +77,7 @@ from pytikv.model.storage.dispatch import (
 )
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.stored_rows import StoredRows
-from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, index_list, table_schema, warn_of_tuple
+from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.upkeep.whole_table import TableUpkeep
@@ -131,6 +134,8 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         refs: Maps a field, or a tuple of fields, to a `Ref` to the key of another table. The key or an index must
             begin with these fields. A write that would leave a row without its parent raises ReferenceViolation.
         updated: A datetime field that every write of a row sets to PD's time. Maintenance keeps it.
+        checks: Conditions by name, such as `{"credit": c.credit >= 0}`; see `columns`. A write of a row for which one
+            is false raises CheckViolation. As in SQL, a comparison of a field that is None with a value passes.
 
     Raises:
         SchemaError: The declaration contradicts itself or another table of this name.
@@ -143,8 +148,8 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         cls: type[R],
         *,
         key: KeySpec,
-        unique: Iterable[KeySpec | Index] = (),
-        index: Iterable[KeySpec | Index] = (),
+        unique: Iterable[KeySpec | Index | Column] = (),
+        index: Iterable[KeySpec | Index | Column] = (),
         codec: str | None = None,
         groups: Mapping[str, Sequence[str]] | None = None,
         shards: int = 0,
@@ -160,15 +165,17 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         revision: str | None = None,
         refs: Refs | None = None,
         updated: str | None = None,
+        checks: Mapping[str, Condition | Expression] | None = None,
     ) -> None:
         if not isinstance(secret, (bytes, bytearray, memoryview)):
             raise WrongType(f"the secret of a table must be bytes, not {type(secret).__name__}")
         warn_of_tuple(name, "unique", unique)
         warn_of_tuple(name, "index", index)
-        unique, index = index_list(unique), index_list(index)
         records = records_of(cls, name, codec or "json")
+        unique, index = declared_indexes(records, unique), declared_indexes(records, index)
         self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "groups": groups}
         self._options.update(shards=shards, keys=keys, prefix=prefix, expires=expires)
+        self._options["checks"] = declared_checks(records, checks)
         self.schema: TableSchema = table_schema(records=records, **self._options)
         self.cls, self.version = cls, version
         chosen, is_text = records.default_codec if codec is None else codec, self.schema.is_text
@@ -181,6 +188,8 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision)
         if updated is not None:
             self.rows.writer.add(Updated(updated, self.schema, records, revision))
+        if self.schema.checks:
+            self.rows.writer.add(Checks(RowChecks(name, self.schema.checks, records.get)))
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
         # A pickle needs all arguments, and copies of those that the caller may change later.

@@ -174,7 +174,8 @@ class Declaration:
     def index_functions(self, index: IndexSchema) -> list[object]:
         """Return the code that computes the entries of a declared index: its condition and its properties."""
         properties = [property_of(self.records.cls, name) for name in index.fields]
-        return [index.where, *(found[1] for found in properties if found is not None)]
+        where = index.where if callable(index.where) else None
+        return [where, *(found[1] for found in properties if found is not None)]
 
     def moved(self, row: CatalogRow) -> str:
         """Describe why the rows are not where this declaration expects them. Empty if no difference is known."""

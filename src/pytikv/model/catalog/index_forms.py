@@ -5,8 +5,8 @@ Decimal, the index keeps its name, but queries would not find the old entries. S
 rows and of each index, to compare them with later declarations.
 
 A field of another name is taken for the same one if the class does not have the old name any more, and if the two have
-a stored name or a protobuf number in common where these are known: it was renamed. The condition of a partial index is
-unknown here, so only `plan` notices a change of it.
+a stored name or a protobuf number in common where these are known: it was renamed. A function in `where` is
+unknown here, so only `plan` notices a change of it. `expression_forms` has conditions and computed parts.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import typing
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from pytikv.model.catalog import expression_forms
 from pytikv.model.description.stored_form import part_texts, parts_of, without_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
@@ -24,6 +25,8 @@ from pytikv.model.records.fields import classes_of, is_flat
 from pytikv.model.records.hints import arms_but_none, class_of
 from pytikv.model.records.renames import names_for
 from pytikv.model.records.scalars import SCALARS
+from pytikv.model.records.terms import Term
+from pytikv.model.schemas.expressions import Expression
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 from pytikv.model.storage.text_layout import check_text
 
@@ -56,9 +59,36 @@ def index_form(schema: TableSchema, index: IndexSchema, records: Records[Any], r
             "elements": index.each is not None and index.fields.index(index.each) + 1,
             "element_types": "|".join(key_types(elements)),
             "computed": is_computed,
-            "names": not is_computed and [names_of(field, records, renamed) for field in index.fields],
+            "names": _names_of_parts(index, records, renamed),
+            **_expression_members(index, records, renamed),
         }
     )
+
+
+def _names_of_parts(index: IndexSchema, records: Records[Any], renamed: Mapping[str, str]) -> list[list[str]]:
+    """Return each part under all names of its field, or nothing if one is a property."""
+    found = []
+    for term in map(Term.parse, index.fields):
+        if term.field not in records.fields:
+            return []
+        found.append([term.renamed({term.field: name}).text for name in names_of(term.field, records, renamed)])
+    return found
+
+
+def _expression_members(index: IndexSchema, records: Records[Any], renamed: Mapping[str, str]) -> Form:
+    if not index.has_expressions:
+        return {}
+    inputs = {Term(term.field, term.members) for term in index.terms if term.field in records.fields}
+    names = {term.field: names_of(term.field, records, renamed) for term in inputs}
+    types = {term.text: _input_types(term.text, records) for term in inputs}
+    return expression_forms.members(index.condition, names, types, runs_code=index.runs_code(records.fields))
+
+
+def _input_types(name: str, records: Records[Any]) -> str:
+    """Return the types of a value that an expression reads, or of its elements as in `[text]`. Empty: unknown."""
+    if types := key_types(records.classes_of(name)):
+        return "|".join(types)
+    return "|".join(f"[{one}]" for one in key_types(records.type_of(name).element(is_computed=False).classes))
 
 
 def names_of(field: str, records: Records[Any], renamed: Mapping[str, str]) -> list[str]:
@@ -90,11 +120,12 @@ def described_index(
     """Return the index that a stored form describes, or the reason why a class cannot compute its entries."""
     if not form:
         return "the catalog does not describe it"
-    if form.get("partial") or form.get("computed"):
-        return "it has a condition or a property"
-    parts = tuple(Part(renamed.get(field, field), is_descending) for field, is_descending in parts_of(form["fields"]))
+    definition = _definition(form, records, renamed)
+    if isinstance(definition, str):
+        return definition
+    parts, where = definition
     covering = tuple(renamed.get(one, one) for one in form.get("covers", ()))
-    for field in (*(part.field for part in parts), *covering):
+    for field in (*(Term.parse(part.field).field for part in parts), *covering):
         if field not in records.fields:
             return f"the writer's class has no field {field!r}"
     if not all(is_flat(records.fields[field].hint) for field in covering):
@@ -103,7 +134,7 @@ def described_index(
     if form.get("each") and not elements:
         return "the catalog does not say which field has the elements"
     each = parts[elements - 1].field if form.get("each") else None
-    index = IndexSchema(name, parts, bool(form.get("unique")), covering, None, each)
+    index = IndexSchema(name, parts, bool(form.get("unique")), covering, where, each)
     stored, own = form.get("types", []), _parts(schema, parts, records).get("types", [])
     if list(map(bool, stored)) != list(map(bool, own)) or not _fits("types", stored, own, records.fields.__contains__):
         return f"its types are {_shown(stored)}, and those in the writer's class {_shown(own)}"
@@ -115,6 +146,31 @@ def described_index(
         except SchemaError:
             return "its fields have no text form in the writer's class"
     return index
+
+
+def _definition(
+    form: Form, records: Records[Any], renamed: Mapping[str, str]
+) -> tuple[tuple[Part, ...], Expression | None] | str:
+    """Return the parts and the condition of a form with the names of a class, or why the class cannot compute them."""
+    if "expressions" not in form:
+        if form.get("partial") or form.get("computed"):
+            return "it has a condition or a property"
+        parts = parts_of(form["fields"])
+        return tuple(Part(renamed.get(field, field), is_descending) for field, is_descending in parts), None
+
+    stored = expression_forms.translated(form, {name: names_of(name, records, renamed) for name in records.fields}, {})
+    if isinstance(stored, str):
+        return stored
+    if stored.runs_code:
+        return "it has a condition or a property"
+    for name in stored.term_texts():
+        if records.part(name) is None:
+            return f"the writer's class has no value {name}"
+    for name, types in stored.types.items():
+        own = _input_types(name, records)
+        if not expression_forms.types_agree(types, own):
+            return f"{name} has the type {types or 'unknown'}, and in the writer's class {own or 'an unknown one'}"
+    return stored.parts, stored.condition
 
 
 def _elements_fit(stored: str, classes: Sequence[type]) -> bool:
@@ -150,6 +206,11 @@ def difference(stored: Form, declared: Form, has_field: Callable[[str], bool], r
     `has_field` tells whether the class has a field or property of some name. `renamed` has the renames that any release
     has declared.
     """
+    if "expressions" in stored or "expressions" in declared:
+        if change := expression_forms.difference(stored, declared, renamed):
+            return change
+        # The parts are the same, though perhaps under other names.
+        stored = {**stored, "fields": declared["fields"]}
     for name in ("fields", "types", "unique", "covers", "each", "partial", "shards"):
         old, new = stored.get(name), declared.get(name)
         if old != new and not _fits(name, old or [], new or [], has_field):

@@ -29,7 +29,7 @@ def function_of(upgrade: UpgradeFunction) -> UpgradeFunction:
 def keep_code(schema: TableSchema, records: Records[Any], upgrades: Mapping[int, UpgradeFunction]) -> None:
     """Keep the source of a declaration's class and functions, if it has any code."""
     indexes = schema.indexes.values()
-    functions = [*(index.where for index in indexes if index.where), *map(function_of, upgrades.values())]
-    has_properties = any(name not in records.fields for index in indexes for name in index.fields)
+    functions = [*(index.where for index in indexes if callable(index.where)), *map(function_of, upgrades.values())]
+    has_properties = any(name not in records.fields for index in indexes for name in index.read_fields)
     if functions or has_properties or not records.has_exact_fields:
         keep_sources_of([*classes_within(records.cls), *functions])

@@ -31,8 +31,10 @@ from pytikv.model.records.fields import ClassView, Field, is_flat, property_of
 from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints, per_class, wire_names_of
 from pytikv.model.records.known import fields_with_computed_defaults, has_plain_defaults, runs_code
 from pytikv.model.records.nested_defaults import class_defaults
+from pytikv.model.records.paths import Path, field_of_term, hint_of
 from pytikv.model.records.sql_expressions import sql_advice
-from pytikv.model.records.values import Subject, ValueType, fits, names_of
+from pytikv.model.records.terms import Term
+from pytikv.model.records.values import Subject, ValueType, fits, names_of, owner_of
 from pytikv.settings.strictness import Hazard, report
 
 if TYPE_CHECKING:
@@ -95,14 +97,27 @@ class Records(ABC, Generic[R]):
         return None if self.runs_code else fields_with_computed_defaults(self.view)
 
     def part(self, name: Any) -> Field | None:
-        """Return a field or a property, which indexes and conditions can contain, or None."""
+        """Return a field, a property or a `Term`, which indexes and conditions can contain, or None."""
         if name in self.fields:
             return self.fields[name]
-        found = self._properties.get(name) or property_of(self.cls, name)
+        found = self._properties.get(name) or property_of(self.cls, name) or self._term(name)
         if found is None:
             return None
         self._properties[name] = found
         return found[0]
+
+    def _term(self, name: object) -> tuple[Field, Callable[[Any], Any]] | None:
+        """Like `property_of`, for the text of a term."""
+        if not isinstance(name, str):
+            return None
+        term = Term.parse(name)
+        if term.is_field or (root := self.part(term.field)) is None:
+            return None
+        path = Path(Subject(self.table, self.cls, root.name), hint_of(self.cls, root))
+        field = field_of_term(path, term, is_text=root.classes == (str,))
+        if field is None:
+            return None
+        return field, lambda record: term.of(self.get(record, term.field))
 
     def classes_of(self, name: str) -> tuple[type, ...] | None:
         """Return the possible classes of a field or property, or None if unknown."""
@@ -195,7 +210,7 @@ class Records(ABC, Generic[R]):
         """Return an error about this table or one of its fields."""
         if field:
             return Subject(self.table, self.cls, field).error(text)
-        return RowError(f"table {self.table!r} {text}", table=self.table)
+        return RowError(f"{owner_of(self.table, self.cls)} {text}", table=self.table)
 
     def field_of(self, error: Exception) -> str:
         """Return the field that an error of msgspec or pydantic is about, or an empty text."""
@@ -217,7 +232,7 @@ class Records(ABC, Generic[R]):
 
     def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
         """Return a function that returns these fields of a record."""
-        if not self._properties.keys().isdisjoint(names):
+        if any(name not in self.fields and self.part(name) for name in names):
             return lambda record: tuple([self.get(record, name) for name in names])
         if len(names) == 1:
             (only,) = names

@@ -174,6 +174,8 @@ class _Protobuf(Records[R]):
     checks_itself = True
 
     def get(self, record: R, name: str) -> Any:
+        if name in self._properties:
+            return super().get(record, name)
         message: Any = record
         # An object with some decoded fields has None for those that are not set.
         if type(message) is types.SimpleNamespace:

@@ -29,6 +29,15 @@ _PLAIN: Final = frozenset({type(None), bool, int, float, str, bytes})
 _NONE: Final = type(None)
 _MAX_DIGITS: Final = 4000
 """A Decimal with more digits before its point could take minutes to become an int."""
+NO_TABLE: Final = ""
+"""The table of the columns that `columns` returns for a class."""
+
+
+def owner_of(table: str, cls: type) -> str:
+    """Return what messages call the table or class that has a field."""
+    if table == NO_TABLE:
+        return f"class {cls.__name__}"
+    return f"table {table!r}"
 
 
 class Subject(typing.NamedTuple):
@@ -42,7 +51,8 @@ class Subject(typing.NamedTuple):
 
     def error(self, text: str) -> RowError:
         """Return an error about this field."""
-        return RowError(f"field {self.field!r} of table {self.table!r} {text}", table=self.table, field=self.field)
+        owner = owner_of(self.table, self.cls)
+        return RowError(f"field {self.field!r} of {owner} {text}", table=self.table, field=self.field)
 
 
 def fits(value: Any, classes: tuple[type, ...]) -> bool:

@@ -38,10 +38,14 @@ class DictRecords(Records[Row]):
 
     def get(self, record: Row, name: str) -> Any:
         """Return the value of a field, or None if the row lacks it."""
+        if name in self._properties:
+            return super().get(record, name)
         return record.get(name)
 
     def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
         """See `Records.picker`."""
+        if not self._properties.keys().isdisjoint(names):
+            return super().picker(names)
         return lambda record: tuple(map(record.get, names))
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:

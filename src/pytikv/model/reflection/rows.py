@@ -99,7 +99,7 @@ def _index(
         return None
     # Only rows that meet the condition have an entry, so the condition is true for each row that is found by one.
     where = _always if form.get("partial") else None
-    return dataclasses.replace(index, covering=tuple(form.get("covers", ())), where=where)
+    return dataclasses.replace(index, covering=tuple(form.get("covers", ())), where=index.condition or where)
 
 
 def _always(row: Row) -> bool:

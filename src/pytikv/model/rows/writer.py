@@ -36,7 +36,6 @@ class Writer(Generic[R]):
     ) -> None:
         self.encoder = encoder
         self.way = Way(catalog, others, participants)
-        self.add = self.way.add
         self.ids: Ids[R] | None = next((one for one in participants if isinstance(one, Ids)), None)
         self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)
         self.home = (encoder.schema.prefix, encoder.schema.name)
@@ -44,6 +43,11 @@ class Writer(Generic[R]):
         self.put_needs_old_row = any(one.judges_puts for one in participants)
         self._declaration = catalog.declaration
         self._layout = encoder.layout
+
+    def add(self, participant: Participant) -> None:
+        """Let a further rule take part."""
+        self.way.add(participant)
+        self.put_needs_old_row |= participant.judges_puts
 
     def request(self, kind: str, source: str = PROGRAM, records: Sequence[R] = ()) -> Write[R]:
         """Return a write without rows."""

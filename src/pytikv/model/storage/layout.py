@@ -34,6 +34,8 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.schemas.evaluation import index_test
+from pytikv.model.schemas.expressions import Expression
 from pytikv.model.storage.key_encoding import KeyEncoding, Range, without_desc
 from pytikv.model.storage.loose import Loose
 from pytikv.model.storage.place import GROUPS, NOTES, SWEEPS
@@ -110,6 +112,7 @@ class Layout:
         self._index_heads = {name: place.index_head(name) for name in schema.indexes}
         self._indexes = tuple(schema.indexes.values())
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
+        self._conditions = {one.name: index_test(one.condition, records.get) for one in self._indexes if one.condition}
         self.encoding = self._encoding_class(schema, records)
         self.is_key_plain = not any(part.is_descending for part in schema.key)
         self.key_of: Callable[[Any], tuple[Any, ...]] = records.key_picker(schema.key_fields)
@@ -119,7 +122,7 @@ class Layout:
             index.each: records.key_converter(index.each, of_elements=True) for index in self._indexes if index.each
         }
         self.sees_records = any(index.where or self.is_computed(index) for index in self._indexes)
-        """Whether an index runs code of the program on a record."""
+        """Whether an index has a condition, a term or a property, so that it needs more than `indexed_values`."""
         self.indexed_fields = tuple({name: None for one in self._indexes for name in (*one.fields, *one.covering)})
         """The fields and properties that the entries of all indexes contain."""
         self.indexed_values = records.picker(self.indexed_fields) if self.indexed_fields else lambda _: ()
@@ -146,8 +149,12 @@ class Layout:
         return found
 
     def is_computed(self, index: IndexSchema) -> bool:
-        """Tell whether an index contains a property."""
+        """Tell whether an index contains a property or a term."""
         return not self._records.fields.keys() >= set(index.fields)
+
+    def runs_code(self, index: IndexSchema) -> bool:
+        """Tell whether only the program's own code can compute the entries of an index."""
+        return index.runs_code(self._records.fields)
 
     # --- rows ---------------------------------------------------------------------------------------------------------
 
@@ -334,6 +341,8 @@ class Layout:
         """Evaluate `where` of a partial index. In a table with groups, it sees only the fields that are in no group."""
         if index.where is None:
             return True
+        if isinstance(index.where, Expression):
+            return self._conditions[index.name](record)
         if self.schema.groups:
             fields = {name: self._records.get(record, name) for name in self.schema.main_fields}
             record = Loose(self._records.view, fields)

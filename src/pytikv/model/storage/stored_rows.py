@@ -179,8 +179,8 @@ class StoredRows(Generic[R]):
 
     def defaults_in(self, index: IndexSchema) -> list[str]:
         """Return the fields with a default that the entries of an index may depend on."""
-        fields, used = self._records.fields, {*index.fields, *index.covering}
-        is_plain = index.where is None and used <= fields.keys()
+        fields, used = self._records.fields, index.read_fields
+        is_plain = not index.runs_code(fields)
         return [name for name, one in fields.items() if one.default is not None and (name in used or not is_plain)]
 
     def lacks_fields(self, row: StoredRow, names: Sequence[str]) -> bool:
@@ -251,7 +251,7 @@ class StoredRows(Generic[R]):
 
     def is_in_main(self, index: IndexSchema) -> bool:
         """Tell whether the main value of a row surely has all that an index needs."""
-        return set(self._schema.main_fields).issuperset((*index.fields, *index.covering))
+        return set(self._schema.main_fields).issuperset(index.read_fields)
 
     def as_stored(self, row: StoredRow) -> Any:
         """Return the record of a row without an upgrade, or an object with its main fields. Raises RowError."""

@@ -18,18 +18,26 @@ import inspect
 import operator
 import re
 import warnings
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pytikv._dates import datetime
+from pytikv._pickles import loads_older_pickles
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import has_records
 from pytikv.model.records.hints import arms
 from pytikv.model.records.scalars import SCALARS
+from pytikv.model.records.terms import Term
+from pytikv.model.schemas.expressions import Expression, compared_terms
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import Desc
+
+if TYPE_CHECKING:
+    from pytikv.model.queries.language.conditions import Condition
+    from pytikv.model.queries.language.formulas import Operand
 
 FieldSpec = str | Desc
 KeySpec = FieldSpec | tuple[FieldSpec, ...]
@@ -65,26 +73,27 @@ class Index:
     """An index with options, for the lists `index` and `unique` of a table.
 
     Args:
-        parts: The fields, in order. Properties of the class count as fields here and in conditions, so an index can
-            contain computed or nested values. They must depend on the record alone. If the result for an old record
-            changes, give the index another name.
+        parts: The fields, in order, as names or as columns such as `c.email.lower()` and `c.address.city`; see
+            `columns`. Properties of the class count as fields too. They must depend on the record alone. If the result
+            for an old record changes, give the index another name.
         unique: Whether two rows may not have the same values. Rows with None in one of them are not checked.
         covering: Further fields to store in the index, so that queries for them read no rows. A field with
             nested records is still read from the row.
-        where: Function of a record. Only rows for which it is true get an entry (a partial index). It must always
-            return the same result for the same record, and does not see fields that are stored in groups.
+        where: A condition such as `c.deleted == None`. Only the rows that meet it get an entry (a partial index), and
+            a query that states it can use the index. It may also be a function of a record, but a query must then name
+            the index. The function must always return the same result for a record, and sees no fields of groups.
         each: A field that contains a list: each of its distinct elements gets an entry.
-        name: Name of the index. Default: the names of the fields, joined by `_`.
+        name: Name of the index. Default: the names of the fields and functions, joined by `_`.
     """
 
     __slots__ = ("covering", "each", "name", "parts", "unique", "where")
 
     def __init__(
         self,
-        *parts: FieldSpec,
+        *parts: FieldSpec | Operand,
         unique: bool = False,
         covering: Sequence[str] = (),
-        where: Callable[[Any], bool] | None = None,
+        where: Condition | Expression | Callable[[Any], bool] | None = None,
         each: str | None = None,
         name: str | None = None,
     ) -> None:
@@ -99,7 +108,9 @@ class Index:
 
     def __repr__(self) -> str:
         options = {name: getattr(self, name) for name in ("unique", "covering", "where", "each", "name")}
-        shown = [*map(repr, self.parts), *(f"{name}={value!r}" for name, value in options.items() if value)]
+        # A condition has no truth value.
+        given = [name for name, value in options.items() if value is not None and (name == "where" or value)]
+        shown = [*map(repr, self.parts), *(f"{name}={options[name]!r}" for name in given)]
         return f"Index({', '.join(shown)})"
 
 
@@ -127,7 +138,7 @@ class IndexSchema:
     parts: tuple[Part, ...]
     is_unique: bool = False
     covering: tuple[str, ...] = ()
-    where: Callable[[Any], bool] | None = None
+    where: Expression | Callable[[Any], bool] | None = None
     each: str | None = None
 
     @property
@@ -135,7 +146,56 @@ class IndexSchema:
         """The names of its fields."""
         return tuple(map(_field_of, self.parts))
 
+    @property
+    def condition(self) -> Expression | None:
+        """Its `where`, unless that is a function."""
+        return self.where if isinstance(self.where, Expression) else None
 
+    @property
+    def terms(self) -> frozenset[Term]:
+        """The terms in its parts and its `condition`."""
+        terms = frozenset(map(Term.parse, self.fields))
+        if self.condition is None:
+            return terms
+        return terms | self.condition.terms
+
+    @property
+    def read_fields(self) -> frozenset[str]:
+        """The fields and properties that its entries depend on. A function in `where` may read any others."""
+        return frozenset(term.field for term in self.terms).union(self.covering)
+
+    @property
+    def has_expressions(self) -> bool:
+        """Whether it has a `condition`, or a part that is nested or computed from a field."""
+        return self.condition is not None or not all(term.is_field for term in self.terms)
+
+    def runs_code(self, fields: Collection[str]) -> bool:
+        """Tell whether it has a function in `where` or a property, given the fields of the class."""
+        return callable(self.where) or not self.read_fields.issubset(fields)
+
+    def with_terms(self, replace: Callable[[Term], Term]) -> IndexSchema:
+        """Return the index with each term replaced, and with the same name."""
+
+        def replaced(name: str) -> str:
+            return replace(Term.parse(name)).text
+
+        parts = tuple(part._replace(field=replaced(part.field)) for part in self.parts)
+        where = self.where if self.condition is None else self.condition.with_terms(replace)
+        covering = tuple(map(replaced, self.covering))
+        return IndexSchema(self.name, parts, self.is_unique, covering, where, self.each and replaced(self.each))
+
+    def renamed(self, names: Mapping[str, str]) -> IndexSchema:
+        """Return the index after some fields have got new names."""
+        return self.with_terms(lambda term: term.renamed(names))
+
+
+def index_name(parts: Iterable[str]) -> str:
+    """Return the default name of an index, such as `shop_email_lower`."""
+    terms = map(Term.parse, parts)
+    return "_".join(word for term in terms for word in (*term.path, *term.functions))
+
+
+@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class TableSchema:
     """A checked table."""
@@ -153,6 +213,7 @@ class TableSchema:
     """The field with the time at which a row expires (`rows.expiry`). It is in the main value."""
     expiry_index: str | None = None
     """The name of the index over that field."""
+    checks: Mapping[str, Expression] = dataclasses.field(default_factory=dict[str, Expression])
 
     @property
     def place(self) -> Place:
@@ -208,6 +269,7 @@ def table_schema(
     keys: str = "tuple",
     prefix: bytes = b"",
     expires: str | None = None,
+    checks: Mapping[str, Expression] | None = None,
 ) -> TableSchema:
     """Check a declaration. Raises SchemaError."""
     check_name(name)
@@ -226,7 +288,8 @@ def table_schema(
     kept = checker.groups(groups or {}, key_parts, indexes)
     grouped = {field for fields in kept.values() for field in fields}
     main = tuple(field for field in records.fields if field not in grouped)
-    return TableSchema(name, key_parts, indexes, kept, main, shards, keys == "text", prefix, expires, by_time)
+    checks = checker.checks(checks or {})
+    return TableSchema(name, key_parts, indexes, kept, main, shards, keys == "text", prefix, expires, by_time, checks)
 
 
 def check_name(name: object) -> None:
@@ -270,7 +333,9 @@ class _Checker:
             raise self.error(f"{what} needs at least one field")
         found = tuple(map(_part, listed))
         for part in found:
-            if is_key or self._records.part(part.field) is None:
+            if not is_key and isinstance(part.field, str) and not (term := Term.parse(part.field)).is_field:
+                self._check_term(term, what)
+            elif is_key or self._records.part(part.field) is None:
                 self.field(part.field, what)
             self._check_type(part.field, what, is_each=part.field == each)
         if len({part.field for part in found}) < len(found):
@@ -289,6 +354,29 @@ class _Checker:
         if name not in self._records.fields:
             fields = ", ".join(self._records.fields)
             raise self.error(f"{what} contains {name!r}, but {self._records.cls.__name__} has only the fields {fields}")
+
+    def _check_term(self, term: Term, what: str) -> None:
+        if term.field not in self._records.fields and self._records.part(term.field) is not None:
+            raise self.error(f"{what} cannot use the property {term.field!r}: a stored expression reads only fields")
+        self.field(term.field, what)
+        if self._records.part(term.text) is None:
+            raise self.error(f"{what} cannot use {term!r}: the field has no such value, or a property computes it")
+
+    def _check_expression(self, expression: Expression, what: str) -> None:
+        for term in sorted(expression.terms, key=repr):
+            self._check_term(term, what)
+        # The result would depend on which nested fields a writer's class declares.
+        for term in compared_terms(expression):
+            field = self._records.part(term.text)
+            if field is not None and has_records(field.hint):
+                raise self.error(f"{what} cannot compare the records in {term!r}: compare their fields")
+
+    def checks(self, checks: Mapping[str, Expression]) -> dict[str, Expression]:
+        for name, check in checks.items():
+            if not isinstance(name, str) or not NAME.fullmatch(name):
+                raise self.error(f"{name!r} is not a valid name for a check: {_NAME_RULE}")
+            self._check_expression(check, f"check {name!r}")
+        return dict(checks)
 
     def _check_type(self, name: str, what: str, *, is_each: bool) -> None:
         classes = self._records.classes_of(name)
@@ -313,19 +401,21 @@ class _Checker:
         if not isinstance(spec, Index):
             spec = Index(*self._listed(spec, "an index"))
         fields = [_part(one).field for one in spec.parts]
-        name = spec.name or "_".join(map(str, fields))
+        name = spec.name or index_name(map(str, fields))
         what = f"index {name!r}"
         if not NAME.fullmatch(name):
             raise self.error(f"{name!r} is not a valid name for an index: {_NAME_RULE}")
         if spec.each is not None and spec.each not in fields:
             raise self.error(f"{what}: each={spec.each!r} must be one of its fields")
-        where: object = spec.where
-        if where is not None and not callable(where):
-            raise self.error(f"{what}: where= must be a function of a record, not {shown(where)}")
+        where: Any = spec.where
+        if isinstance(where, Expression):
+            self._check_expression(where, what)
+        elif where is not None and not callable(where):
+            raise self.error(f"{what}: where= must be a function of a record or a condition, not {shown(where)}")
         parts = self.parts(spec.parts, what, spec.each)
         for covered in spec.covering:
             self.field(covered, what)
-        return IndexSchema(name, parts, spec.unique or is_unique, spec.covering, spec.where, spec.each)
+        return IndexSchema(name, parts, spec.unique or is_unique, spec.covering, where, spec.each)
 
     def expiry_index(self, field: str, indexes: dict[str, IndexSchema], *, is_text: bool) -> str:
         """Return the name of the index that has all rows in the order of their times. Add it if none is declared."""
@@ -360,7 +450,7 @@ class _Checker:
         # Keys and entries are computed from the main value alone.
         bound = {part.field: "the key" for part in key}
         for one in indexes.values():
-            bound.update(dict.fromkeys((*one.fields, *one.covering), f"index {one.name!r}"))
+            bound.update(dict.fromkeys(one.read_fields, f"index {one.name!r}"))
         owner: dict[str, str] = {}
         for group, fields in groups.items():
             if not NAME.fullmatch(group) or isinstance(fields, str) or not fields:

@@ -90,9 +90,9 @@ class Upgrades:
 
     def may_change(self, index: IndexSchema) -> bool:
         """Tell whether the entries of an index may change, as far as the upgrades declare their changes."""
-        used = {*index.fields, *index.covering}
-        if index.where is not None or not used <= self._records.fields.keys():
-            return True  # a condition or a property may read any field
+        used = index.read_fields
+        if index.runs_code(self._records.fields):
+            return True  # a function or a property may read any field
         return any(
             not isinstance(function, Upgrade) or not used.isdisjoint(map(self._field, function.changes))
             for _, function in self._functions

@@ -14,10 +14,10 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from pytikv.model.catalog.duties import Borrowed, Declaration, Duty
+from pytikv.model.catalog.expression_forms import fields_read
 from pytikv.model.catalog.index_forms import Form, described_index
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.description.field_types import NULL, Schema, scalar_in
-from pytikv.model.description.stored_form import parts_of
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.description.verdicts import have_one_default
@@ -59,7 +59,7 @@ def _borrowed(
 ) -> Borrowed | None:
     form = row.forms.get(name)
     # If the class has all fields of the index, their types are what blocks it, and borrowing would not help.
-    if not form or name in declaration.forms or declaration.all_names.issuperset(_names_in(form)):
+    if not form or name in declaration.forms or declaration.all_names.issuperset(fields_read(form)):
         return None
     links = [link for link in row.links_of(declaration.schema.place) if link.is_served_by(form)]
     known = [[not declaration.all_names.isdisjoint(names) for names in link.names] for link in links]
@@ -76,10 +76,6 @@ def _borrowed(
     return None
 
 
-def _names_in(form: Form) -> list[str]:
-    return [*(field.removeprefix("-") for field in form["fields"]), *form.get("covers", ())]
-
-
 def borrow(
     name: str, form: Form, lender: Description, own: Collection[str], renames: Mapping[str, str]
 ) -> Borrowed | None:
@@ -88,8 +84,7 @@ def borrow(
     `own` has the stored names of the writer's fields, and `renames` has the renames of all releases.
     """
     renamed = to_fields(renames, lender.fields) | dict(lender.renamed)
-    listed: list[str] = [*(part.field for part in parts_of(form["fields"])), *form.get("covers", ())]
-    used = [renamed.get(field, field) for field in listed]
+    used = [renamed.get(field, field) for field in fields_read(form)]
     # A write reads only the groups of its own class.
     if any(field not in lender.fields or lender.group_of(field) for field in used):
         return None

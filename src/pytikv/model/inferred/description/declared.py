@@ -70,7 +70,7 @@ def _code(schema: TableSchema, records: Records[Any], upgrades: Mapping[int, Upg
     for name, index in schema.indexes.items():
         properties = [property_of(records.cls, field) for field in index.fields if field not in records.fields]
         functions = [found[1] for found in properties if found is not None]
-        if index.where is not None:
+        if callable(index.where):
             functions.append(index.where)
         if functions:
             code[f"index {name}"] = fingerprint(functions, records.cls)
@@ -79,5 +79,5 @@ def _code(schema: TableSchema, records: Records[Any], upgrades: Mapping[int, Upg
 
 def _properties(schema: TableSchema, records: Records[Any]) -> dict[str, Any]:
     """Return the type hints of the properties in a table's indexes."""
-    names = sorted({name for index in schema.indexes.values() for name in index.fields} - records.fields.keys())
+    names = sorted({name for index in schema.indexes.values() for name in index.read_fields} - records.fields.keys())
     return {part.name: part.hint for part in map(records.part, names) if part is not None}

@@ -112,7 +112,7 @@ def checked_groups(types: FieldTypes[Any], fields: Sequence[object]) -> tuple[Pa
     """Return the arguments of `group_by` as the order of the groups. Raises InvalidArgument and RowError."""
     if not fields:
         raise InvalidArgument("group_by needs at least one field")
-    check_choice(types.records, "group_by", fields, takes_properties=True)
+    check_choice(types, "group_by", fields, takes_properties=True)
     parts: dict[str, Part] = {}
     for one in fields:
         given = one.value if isinstance(one, Desc) else one
@@ -129,7 +129,7 @@ def checked_groups(types: FieldTypes[Any], fields: Sequence[object]) -> tuple[Pa
 
 def checked_group_order(types: FieldTypes[Any], given: Sequence[object]) -> tuple[Part, ...]:
     """Return the arguments of `Grouped.order_by`. Raises WrongType and RowError."""
-    check_choice(types.records, "order_by", given, takes_properties=True)
+    check_choice(types, "order_by", given, takes_properties=True)
     parts = []
     for one in given:
         name = name_of(one.value if isinstance(one, Desc) else one)

@@ -19,6 +19,7 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Subquery
 from pytikv.model.records.classes import Records
 from pytikv.model.records.sql_expressions import sql_advice
+from pytikv.model.records.terms import Term
 from pytikv.model.records.values import Subject, ValueType
 from pytikv.model.storage.table_schema import Part, verdict
 from pytikv.model.storage.tuples import Desc
@@ -101,6 +102,8 @@ def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
     # An untyped field could equal such an object, so its type would not refuse it.
     if isinstance(value, KeywordForm):
         raise kind.subject.error(f"cannot be {shown(value)}. A keyword means ==: {value.instead.format(field)}")
+    if isinstance(value, Column):
+        raise kind.subject.error(f"must be compared with a value in a keyword: write c.{field} == {value!r}")
     if isinstance(value, Subquery):
         raise kind.subject.error(f"cannot be a query. A keyword means ==: write c.{field}.in_(query)")
     try:
@@ -149,8 +152,9 @@ def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | Non
     return names
 
 
-def check_choice(records: Records[R], method: str, fields: Iterable[object], *, takes_properties: bool) -> None:
+def check_choice(types: FieldTypes[R], method: str, fields: Iterable[object], *, takes_properties: bool) -> None:
     """Raise RowError if a method of `Select` gets something that a condition could use, but that is no field."""
+    records = types.records
     for one in fields:
         field = one.value if isinstance(one, Desc) else one
         refuse_hidden(field)
@@ -159,13 +163,26 @@ def check_choice(records: Records[R], method: str, fields: Iterable[object], *, 
         name = name_of(field)
         if not isinstance(name, str) or name in records.fields:
             continue
-        is_property = records.part(name) is not None
-        if is_property and not takes_properties:
+        if not Term.parse(name).is_field:
+            _check_term(types, method, field, takes_properties=takes_properties)
+        elif records.part(name) is not None and not takes_properties:
             raise records.error(f"is a property, which {method} cannot return: read whole records", name)
-        if not is_property and isinstance(field, Column):
-            advice = f"give {records.cls.__name__} a property for it" if takes_properties else "take the whole field"
-            if "." in name or "[" in name:
-                raise records.error(f"is a nested value, which {method} cannot use: {advice}", name)
+
+
+def _check_term(types: FieldTypes[R], method: str, given: Any, *, takes_properties: bool) -> None:
+    """Raise RowError for a nested or computed value, unless it can serve like a property."""
+    records, name = types.records, name_of(given)
+    is_computed = bool(Term.parse(name).functions)
+    if not takes_properties:
+        advice = "take the whole field"
+    elif name in types.terms or (is_computed and records.part(name) is not None):
+        return
+    else:
+        advice = f"give {records.cls.__name__} a property for it, or declare an index over it"
+    if isinstance(given, Column):
+        name = repr(given).removeprefix("c.")
+    kind = "computed" if is_computed else "nested"
+    raise records.error(f"is a {kind} value, which {method} cannot use: {advice}", name)
 
 
 def _refuse_foreign(records: Records[R], method: str, column: Column) -> None:

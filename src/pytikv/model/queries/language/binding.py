@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from typing import Any, cast
 
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
-from pytikv.model.queries.language.leaves import OneOf, one_of
+from pytikv.model.queries.language.leaves import Leaf, OneOf, one_of
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import WITH_PARTS, InQuery, Results, Row, RowIn, Use, leaves_of
@@ -86,6 +86,19 @@ def related_to(outer: object, condition: Condition) -> Condition:
         return cast("Relation", node)._on_rows_of(outer)  # noqa: SLF001 (it is hidden only from users)
 
     return _replaced(condition, Relation, placed, False)
+
+
+def on_terms(condition: Condition, terms: Collection[str]) -> Condition:
+    """Return a condition for the planner, in which some nested and computed values are fields of their own."""
+
+    def lifted(node: Condition, _: bool) -> Condition:
+        assert isinstance(node, Nested)
+        leaf, name = node.inner, node.path.term.text
+        if name not in terms or not isinstance(leaf, Leaf) or isinstance(leaf, InQuery):
+            return node
+        return dataclasses.replace(leaf, subject=leaf.subject._replace(field=name))
+
+    return _replaced(condition, Nested, lifted, False)
 
 
 def _replaced(

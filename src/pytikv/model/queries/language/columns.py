@@ -5,13 +5,14 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from enum import Enum
-from types import GenericAlias
-from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeAlias, TypeVar
+from types import GenericAlias, MethodType
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeAlias, TypeVar, cast
 
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.conditions import Condition, Read
+from pytikv.model.queries.language.field_comparisons import FieldComparison, check_comparable
 from pytikv.model.queries.language.formulas import Operand, refuse_hidden, refuse_method
 from pytikv.model.queries.language.hidden_names import marked
 from pytikv.model.queries.language.leaves import (
@@ -25,11 +26,13 @@ from pytikv.model.queries.language.leaves import (
     between,
     one_of,
 )
-from pytikv.model.queries.language.nested import Nested, Path, hint_of
+from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.subqueries import Subquery, in_query
 from pytikv.model.records.classes import Records
+from pytikv.model.records.paths import Path, hint_of
 from pytikv.model.records.sql_expressions import sql_advice
-from pytikv.model.records.values import Subject, ValueType, names_of
+from pytikv.model.records.terms import FUNCTIONS, Term
+from pytikv.model.records.values import Subject, ValueType, names_of, owner_of
 from pytikv.model.storage.table_schema import TableSchema
 
 R = TypeVar("R")
@@ -70,11 +73,30 @@ class _NoSuchField(RowError, AttributeError):
     """`hasattr`, `copy` and `pickle` expect an AttributeError."""
 
 
+class _UnlessNested:
+    """A method of `Column` that gives way to a nested field of its name, as in `c.box.length`."""
+
+    def __init__(self, method: Callable[[Any], Column]) -> None:
+        self._method = method
+
+    def __get__(self, column: Column | None, owner: type | None = None) -> _MethodOrColumn:
+        name = self._method.__name__
+        found: Any
+        if column is None:
+            found = self._method
+        elif column._path.attribute(name) is None:  # noqa: SLF001 (it is hidden only from users)
+            found = MethodType(self._method, column)
+        else:
+            found = column.__getattr__(name)
+        return cast("_MethodOrColumn", found)
+
+
 class Column(Operand, Generic[V_co, A_contra]):
     """A field or property of a table. Its operators and methods return a `Condition`.
 
     They raise RowError at once if a value does not have the field's type. What a value contains is judged by the query
-    that gets the condition. Arithmetic returns a `Formula` for `update`.
+    that gets the condition. A comparison also takes another column of the row, as in `c.start < c.end`. Arithmetic
+    returns a `Formula` for `update`.
 
     `c.address.city` is a field of a nested record, and `c.settings["theme"]` an item of a dict. Such a value is None in
     a row that lacks it. Brackets also reach a nested field whose name a column uses itself: `c.author["name"]`.
@@ -128,6 +150,8 @@ class Column(Operand, Generic[V_co, A_contra]):
         return (self._path.root,)
 
     def __eq__(self, value: _Compared[A_contra] | None) -> Condition:  # type: ignore[override]  # `==` builds a condition
+        if isinstance(value, Column):
+            return self._compared("==", value)
         return self._on_row(one_of(self._type.subject, self._members(self._type, (value,))))
 
     def __ne__(self, value: _Compared[A_contra] | None) -> Condition:  # type: ignore[override]  # `!=` builds a condition
@@ -137,16 +161,35 @@ class Column(Operand, Generic[V_co, A_contra]):
         return hash(self._type.subject)
 
     def __lt__(self, value: _Compared[A_contra]) -> Condition:
+        if isinstance(value, Column):
+            return self._compared("<", value)
         return self._on_row(between(self._type.subject, None, self._bound(value)))
 
     def __le__(self, value: _Compared[A_contra]) -> Condition:
+        if isinstance(value, Column):
+            return self._compared("<=", value)
         return self._on_row(between(self._type.subject, None, self._bound(value), includes_high=True))
 
     def __gt__(self, value: _Compared[A_contra]) -> Condition:
+        if isinstance(value, Column):
+            return self._compared(">", value)
         return self._on_row(between(self._type.subject, self._bound(value), None, includes_low=False))
 
     def __ge__(self, value: _Compared[A_contra]) -> Condition:
+        if isinstance(value, Column):
+            return self._compared(">=", value)
         return self._on_row(between(self._type.subject, self._bound(value), None))
+
+    def _compared(self, operator: str, other: Column) -> Condition:
+        own, others = self._type.subject, other._type.subject
+        are_of_two_tables = own.table and others.table and own.table != others.table
+        if are_of_two_tables or not (issubclass(own.cls, others.cls) or issubclass(others.cls, own.cls)):
+            raise own.error(
+                f"must be compared with a value or a field of the same row, not with {other!r} of "
+                f"{owner_of(others.table, others.cls)}: for other rows, use in_(query) or Has"
+            )
+        check_comparable(self._type, operator, other._type)
+        return FieldComparison(self._path, operator, other._path)
 
     def between(self, low: _Compared[A_contra], high: _Compared[A_contra]) -> Condition:
         """Return the condition `low <= field <= high`. As in SQL, it includes both ends."""
@@ -232,6 +275,29 @@ class Column(Operand, Generic[V_co, A_contra]):
         if not isinstance(part, set) or not self._type.may_be(Set):
             raise self._type.subject.error(f"{text}: call contains for each value, and join them with & or |")
 
+    @_UnlessNested
+    def lower(self) -> Column:
+        """Return the text in lower case, by Unicode 14.0 in every Python. Any other value gives None."""
+        return self._called("lower")
+
+    @_UnlessNested
+    def casefold(self) -> Column:
+        """Like `lower`, but as `str.casefold` does it, which also turns "ß" into "ss"."""
+        return self._called("casefold")
+
+    @_UnlessNested
+    def length(self) -> Column:
+        """Return the `len` of a str, bytes, a list, a set or a dict. Any other value gives None."""
+        return self._called("length")
+
+    def _called(self, function: str) -> Column:
+        path, subject = self._path.called(FUNCTIONS[function]), self._type.subject
+        if path is None:
+            raise subject.error(
+                f"contains {names_of(self._type.classes or ()) or 'records'}, which has no {function}()"
+            )
+        return _nested_column(path, f"{subject.field}.{function}()")
+
     def _on_row(self, of_value: Condition) -> Condition:
         """Turn a condition on the value of this column into one on a row."""
         if self._path.members:
@@ -286,6 +352,11 @@ _Compared: TypeAlias = R | Column[R | None, Any]
 _TextColumn: TypeAlias = Column[str | bytes | None, Any] | Column[Any, str] | Column[Any, bytes]
 """A column that has texts, perhaps among other values."""
 
+if TYPE_CHECKING:
+
+    class _MethodOrColumn(Column):
+        def __call__(self) -> Column: ...
+
 
 def _has_hash(value: object) -> bool:
     try:
@@ -301,9 +372,12 @@ def _has_name(cls: type) -> bool:
 
 def name_of(field: R | Column) -> R | str:
     """Return the name of a column, and anything else as it is."""
-    if isinstance(field, Column):
-        return field._type.subject.field  # noqa: SLF001 (it is hidden only from users)
-    return field
+    if not isinstance(field, Column):
+        return field
+    path = field._path  # noqa: SLF001 (it is hidden only from users)
+    if path.members:
+        return path.term.text
+    return path.root.field
 
 
 def _nested_column(path: Path, name: str) -> Column:
@@ -341,14 +415,18 @@ def checked_text(kind: ValueType, text: object) -> str | bytes:
 
 
 class FieldTypes(Generic[R]):
-    """The types of the fields and properties of one table. Threads may share it."""
+    """The types of the fields and properties of one table, or of a class without a `schema`. Threads may share it."""
 
-    def __init__(self, schema: TableSchema, records: Records[R]) -> None:
+    def __init__(self, schema: TableSchema | None, records: Records[R]) -> None:
+        indexes = schema.indexes.values() if schema else ()
+        key_fields = schema.key_fields if schema else ()
+        self.terms = frozenset(name for one in indexes for name in one.fields if not Term.parse(name).is_field)
+        """The nested and computed values that indexes contain."""
         self.records = records
-        self.by_element = frozenset(one.each for one in schema.indexes.values() if one.each is not None)
+        self.by_element = frozenset(one.each for one in indexes if one.each is not None)
         """The fields that are indexed by their elements."""
-        whole = [one for one in schema.indexes.values() if one.where is None]
-        self._in_keys = {*schema.key_fields, *(field for index in whole for field in index.fields)}
+        whole = [one for one in indexes if one.where is None]
+        self._in_keys = {*key_fields, *(field for index in whole for field in index.fields)}
         self._types: dict[str, ValueType] = {}
         self._elements: dict[str, ValueType] = {}
         self._columns: dict[str, Column] = {}

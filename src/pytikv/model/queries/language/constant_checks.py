@@ -14,7 +14,7 @@ from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Ne
 from pytikv.model.queries.language.hidden_names import has_hidden_names, hidden_name
 from pytikv.model.queries.language.leaves import Between, Contains, EndsWith, HasElement, Leaf, OneOf, StartsWith
 from pytikv.model.queries.language.nested import Nested
-from pytikv.model.records.values import ValueType
+from pytikv.model.records.values import NO_TABLE, ValueType
 
 
 class SuspectConstant(NamedTuple):
@@ -56,7 +56,7 @@ def about_name(table: str, value: object) -> str:
     """Explain that a value is the `name` of a column where a nested value may be meant, or return an empty text."""
     name = hidden_name(value)
     # A condition cannot be about the rows of another table, so there the name of the column is all that can be meant.
-    if name is None or name.table != table:
+    if name is None or (name.table != table and NO_TABLE not in (name.table, table)):
         return ""
     return f"is compared with the text {name.text!r}. {name.advice}"
 

@@ -11,30 +11,32 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from pytikv.model.records.values import Subject
+from pytikv.model.records.values import NO_TABLE, Subject, owner_of
 
 _LATIN_LETTER: Final = "[A-Za-z\u00c0-\u024f]"
 _AFTER_C: Final = re.compile(rf"(?<!{_LATIN_LETTER})c\.(?=(\w+))")
 _CONTAINERS: Final = (dict, list, tuple, set, frozenset)
 
 _formatted: Final[dict[str, set[str]]] = {}
-"""The fields whose columns have been formatted, by the name of their table."""
+"""The fields whose columns have been formatted, by their table or class."""
 
 
 def note_formatted(subjects: Iterable[Subject]) -> None:
     """Remember that the program has made a text of the columns of these fields."""
     for subject in subjects:
-        _formatted.setdefault(subject.table, set()).add(subject.field)
+        _formatted.setdefault(owner_of(subject.table, subject.cls), set()).add(subject.field)
 
 
-def has_formatted_column(table: str, value: object) -> bool:
-    """Tell whether a value has the text of a formatted column of a table, at any depth."""
-    fields = _formatted.get(table)
-    if fields is None:
+def has_formatted_column(table: str, cls: type, value: object) -> bool:
+    """Tell whether a value has the text of a formatted column of a table or its class, at any depth."""
+    if not _formatted:
+        return False
+    # The list is a copy, because other threads may format a column meanwhile.
+    fields = [*_formatted.get(owner_of(table, cls), ()), *_formatted.get(owner_of(NO_TABLE, cls), ())]
+    if not fields:
         return False
     names = (name for text in _texts_in(value) for name in _AFTER_C.findall(text))
-    # The copy is for other threads, which may format a column meanwhile.
-    return any(_starts_with_word(name, field) for name in names for field in tuple(fields))
+    return any(_starts_with_word(name, field) for name in names for field in fields)
 
 
 def _starts_with_word(text: str, word: str) -> bool:

@@ -19,7 +19,7 @@ from pytikv.model.queries.language.conditions import MAX_DEPTH, Condition, Read
 from pytikv.model.queries.language.formatted_columns import has_formatted_column, note_formatted
 from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.records.classes import Records
-from pytikv.model.records.values import Subject
+from pytikv.model.records.values import NO_TABLE, Subject
 from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
@@ -230,7 +230,7 @@ class Assignments(Generic[R]):
                     self._refuse_text(name, value)
 
     def _refuse_text(self, name: str, value: object) -> None:
-        if has_formatted_column(self._records.table, value):
+        if has_formatted_column(self._records.table, self._records.cls, value):
             raise self._records.error(f"is given {shown(value)}, but a column in an f-string {_ONLY_ITS_NAME}", name)
 
     @property
@@ -256,5 +256,9 @@ def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -
     """Raise RowError if a field belongs to another table. `use` says what it was to serve for."""
     for table, cls, field, _ in subjects:
         if table != records.table or cls is not records.cls:
-            text = f"cannot use {use} field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
-            raise records.error(text)
+            if table != NO_TABLE:
+                raise records.error(
+                    f"cannot use {use} field {field!r} of table {table!r} ({cls.__name__}): use its own `c`"
+                )
+            if cls is object or not issubclass(records.cls, cls):
+                raise records.error(f"cannot use {use} field {field!r} of class {cls.__name__}: use its own `c`")

@@ -11,6 +11,8 @@ import functools
 import sys
 from typing import Final, NamedTuple
 
+from pytikv.model.records.values import NO_TABLE
+
 
 class HiddenName(NamedTuple):
     """The name of a column of `table`, and how to write either meaning."""
@@ -40,8 +42,8 @@ def marked(name: str, table: str, advice: str) -> str:
 
 
 def has_hidden_names(table: str) -> bool:
-    """Tell whether `hidden_name` knows any name of a table."""
-    return table in _TABLES
+    """Tell whether `hidden_name` may know a name of a table."""
+    return table in _TABLES or NO_TABLE in _TABLES
 
 
 def hidden_name(value: object) -> HiddenName | None:

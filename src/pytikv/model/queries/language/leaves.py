@@ -153,13 +153,13 @@ class Between(Partial):
         text = f"has the value {shown(value)}, not comparable with {shown(bound)}"
         if isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime):
             raise self.subject.error(f"{text}: give both a time zone, or neither") from error
-        if type(value) is type(bound) or (self.subject.is_untyped and not _are_texts_or_numbers(value, bound)):
+        if type(value) is type(bound) or (self.subject.is_untyped and not are_texts_or_numbers(value, bound)):
             raise self.subject.error(text) from error
 
     def is_mismatch(self, value: object) -> bool:
         """See `Partial`. A text beside a number is none, because the rules of conditions give that a result."""
         bound = self._bound()
-        if _are_texts_or_numbers(value, bound):
+        if are_texts_or_numbers(value, bound):
             return False
         try:
             _BELOW[False](bound, value)
@@ -191,7 +191,8 @@ class Between(Partial):
         return f"({low}) & ({high})"
 
 
-def _are_texts_or_numbers(one: object, other: object) -> bool:
+def are_texts_or_numbers(one: object, other: object) -> bool:
+    """Tell whether each of two values is a text or a number."""
     return isinstance(one, (str, *NUMBERS)) and isinstance(other, (str, *NUMBERS))
 
 

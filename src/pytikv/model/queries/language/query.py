@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from pytikv.model.queries.language.conditions import Condition, separated
+from pytikv.model.records.terms import Term
 from pytikv.model.storage.table_schema import Part, TableSchema
 
 
@@ -111,7 +112,9 @@ class Query(NamedTuple):
 
 def spelled_part(part: Part) -> str:
     """Return a part of an order or an index as it is written."""
-    return f"Desc({part.field!r})" if part.is_descending else repr(part.field)
+    term = Term.parse(part.field)
+    text = repr(part.field if term.is_field else term)
+    return f"Desc({text})" if part.is_descending else text
 
 
 def pieces_of_query(

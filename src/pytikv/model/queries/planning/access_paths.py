@@ -37,10 +37,12 @@ class Shape(NamedTuple):
     """Whether a `Select` filters by a function."""
     anchor: tuple[str, ...] = ()
     fields: tuple[str, ...] | None = None
-    """The fields that a `Select` returns. Like the next three, only `candidate_paths` reads it."""
+    """The fields that a `Select` returns. Like the next two, only `candidate_paths` reads it."""
     has_limit: bool = False
     long_lists: frozenset[str] = frozenset()
     """The fields with more values than a first page has keys."""
+    implied: frozenset[str] = frozenset()
+    """The partial indexes whose condition each row of the query meets."""
     one_of: frozenset[str] = frozenset()
     """For an arm of a union: fields of which a path must search at least one."""
 

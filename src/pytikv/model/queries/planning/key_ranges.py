@@ -21,6 +21,7 @@ from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.queries.language.subqueries import Row, RowIn
 from pytikv.model.queries.language.values import equal_numbers, wider_bounds
 from pytikv.model.queries.planning.access_paths import AccessPath
+from pytikv.model.queries.planning.partial_indexes import PartialIndexes
 from pytikv.model.queries.planning.plans import IndexFacts, Plan
 from pytikv.model.queries.planning.searches import Search
 from pytikv.model.records.fields import has_records
@@ -69,9 +70,14 @@ class PlanBuilder(Generic[R]):
         self._types = types
         self._records = types.records
         self._is_text = layout.schema.is_text
+        self.partial = PartialIndexes(layout.schema)
         self.facts: dict[str | None, IndexFacts] = {None: IndexFacts()}
         for name, one in layout.schema.indexes.items():
-            self.facts[name] = IndexFacts(self._held_by(one), repr((one.name, one.parts, one.is_unique, one.each)))
+            identity = repr((one.name, one.parts, one.is_unique, one.each))
+            if one.condition is not None:
+                # The condition replaces filters, which a cursor depends on.
+                identity += ascii(one.condition)
+            self.facts[name] = IndexFacts(self._held_by(one), identity)
 
     def _held_by(self, index: IndexSchema) -> frozenset[str]:
         """Return the fields whose values the entries of an index have exactly as the row has them."""
@@ -92,6 +98,9 @@ class PlanBuilder(Generic[R]):
             served.append(search := request.searches[part.field])
             for condition in search.replaces:
                 filters.pop(condition, None)
+        if name in self.partial.conditions:
+            for condition in self.partial.guaranteed(name, filters):
+                del filters[condition]
 
         ranges, points = self._ranges(request, path, served)
         is_reversed = query.reverse != path.is_backward

@@ -112,7 +112,7 @@ class Optimizer(Generic[R]):
             return True
         if _PLAIN.issuperset(map(type, query.conditions)):
             return False
-        return any(map(_may_divide, query.conditions)) or bool(self._planner.further_searches(query))
+        return any(map(self._may_divide, query.conditions)) or bool(self._planner.further_searches(query))
 
     # --- trees --------------------------------------------------------------------------------------------------------
 
@@ -188,14 +188,20 @@ class Optimizer(Generic[R]):
         for plan in plans:
             if _is_few_keys(plan):
                 return [plan]
-        unions = [self._union(task, one) for one in conditions if _may_divide(one)]
+        unions = [self._union(task, one) for one in conditions if self._may_divide(one)]
         return [*plans, *filter(None, unions)]
+
+    def _may_divide(self, condition: Condition) -> bool:
+        """Tell whether a union of the terms of a condition may do what one path cannot."""
+        if not isinstance(condition, AnyOf) or len(condition.parts) > MAX_ARMS or condition.depth > _MAX_DEPTH:
+            return False
+        return not subqueries_of([condition]) and self._planner.may_need_union(condition)
 
     def _union(self, task: _Task, divided: Condition) -> UnionOf | None:
         """Return a union with an arm for each term of `a | b`, or None if a term has no path."""
         arms = []
         for term, query in _terms(task.query, divided):
-            fields = frozenset(subject.field for subject in term.subjects())
+            fields = self._planner.searched_fields(term)
             plans = self._planner.candidates(query, task.left_out, one_of=fields)
             options = self._with_unions(task._replace(query=query), plans, _parts_of(term))
             if not options:
@@ -206,7 +212,7 @@ class Optimizer(Generic[R]):
     def _refuse_order_of_terms(self, query: Query, left_out: frozenset[str]) -> None:
         """Raise the error of a term if a union could find the rows, but not in the query's order."""
         query = _with_empty_results(query)
-        for divided in filter(_may_divide, query.conditions):
+        for divided in filter(self._may_divide, query.conditions):
             if self._union(_Task(query, left_out), divided) is not None:
                 for term, _ in _terms(query, divided):
                     others = [one for one in query.conditions if one is not divided]
@@ -249,16 +255,6 @@ def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Q
 def _is_few_keys(plan: Plan) -> bool:
     """Tell whether a plan reads so few single keys that no other plan is worth trying."""
     return len(plan.points) <= FIRST_KEYS and plan.has_only_points
-
-
-def _may_divide(condition: Condition) -> bool:
-    """Tell whether a union of the terms of a condition may do what one path cannot."""
-    if not isinstance(condition, AnyOf) or len(condition.parts) > MAX_ARMS or condition.depth > _MAX_DEPTH:
-        return False
-    if subqueries_of([condition]):
-        return False
-    # One path searches the terms on a single field.
-    return len({subject.field for subject in condition.subjects()}) > 1
 
 
 def _is_allowed_union(query: Query, option: Node) -> bool:

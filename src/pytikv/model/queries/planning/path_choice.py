@@ -6,8 +6,9 @@ wins; `!=` and `~` exclude few rows, so they count half. Among equals, the best 
 then the key, a unique index, and the one with the fewest parts. The remaining conditions are checked for each row.
 A path that needs only single keys replaces the winner if it gives the rows in the same order.
 
-A partial index is used only if it is named, because it lacks rows. The same is true for an index over
-elements, unless there is a condition on them. If no path can use any condition, the query must read the whole table,
+A partial index lacks rows, so it is used only if it is named, or if the query implies its condition, which then counts
+half. An index over elements must be named, unless there is a condition on them.
+If no path can use any condition, the query must read the whole table,
 which it must allow. Without conditions, the query uses the key or the named index.
 
 With text keys, a row that has None in an indexed field has no entry. An index that could miss a row for this reason is
@@ -31,9 +32,11 @@ from pytikv.model.queries.planning.access_paths import AccessPath, Ordering, Sha
 from pytikv.model.queries.planning.plans import IndexFacts
 from pytikv.model.queries.planning.searches import EQUAL, Kind
 from pytikv.model.records.classes import Records
+from pytikv.model.records.terms import Term
+from pytikv.model.schemas.expressions import Expression
 from pytikv.model.storage.key_encoding import path_name
 from pytikv.model.storage.layout import Layout
-from pytikv.model.storage.table_schema import Index, IndexSchema, Part, table_schema
+from pytikv.model.storage.table_schema import Index, IndexSchema, Part, index_name, table_schema
 
 R = TypeVar("R")
 
@@ -53,7 +56,7 @@ _SELECT_WORDS: Final = _Words(
     sort="To sort the matching rows in memory, call allow_sort()",
     with_index="call using({!r})",
     without_index="leave out using(), or call allow_sort()",
-    filters="functions, parts of texts, nested values, | with a term that has no index",
+    filters="functions, parts of texts, nested or computed values without an index, | with a term that has no index",
 )
 _EARLIER_WORDS: Final = _Words(
     scan="pass scan=True",
@@ -85,11 +88,11 @@ class PathChoice(Generic[R]):
                 raise self._records.error("is indexed by its elements, so order_by cannot use it", part.field)
         paths = self.paths()
         best = self._best_of(list(filter(None, map(self.ordering.arrange, paths))), prefers_keys=prefers_keys)
-        if best is not None and (best.served or self._may_read_all()):
+        if best is not None and (self.narrows(best) or self._may_read_all()):
             return best
         if shape.breaks_ties:
             unordered = self._best_of(paths, prefers_keys=prefers_keys)
-            if unordered is not None and (unordered.served or self._may_read_all()):
+            if unordered is not None and (self.narrows(unordered) or self._may_read_all()):
                 if shape.may_sort:
                     return dataclasses.replace(unordered, needs_sort=True)
                 if not self.ordering.parts:
@@ -108,6 +111,10 @@ class PathChoice(Generic[R]):
         """Return the path that searches most conditions, with its rows sorted in memory."""
         path = self._best_of(self.paths(), prefers_keys=True)
         return path and dataclasses.replace(path, needs_sort=True)
+
+    def narrows(self, path: AccessPath) -> bool:
+        """Tell whether a path uses any condition of the query."""
+        return bool(path.served or _implied_condition(self._shape, path))
 
     def _searches_anchor(self, path: AccessPath) -> bool:
         searched = {part.field for part in path.parts[: path.served]}
@@ -134,7 +141,8 @@ class PathChoice(Generic[R]):
         """Return what makes a path look good without knowing the data. Greater is better."""
         is_unique = path.index is not None and path.index.is_unique
         is_wide = path.ends_in_range and self._kinds[path.parts[path.served - 1].field] == "except"
-        served = path.served - is_wide / 2
+        is_implied = _implied_condition(self._shape, path) is not None
+        served = path.served - is_wide / 2 + is_implied / 2
         is_simple = (not path.ends_in_range, not path.merged, path.ties is None)
         return (served, *is_simple, path.index is None, is_unique, -len(path.parts))
 
@@ -154,7 +162,9 @@ class PathChoice(Generic[R]):
 
     def _has_all_rows(self, index: IndexSchema) -> bool:
         """Tell whether every row that can meet the conditions has an entry in an index."""
-        if index.where is not None or (index.each is not None and self._kinds.get(index.each, "filter") == "filter"):
+        if index.where is not None and index.name not in self._shape.implied:
+            return False
+        if index.each is not None and self._kinds.get(index.each, "filter") == "filter":
             return False
         return self._shape.may_be_none.isdisjoint(index.fields)
 
@@ -180,11 +190,11 @@ class PathChoice(Generic[R]):
         schema, error, words = self._schema, self._records.error, self._words
         scan = f"{words.scan} to read the whole table"
         usable = [field for field, kind in self._shape.kinds if kind != "filter"]
-        partial = [one.name for one in schema.indexes.values() if one.where is not None and self._path(one).served]
+        partial = [one for one in self._lacking_rows() if self._path(one).served]
         if partial:
             return error(
                 f"has only a partial index for {' and '.join(usable)}, which lacks rows: "
-                f"{words.with_index.format(partial[0])} if you want only its rows, or {scan}"
+                f"{self._way_to_use(partial[0])} if you want only its rows, or {scan}"
             )
         if not usable:
             return error(
@@ -200,9 +210,18 @@ class PathChoice(Generic[R]):
                 f"conditions that an index can use (equality, startswith), or {scan}"
             )
         advice = f"add an index, or {scan}"
-        if not self._records.fields.keys() >= set(usable):
+        if any(Term.parse(name).field not in self._records.fields for name in usable):
             advice += ". An indexed property must depend on the record alone, and not on the clock"
         return error(f"has no key or index that begins with {' or '.join(usable)}: {advice}")
+
+    def _lacking_rows(self) -> list[IndexSchema]:
+        """Return the partial indexes whose condition the query does not imply."""
+        return [one for one in self._schema.indexes.values() if one.where and one.name not in self._shape.implied]
+
+    def _way_to_use(self, partial: IndexSchema) -> str:
+        if partial.condition is None:
+            return self._words.with_index.format(partial.name)
+        return f"add the condition {partial.condition!r}"
 
     def _no_key_order(self, path: AccessPath) -> RowError:
         """Return the error for a limit or offset without an order, if `path` would choose the rows."""
@@ -222,11 +241,11 @@ class PathChoice(Generic[R]):
                 return error(f"cannot be a part of an index, so order_by cannot use it. {words.sort}", part.field)
         if self._shape.named is not None:
             return error(f"cannot give the order {order} by index {self._shape.named!r}: {words.without_index}")
-        for one in self._schema.indexes.values():
-            path = None if one.where is None else self.ordering.arrange(self._path(one))
+        for one in self._lacking_rows():
+            path = self.ordering.arrange(self._path(one))
             if path is not None and (path.served or not self._shape.kinds):
                 text = f"has only a partial index with the order {order}, which lacks rows"
-                return error(f"{text}: {words.with_index.format(one.name)} if you want only its rows. {words.sort}")
+                return error(f"{text}: {self._way_to_use(one)} if you want only its rows. {words.sort}")
         if self._shape.is_select and self._path(None).finds_single_keys:
             scan = f", or {words.scan} to read the whole table in this order" if has_order else ""
             return error(f"finds these rows by their keys, which do not give the order {order}. {words.sort}{scan}")
@@ -275,7 +294,7 @@ class PathChoice(Generic[R]):
         return self._index_of((*map(Part, leading), *order) or tuple(self.ordering.parts), each)
 
     def _index_of(self, parts: tuple[Part, ...], each: str | None) -> IndexSchema:
-        name = "_".join(part.field for part in parts).lstrip("_")[:56]
+        name = index_name(part.field for part in parts).lstrip("_")[:56]
         while name in self._schema.indexes:
             name += "2"
         return IndexSchema(name, parts, each=each)
@@ -290,11 +309,17 @@ class PathChoice(Generic[R]):
         return True
 
 
+def _implied_condition(shape: Shape, path: AccessPath) -> Expression | None:
+    if path.index is not None and path.index.name in shape.implied:
+        return path.index.condition
+    return None
+
+
 def _declaration(index: IndexSchema) -> str:
     arguments = [
         *map(spelled_part, index.parts),
         *([f"each={index.each!r}"] if index.each else []),
-        *([f"name={index.name!r}"] if index.name != "_".join(index.fields) else []),
+        *([f"name={index.name!r}"] if index.name != index_name(index.fields) else []),
     ]
     return f"Index({', '.join(arguments)})"
 
@@ -304,8 +329,18 @@ class _Merits(NamedTuple):
     gives_order: bool
     needs_no_rows: bool
     has_few_ranges: bool
+    condition: Expression | None
+    """That of a partial index."""
+
+    @property
+    def used_fields(self) -> frozenset[str]:
+        if self.condition is None:
+            return self.searched
+        return self.searched | self.condition.fields
 
     def include(self, other: _Merits) -> bool:
+        if other.condition not in (None, self.condition):
+            return False
         if self.gives_order < other.gives_order or self.needs_no_rows < other.needs_no_rows:
             return False
         return self.searched >= other.searched and self.has_few_ranges >= other.has_few_ranges
@@ -320,7 +355,7 @@ def candidate_paths(
     conditions or more, and have each of its other `_Merits`.
     """
     paths = [_with_order(choice, path) for path in choice.paths()]
-    paths = [path for path in paths if path.served or _may_stop_early(choice, shape, path)]
+    paths = [path for path in paths if choice.narrows(path) or _may_stop_early(choice, shape, path)]
     paths.sort(key=choice.rank, reverse=True)
     if fixed is not None:
         paths.insert(0, fixed)
@@ -328,7 +363,7 @@ def candidate_paths(
     kept: list[tuple[AccessPath, _Merits]] = []
     for path in paths:
         merits = _merits(shape, path, facts[None if path.index is None else path.index.name])
-        if shape.one_of and merits.searched.isdisjoint(shape.one_of):
+        if shape.one_of and merits.used_fields.isdisjoint(shape.one_of):
             continue
         if not any(others.include(merits) for _, others in kept):
             kept = [(other, others) for other, others in kept if not merits.include(others)]
@@ -355,4 +390,4 @@ def _merits(shape: Shape, path: AccessPath, facts: IndexFacts) -> _Merits:
     # Single keys share their requests, and a limit spares the ranges that are read one after the other.
     opens_all = not path.finds_single_keys and (path.merged or path.needs_sort or not shape.has_limit)
     has_few_ranges = not opens_all or searched.isdisjoint(shape.long_lists)
-    return _Merits(searched, not path.needs_sort, needs_no_rows, has_few_ranges)
+    return _Merits(searched, not path.needs_sort, needs_no_rows, has_few_ranges, _implied_condition(shape, path))

@@ -16,8 +16,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final, Generic, TypeVar
 
 from pytikv.model.errors import RowError
-from pytikv.model.queries.language.binding import with_results
+from pytikv.model.queries.language.binding import on_terms, with_results
 from pytikv.model.queries.language.columns import FieldTypes
+from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, readable_in, subqueries_in
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape
@@ -44,6 +45,7 @@ class Planner(Generic[R]):
         self._records = types.records
         self._is_text = layout.schema.is_text
         self._builder = PlanBuilder(layout, types, has_points=has_points)
+        self._partial = self._builder.partial
         self._paths: dict[Shape, AccessPath] = {}
         self._candidates: dict[Shape, list[AccessPath]] = {}
 
@@ -121,6 +123,18 @@ class Planner(Generic[R]):
                 # This path cannot search for these values, but another one can filter by them.
                 continue
         return plans
+
+    def searched_fields(self, condition: Condition) -> frozenset[str]:
+        """Return the fields that a condition reads, and the terms in it that indexes contain."""
+        subjects = list(condition.subjects())
+        if self._types.terms:
+            subjects += on_terms(condition, self._types.terms).subjects()
+        return frozenset([subject.field for subject in subjects])
+
+    def may_need_union(self, condition: Condition) -> bool:
+        """Tell whether the terms of `a | b` may have different paths. One path searches those on a single field."""
+        fields = self.searched_fields(condition)
+        return len(fields) > 1 or not fields.isdisjoint(self._partial.fields)
 
     def constants(self, query: Query) -> dict[str, object]:
         """Return the fields for which a query allows a single value, with that value as keys have it."""
@@ -205,6 +219,7 @@ class Planner(Generic[R]):
             query.fields if query.is_select else None,
             query.is_select and query.limit is not None,
             long_lists,
+            self._partial.implied_by(query) if self._partial.conditions else _NOTHING,
         )
 
     def _may_be_none(self, searches: Mapping[str, Search]) -> frozenset[str]:

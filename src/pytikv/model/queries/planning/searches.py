@@ -6,7 +6,7 @@ import operator
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Literal, NamedTuple, TypeVar
 
-from pytikv.model.queries.language.binding import Bound
+from pytikv.model.queries.language.binding import Bound, on_terms
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.leaves import Between, HasElement, OneOf, StartsWith, one_of
@@ -64,10 +64,11 @@ def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts
     """
     by_field: dict[str, _Usable] = {}
     for condition in conditions:
-        fields = dict.fromkeys(map(_field_of, condition.subjects()))
+        searched = on_terms(condition, types.terms) if types.terms else condition
+        fields = dict.fromkeys(map(_field_of, searched.subjects()))
         for field in fields:
             usable = by_field.setdefault(field, {})
-            if len(fields) == 1 and (inner := _searched(condition, field in types.by_element)) is not None:
+            if len(fields) == 1 and (inner := _searched(searched, field in types.by_element)) is not None:
                 usable[condition] = inner
 
     found = {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader
@@ -10,6 +11,7 @@ from pytikv.model.queries.planning.plans import Plan, Tree
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import check_with_none, read_whole
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.table_schema import IndexSchema
 
 R = TypeVar("R")
 
@@ -89,9 +91,16 @@ async def _unbuilt(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) 
     fields = {*plan.searches, *(part.field for part in plan.shape.order), *rows.schema.key_fields}
     errors = {}
     for name, index in rows.schema.indexes.items():
-        if index.where is None and index.parts[0].field in fields:
+        if _may_serve(index, fields, plan):
             try:
                 await rows.catalog.require(txn, name, asks_again=asks_again)
             except SchemaError as error:
                 errors[name] = error.with_traceback(None)
     return errors
+
+
+def _may_serve(index: IndexSchema, fields: Collection[str], plan: Plan) -> bool:
+    if not index.has_expressions:
+        return index.where is None and index.parts[0].field in fields
+    read = [subject.field for condition in plan.conditions for subject in condition.subjects()]
+    return index.parts[0].field in fields or not index.read_fields.isdisjoint(read)

@@ -9,6 +9,7 @@ from typing import Any, Generic, TypeVar, cast, overload
 from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
+from pytikv.model.queries.language.columns import Column, name_of
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.rows.by_key import Rows
@@ -29,7 +30,7 @@ class TableUpdates(Generic[R]):
         txn: Writable,
         record: R,
         *,
-        by: str | Iterable[str] | None = None,
+        by: str | Column | Iterable[str | Column] | None = None,
         update: Mapping[str, object] | Iterable[str] | None = None,
     ) -> R: ...
     @overload
@@ -38,7 +39,7 @@ class TableUpdates(Generic[R]):
         txn: AsyncWritable,
         record: R,
         *,
-        by: str | Iterable[str] | None = None,
+        by: str | Column | Iterable[str | Column] | None = None,
         update: Mapping[str, object] | Iterable[str] | None = None,
     ) -> Coroutine[Any, Any, R]: ...
     def upsert(
@@ -46,7 +47,7 @@ class TableUpdates(Generic[R]):
         txn: object,
         record: R,
         *,
-        by: str | Iterable[str] | None = None,
+        by: str | Column | Iterable[str | Column] | None = None,
         update: Mapping[str, object] | Iterable[str] | None = None,
     ) -> object:
         """Insert a record, or else update the row that it would collide with. Return the record as it is stored.
@@ -57,7 +58,7 @@ class TableUpdates(Generic[R]):
         Args:
             txn: A transaction, or a client.
             record: The row to insert. It gets an id only if it is inserted.
-            by: The field or fields of a unique index that finds the row. Default: the key.
+            by: The fields or columns of a unique index that finds the row. Default: the key.
             update: The changes for a row that exists. A dict has values or formulas, as for `update`. A list names
                 fields that take the record's values. An empty one leaves the row as it is. Default: all fields except
                 the key, `revision` and `updated`.
@@ -72,9 +73,9 @@ class TableUpdates(Generic[R]):
         from pytikv.model.queries.writing.upserts import Upsert, check_record, values_of
 
         rows = self.rows
-        if isinstance(by, str):
+        if isinstance(by, (str, Column)):
             by = (by,)
-        fields = rows.schema.key_fields if by is None else listed("by", by)
+        fields = rows.schema.key_fields if by is None else list(map(name_of, listed("by", by)))
         rows.writer.check_class(record, is_strict(txn))
         if isinstance(update, Mapping):
             new = self._assignments(cast("Mapping[str, object]", update))

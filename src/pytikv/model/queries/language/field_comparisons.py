@@ -1,0 +1,77 @@
+"""Conditions that compare two values of one row, such as `c.start < c.end`. They are always filters. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+from typing import Any
+
+from pytikv.model.errors import shown
+from pytikv.model.queries.language.conditions import Condition, Read
+from pytikv.model.queries.language.leaves import are_texts_or_numbers
+from pytikv.model.records.paths import Path
+from pytikv.model.records.scalars import scalar_of
+from pytikv.model.records.values import Subject, ValueType, comparable, names_of
+from pytikv.model.schemas.evaluation import holds
+
+
+@dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
+class FieldComparison(Condition):
+    """`left` and `right` are compared by one of `expressions.COMPARISONS`."""
+
+    left: Path
+    operator: str
+    right: Path
+
+    def matches(self, read: Read) -> bool:
+        """See `Condition`."""
+        left, right = comparable(self.left.value(read)), comparable(self.right.value(read))
+        if self.operator != "==" and _is_mismatch(left, right):
+            raise self.left.root.error(f"has the value {shown(left)}, not comparable with {shown(right)}")
+        return holds(left, self.operator, right)
+
+    def subjects(self) -> Iterable[Subject]:
+        """See `Condition`."""
+        return (self.left.root, self.right.root)
+
+    def __repr__(self) -> str:
+        return f"{self.left.term!r} {self.operator} {self.right.term!r}"
+
+
+def _is_mismatch(left: Any, right: Any) -> bool:
+    """Tell whether two values have no order. None, and a text beside a number, have a result by the usual rules."""
+    if left is None or right is None or are_texts_or_numbers(left, right):
+        return False
+    try:
+        sorted([left, right])
+    except (TypeError, ArithmeticError):
+        return True
+    return False
+
+
+def check_comparable(left: ValueType, operator: str, right: ValueType) -> None:
+    """Raise RowError if the types of two fields leave no pair of values that the operator can compare."""
+    if left.key_classes is None or right.key_classes is None:
+        return
+    common = set(map(_family, left.key_classes)).intersection(map(_family, right.key_classes))
+    if any(operator == "==" or _has_order(cls) for cls in common):
+        return
+    raise left.subject.error(
+        f"contains {names_of(left.classes or ())}, so {operator} cannot compare it with c.{right.subject.field}, which "
+        f"contains {names_of(right.classes or ())}"
+    )
+
+
+def _family(cls: type) -> type:
+    """Return one class for all those whose values can be equal."""
+    scalar = scalar_of(cls)
+    if scalar is None:
+        return {frozenset: set}.get(cls, cls)
+    if scalar.is_number:
+        return float
+    return scalar.cls
+
+
+def _has_order(cls: type) -> bool:
+    # The order of records is code of the program, on which a stored rule must not depend.
+    return scalar_of(cls) is not None or issubclass(cls, (tuple, list))

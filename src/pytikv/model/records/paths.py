@@ -1,0 +1,158 @@
+"""The way from a field to a value inside it or computed from it, with the types that its class declares. No I/O."""
+
+from __future__ import annotations
+
+import typing
+from collections.abc import Callable, Mapping
+from enum import Enum
+from typing import Any, NamedTuple
+
+from pytikv.model.errors import shown
+from pytikv.model.records.fields import Field, classes_of, is_repeated, property_of, view_of
+from pytikv.model.records.hints import arms_but_none, class_of, is_a
+from pytikv.model.records.terms import FUNCTIONS, Function, Term, is_unset
+from pytikv.model.records.values import Subject, ValueType
+
+
+class Member(NamedTuple):
+    """One step into a value: a key of a dict, or an attribute of an instance of `owners`."""
+
+    name: str
+    owners: tuple[type, ...] = ()
+
+    def of(self, value: Any) -> object:
+        """Return this member of a value, or None if it has none."""
+        if isinstance(value, Mapping):
+            return value.get(self.name)
+        if not isinstance(value, self.owners):
+            return None
+        if is_unset(value, self.name):
+            return None
+        return getattr(value, self.name)
+
+
+class Path(NamedTuple):
+    """A field of a table, and the steps from it to a value. Without steps, it is the field itself."""
+
+    root: Subject
+    hint: object
+    """The type of the value."""
+    members: tuple[Member | Function, ...] = ()
+
+    @property
+    def term(self) -> Term:
+        """The path without its classes."""
+        names = [step.name for step in self.members if isinstance(step, Member)]
+        functions = [step.name for step in self.members if isinstance(step, Function)]
+        return Term(self.root.field, tuple(names), tuple(functions))
+
+    def value(self, read: Callable[[str], object]) -> object:
+        """Return the value in one row. Raises RowError if a property fails."""
+        value = read(self.root.field)
+        for member in self.members:
+            try:
+                value = member.of(value)
+            except Exception as error:
+                raise self.root.error(f"cannot compute {member.name!r} for {shown(value)}: {error!r}") from error
+        return value
+
+    def member_names(self) -> list[str]:
+        """Return the fields of the records that the value may be."""
+        views = filter(None, map(view_of, arms_but_none(self.hint)))
+        return list(dict.fromkeys(field.name for view in views for field in view.fields))
+
+    def attribute(self, name: str) -> Path | None:
+        """Return the path to a field or property of a nested record. None if the type declares none of this name."""
+        owners, hints = [], []
+        for arm in arms_but_none(self.hint):
+            owner, field = class_of(arm), _declared(arm, name)
+            if owner is not None and field is not None:
+                owners.append(owner)
+                hints.append(hint_of(owner, field))
+        return self._longer(Member(name, tuple(owners)), hints)
+
+    def item(self, key: str) -> Path | None:
+        """Return the path to an item of a dict. None if the value cannot be a dict with such a key."""
+        hints: list[object] = []
+        for arm in arms_but_none(self.hint):
+            if arm in (Any, object):
+                hints.append(Any)
+            elif is_a(arm, Mapping) and view_of(arm) is None:
+                of_key, of_value, *_ = (*typing.get_args(arm), Any, Any)
+                if any(issubclass(cls, str) for cls in classes_of(of_key) or (str,)):
+                    hints.append(of_value)
+        return self._longer(Member(key), hints)
+
+    def called(self, function: Function) -> Path | None:
+        """Return the path to the result of a function. None if the function takes no value of this type."""
+        if not any(_may_take(function, arm) for arm in arms_but_none(self.hint)):
+            return None
+        return self._longer(function, [function.returns])
+
+    def _longer(self, member: Member | Function, hints: list[object]) -> Path | None:
+        if not hints:
+            return None
+        hint: object = typing.Union[tuple(hints)]  # noqa: UP007 (`|` refuses some hints)
+        return Path(self.root, hint, (*self.members, member))
+
+    def value_type(self, name: str) -> ValueType:
+        """Return the type of the value. `name` is what errors and conditions call it."""
+        return ValueType(Subject(self.root.table, self.root.cls, name), self.hint, classes_of(self.hint))
+
+
+def _may_take(function: Function, arm: object) -> bool:
+    # The length of a typed dict or a named tuple would depend on which of its fields a class declares.
+    if view_of(arm) is not None:
+        return False
+    classes = list(classes_of(arm) or [function.takes])
+    classes += [type(member.value) for cls in classes if issubclass(cls, Enum) for member in cls]
+    return any(issubclass(cls, function.takes) for cls in classes)
+
+
+def field_of_term(root: Path, term: Term, *, is_text: bool) -> Field | None:
+    """Return a term as a field with its type. None if the type of `root` has no such value, or code computes it.
+
+    `is_text`: the field always has a str, so that no function gives None.
+    """
+    path: Path | None = root
+    for name in term.members:
+        path = path and _stored_member(path, name)
+    for name in term.functions:
+        path = path and path.called(FUNCTIONS[name])
+    if path is None:
+        return None
+    hint: Any = path.hint
+    if not is_text:
+        hint = typing.Optional[hint]  # noqa: UP045 (`|` refuses some hints)
+    return Field(term.text, hint, classes_of(hint))
+
+
+def _stored_member(path: Path, name: str) -> Path | None:
+    views = filter(None, map(view_of, arms_but_none(path.hint)))
+    if any(property_of(view.cls, name) for view in views):
+        return None
+    return path.attribute(name) or path.item(name)
+
+
+def _declared(arm: object, name: str) -> Field | None:
+    view = view_of(arm)
+    if view is None:
+        return None
+    for field in view.fields:
+        if field.name == name:
+            return field
+    computed = property_of(view.cls, name)
+    if computed is None:
+        return None
+    return computed[0]
+
+
+def hint_of(owner: Any, field: Field) -> object:
+    """Return the type of a field. The fields of a protobuf message have no annotations, so it is derived."""
+    if field.hint is not None or not hasattr(owner, "DESCRIPTOR"):
+        return field.hint
+    if field.classes is not None:
+        return field.classes[0]
+    if is_repeated(owner.DESCRIPTOR.fields_by_name[field.name]):
+        return Any
+    return type(getattr(owner(), field.name))

@@ -1,0 +1,124 @@
+"""A *term* is a value that follows from one field without any code of the program, such as `email.lower()`. No I/O.
+
+Its text is stored, and serves as the name of an index's part. `Records` knows that name like the name of a property.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import json
+import re
+from collections.abc import Callable, Mapping, Sized
+from typing import Any, Final, NamedTuple
+
+from pytikv.model.records import letter_case
+from pytikv.model.records.fields import kind_of, view_of
+from pytikv.model.records.hints import per_class
+from pytikv.model.storage.loose import Loose
+
+
+class Function(NamedTuple):
+    """A function that terms can apply to the instances of `takes`."""
+
+    name: str
+    takes: type
+    returns: type
+    compute: Callable[[Any], object]
+
+    def of(self, value: object) -> object:
+        """Return the result for a value, which is None if the value has another class."""
+        if isinstance(value, enum.Enum):
+            value = value.value
+        if isinstance(value, self.takes):
+            return self.compute(value)
+        return None
+
+
+FUNCTIONS: Final = {
+    "lower": Function("lower", str, str, letter_case.lower),
+    "casefold": Function("casefold", str, str, letter_case.casefold),
+    "length": Function("length", Sized, int, len),
+}
+
+_JSON_TEXT: Final = r'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*"'
+_TERM: Final = rf"([^.\[]+)((?:\[{_JSON_TEXT}\])*)((?:\.(?:{'|'.join(FUNCTIONS)})\(\))*)"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, repr=False)
+class Term:
+    """A field, the nested fields or dict keys that lead into it, and the functions that are applied to that value."""
+
+    field: str
+    members: tuple[str, ...] = ()
+    functions: tuple[str, ...] = ()
+
+    @staticmethod
+    def parse(text: str) -> Term:
+        """Return the term with this `text`. Any other text is taken for the name of a field."""
+        match = text.endswith(("]", ")")) and re.fullmatch(_TERM, text)
+        if not match:
+            return Term(text)
+        field, members, calls = match.groups()
+        names = map(json.loads, re.findall(_JSON_TEXT, members))
+        return Term(field, tuple(names), tuple(re.findall(r"\w+", calls)))
+
+    @property
+    def text(self) -> str:
+        """The stored name, such as `address["city"].lower()`."""
+        # Which characters `repr` escapes depends on Python's version.
+        return self._spelled(self.field, json.dumps)
+
+    def __repr__(self) -> str:
+        return self._spelled(f"c.{self.field}", repr)
+
+    def _spelled(self, field: str, quoted: Callable[[str], str]) -> str:
+        members = [f"[{quoted(name)}]" for name in self.members]
+        calls = [f".{name}()" for name in self.functions]
+        return "".join([field, *members, *calls])
+
+    @property
+    def is_field(self) -> bool:
+        """Whether it is the field itself."""
+        return not self.members and not self.functions
+
+    @property
+    def path(self) -> tuple[str, ...]:
+        """The field and its members."""
+        return (self.field, *self.members)
+
+    def renamed(self, names: Mapping[str, str]) -> Term:
+        """Return the term after some fields have got new names."""
+        return Term(names.get(self.field, self.field), self.members, self.functions)
+
+    def of(self, value: object) -> object:
+        """Return the value of the term, given that of its field. It is None if a member is missing."""
+        for name in self.members:
+            value = _member(value, name)
+        for name in self.functions:
+            value = FUNCTIONS[name].of(value)
+        return value
+
+
+def _member(value: Any, name: str) -> object:
+    if isinstance(value, Mapping):
+        return value.get(name)
+    if isinstance(value, Loose):
+        return getattr(value, name)
+    if kind_of(type(value)) is None or name not in _field_names(type(value)) or is_unset(value, name):
+        return None
+    return getattr(value, name)
+
+
+@per_class
+def _field_names(cls: type) -> frozenset[str]:
+    view = view_of(cls)
+    assert view is not None
+    return frozenset(field.name for field in view.fields)
+
+
+def is_unset(record: Any, name: str) -> bool:
+    """Tell whether this is a protobuf message in which a field is not set."""
+    if not hasattr(record, "HasField"):
+        return False
+    return bool(record.DESCRIPTOR.fields_by_name[name].has_presence) and not record.HasField(name)

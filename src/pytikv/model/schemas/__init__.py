@@ -1,0 +1,1 @@
+"""The schema of a table as a value. No I/O."""

@@ -1,0 +1,157 @@
+"""Turn an expression into a function of a row. No I/O.
+
+The condition of an index is true or false, as in `select`: None equals None, and is neither less nor greater than any
+value. A check has SQL's third result, *unknown*, for a comparison with None, and fails only if it is false.
+
+A comparison of values that Python cannot compare is false. It raises nothing, since any stored row must have entries
+that a delete can compute.
+"""
+
+from __future__ import annotations
+
+import decimal
+import operator
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from pytikv.model.records.terms import Term
+from pytikv.model.records.values import comparable
+from pytikv.model.schemas.expressions import And, Comparison, Expression, In, Not, Or
+
+Get = Callable[[Any, str], object]
+"""Takes a row and the name of a field, and returns the typed value."""
+_Test = Callable[[Any], bool | None]
+
+
+def index_test(expression: Expression, get: Get = getattr) -> Callable[[Any], bool]:
+    """Return a function that tells whether a row belongs in an index with this condition."""
+    test = _Compiler(get, unknown=False).test(expression)
+    return lambda row: test(row) is True
+
+
+def check_test(expression: Expression, get: Get = getattr) -> Callable[[Any], bool]:
+    """Return a function that tells whether a row passes a check."""
+    test = _Compiler(get, unknown=None).test(expression)
+    return lambda row: test(row) is not False
+
+
+def _contains(value: Any, part: Any) -> bool:
+    if isinstance(value, (str, bytes)):
+        return part in value
+    return part in map(comparable, value)
+
+
+_OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
+    "==": operator.eq,
+    "<": operator.lt,
+    "<=": operator.le,
+    ">": operator.gt,
+    ">=": operator.ge,
+    "startswith": lambda value, text: isinstance(value, (str, bytes)) and value.startswith(text),
+    "endswith": lambda value, text: isinstance(value, (str, bytes)) and value.endswith(text),
+    "contains": _contains,
+}
+
+
+def holds(left: object, symbol: str, right: object) -> bool:
+    """Apply the operator of a `Comparison` to two `comparable` values."""
+    try:
+        return bool(_OPERATORS[symbol](left, right))
+    except (TypeError, ValueError, decimal.InvalidOperation):
+        return False
+
+
+class _Compiler:
+    """Makes the tests of one logic. `unknown` is the result of comparing None with a value."""
+
+    def __init__(self, get: Get, *, unknown: bool | None) -> None:
+        self._get = get
+        self._unknown = unknown
+
+    def test(self, expression: Expression) -> _Test:
+        match expression:
+            case In(term, values):
+                return self._in(term, values)
+            case Comparison(term, symbol, Term() as other):
+                return self._with_term(term, symbol, other)
+            case Comparison(term, symbol, constant):
+                return self._with_constant(term, symbol, constant)
+            case Not(inner):
+                return _negation(self.test(inner))
+            case And(parts):
+                return _junction(self._tests(parts), decisive=False)
+            case Or(parts):
+                return _junction(self._tests(parts), decisive=True)
+            case _:
+                raise AssertionError(expression)
+
+    def _tests(self, parts: Iterable[Expression]) -> list[_Test]:
+        # A damaged row may lack a field, and every process must then get equally far.
+        return [self.test(part) for part in sorted(parts, key=repr)]
+
+    def _reader(self, term: Term) -> Callable[[Any], object]:
+        get, field = self._get, term.field
+        if term.is_field:
+            return lambda row: comparable(get(row, field))
+        return lambda row: comparable(term.of(get(row, field)))
+
+    def _in(self, term: Term, values: frozenset[object]) -> _Test:
+        read, for_none = self._reader(term), self._unknown
+        # In SQL, `IS NULL` and an empty list are never unknown.
+        if None in values or not values:
+            for_none = None in values
+
+        def test(row: Any) -> bool | None:
+            value = read(row)
+            if value is None:
+                return for_none
+            try:
+                return value in values
+            except TypeError:  # it has no hash
+                return any(holds(value, "==", constant) for constant in values)
+
+        return test
+
+    def _with_constant(self, term: Term, symbol: str, constant: object) -> _Test:
+        read, unknown = self._reader(term), self._unknown
+
+        def test(row: Any) -> bool | None:
+            value = read(row)
+            if value is None:
+                return unknown
+            return holds(value, symbol, constant)
+
+        return test
+
+    def _with_term(self, term: Term, symbol: str, other: Term) -> _Test:
+        read_left, read_right = self._reader(term), self._reader(other)
+        has_unknown = self._unknown is None
+
+        def test(row: Any) -> bool | None:
+            left, right = read_left(row), read_right(row)
+            if has_unknown and (left is None or right is None):
+                return None
+            return holds(left, symbol, right)
+
+        return test
+
+
+def _negation(inner: _Test) -> _Test:
+    opposite = {True: False, False: True, None: None}
+    return lambda row: opposite[inner(row)]
+
+
+def _junction(parts: Sequence[_Test], *, decisive: bool) -> _Test:
+    """`decisive` is the result of one part that makes the others irrelevant."""
+
+    def test(row: Any) -> bool | None:
+        whole: bool | None = not decisive
+        for part in parts:
+            result = part(row)
+            if result is decisive:
+                return decisive
+            if result is None:
+                whole = None
+        return whole
+
+    return test

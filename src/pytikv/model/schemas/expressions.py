@@ -1,0 +1,218 @@
+"""The conditions of indexes and checks as immutable values that need no class. No I/O.
+
+`queries.language.rules` makes them from the conditions that a program writes. Expressions are equal if they differ only
+in the order of their parts. The repr is Python source over `c` and the modules that `imports` names.
+
+`expression_json` has the stored form, and `evaluation` the meaning.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final
+
+from pytikv.model.records.terms import Term
+
+COMPARISONS: Final = ("==", "<", "<=", ">", ">=")
+METHODS: Final = ("startswith", "endswith", "contains")
+
+
+class Expression:
+    """A condition on one row."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def operands(self) -> Iterable[object]:
+        """Return all terms and constants."""
+
+    @abstractmethod
+    def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
+        """Return the expression with each term replaced."""
+
+    @property
+    def terms(self) -> frozenset[Term]:
+        """The terms that it reads."""
+        return frozenset(operand for operand in self.operands() if isinstance(operand, Term))
+
+    @property
+    def fields(self) -> frozenset[str]:
+        """The fields that it reads."""
+        return frozenset(term.field for term in self.terms)
+
+    @property
+    def imports(self) -> frozenset[str]:
+        """The modules that the repr needs: `datetime`, `decimal` or `uuid`."""
+        modules = {type(operand).__module__ for operand in self.operands() if not isinstance(operand, Term)}
+        return frozenset(modules - {"builtins"})
+
+    def renamed(self, names: Mapping[str, str]) -> Expression:
+        """Return the expression after some fields have got new names."""
+        return self.with_terms(lambda term: term.renamed(names))
+
+
+@dataclasses.dataclass(frozen=True, slots=True, repr=False)
+class In(Expression):
+    """The term equals one of some constants, which may include None."""
+
+    term: Term
+    values: frozenset[object]
+
+    def operands(self) -> Iterable[object]:
+        """See `Expression`."""
+        return (self.term, *self.values)
+
+    def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
+        """See `Expression`."""
+        return In(replace(self.term), self.values)
+
+    def __repr__(self) -> str:
+        texts = sorted(map(_source, self.values))
+        if len(texts) == 1:
+            return f"{self.term!r} == {texts[0]}"
+        return f"{self.term!r}.in_([{', '.join(texts)}])"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, repr=False)
+class Comparison(Expression):
+    """One of `COMPARISONS` or `METHODS`. `other` is a term or a constant; `In` is used for `==` with a constant."""
+
+    term: Term
+    operator: str
+    other: object
+
+    def operands(self) -> Iterable[object]:
+        """See `Expression`."""
+        return (self.term, self.other)
+
+    def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
+        """See `Expression`."""
+        other = self.other
+        if isinstance(other, Term):
+            other = replace(other)
+        return Comparison(replace(self.term), self.operator, other)
+
+    def __repr__(self) -> str:
+        if self.operator in METHODS:
+            return f"{self.term!r}.{self.operator}({_source(self.other)})"
+        return f"{self.term!r} {self.operator} {_source(self.other)}"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, repr=False)
+class Not(Expression):
+    """`inner` is false."""
+
+    inner: Expression
+
+    def operands(self) -> Iterable[object]:
+        """See `Expression`."""
+        return self.inner.operands()
+
+    def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
+        """See `Expression`."""
+        return Not(self.inner.with_terms(replace))
+
+    def __repr__(self) -> str:
+        match self.inner:
+            case In(term, values) if len(values) == 1:
+                return f"{term!r} != {_source(*values)}"
+            case Comparison(term, "==", other):
+                return f"{term!r} != {_source(other)}"
+            case inner:
+                return f"~({inner!r})"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, repr=False)
+class _Junction(Expression):
+    parts: frozenset[Expression]
+
+    def operands(self) -> Iterator[object]:
+        for part in self.parts:
+            yield from part.operands()
+
+    def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
+        return type(self)(frozenset(part.with_terms(replace) for part in self.parts))
+
+    def _joined(self, symbol: str) -> str:
+        return symbol.join(sorted(f"({part!r})" for part in self.parts))
+
+
+class And(_Junction):
+    """All `parts` are true. Use `all_of` to make one."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return self._joined(" & ")
+
+
+class Or(_Junction):
+    """One of `parts` is true. Use `any_of` to make one."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return self._joined(" | ")
+
+
+def compared_terms(expression: Expression) -> Iterator[Term]:
+    """Yield the terms of each `Comparison` in an expression."""
+    if isinstance(expression, Comparison):
+        yield from expression.terms
+    elif isinstance(expression, Not):
+        yield from compared_terms(expression.inner)
+    elif isinstance(expression, _Junction):
+        for part in expression.parts:
+            yield from compared_terms(part)
+
+
+def negated(inner: Expression) -> Expression:
+    """Return the negation of an expression."""
+    if isinstance(inner, Not):
+        return inner.inner
+    return Not(inner)
+
+
+def all_of(parts: Iterable[Expression]) -> Expression:
+    """Join one or more expressions with `&`."""
+    return _junction(And, _flattened(And, parts))
+
+
+def any_of(parts: Iterable[Expression]) -> Expression:
+    """Join one or more expressions with `|`. The lists of one term become one list."""
+    lists: dict[Term, set[object]] = {}
+    others = []
+    for part in _flattened(Or, parts):
+        if isinstance(part, In):
+            lists.setdefault(part.term, set()).update(part.values)
+        else:
+            others.append(part)
+    return _junction(Or, [*others, *(In(term, frozenset(values)) for term, values in lists.items())])
+
+
+def _flattened(cls: type[_Junction], parts: Iterable[Expression]) -> Iterator[Expression]:
+    for part in parts:
+        if isinstance(part, cls):
+            yield from part.parts
+        else:
+            yield part
+
+
+def _junction(cls: type[_Junction], parts: Iterable[Expression]) -> Expression:
+    first, *others = distinct = frozenset(parts)
+    if others:
+        return cls(distinct)
+    return first
+
+
+def _source(operand: object) -> str:
+    if isinstance(operand, float) and math.isinf(operand):
+        return f"float('{operand}')"
+    module = type(operand).__module__
+    # Only the classes of `datetime` name their module themselves.
+    if module in ("decimal", "uuid"):
+        return f"{module}.{operand!r}"
+    return repr(operand)

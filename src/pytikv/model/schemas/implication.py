@@ -1,0 +1,72 @@
+"""Prove that all rows of one condition meet another one, by the logic of `select`. No I/O.
+
+The proof goes by the form of the two, so it may fail although the statement is true. It is never wrong.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pytikv.model.records.terms import Term
+from pytikv.model.schemas.evaluation import holds, index_test
+from pytikv.model.schemas.expressions import And, Comparison, Expression, In, Not, Or
+
+_NARROWER: Final = {
+    (">", ">"): ">=",
+    (">", ">="): ">=",
+    (">=", ">="): ">=",
+    (">=", ">"): ">",
+    ("<", "<"): "<=",
+    ("<", "<="): "<=",
+    ("<=", "<="): "<=",
+    ("<=", "<"): "<",
+    ("startswith", "startswith"): "startswith",
+}
+"""For a given and a wanted operator: how the given constant must compare with the wanted one."""
+
+
+def implies(given: Expression, wanted: Expression) -> bool:
+    """Tell whether each row that meets `given` is known to meet `wanted`."""
+    if given == wanted:
+        return True
+    if isinstance(wanted, And):
+        return all(implies(given, part) for part in wanted.parts)
+    if isinstance(given, Or):
+        return all(implies(part, wanted) for part in given.parts)
+    if isinstance(given, And) and wanted in given.parts:
+        return True
+    if isinstance(wanted, Or):
+        return _implies_alternatives(given, wanted)
+    if isinstance(given, And):
+        return any(implies(part, wanted) for part in given.parts)
+    return _follows_from_constants(given, wanted)
+
+
+def _implies_alternatives(given: Expression, wanted: Or) -> bool:
+    if any(implies(given, part) for part in wanted.parts):
+        return True
+    # A recursion into both sides would take exponential time.
+    parts = given.parts if isinstance(given, And) else (given,)
+    return any(_follows_from_constants(part, wanted) for part in parts)
+
+
+def _follows_from_constants(given: Expression, wanted: Expression) -> bool:
+    if len(given.terms | wanted.terms) > 1:
+        return False
+    match given, wanted:
+        case In(_, values), _:
+            return False not in _results(wanted, values)
+        case _, Not(In(_, excluded)):
+            return True not in _results(given, excluded)
+        case Comparison(_, operator, constant), Comparison(_, wanted_operator, bound):
+            relation = _NARROWER.get((operator, wanted_operator))
+            return relation is not None and holds(constant, relation, bound)
+        case _:
+            return False
+
+
+def _results(expression: Expression, values: frozenset[object]) -> set[bool]:
+    """Return the results of an expression with a single term, for some values of that term."""
+    on_value = expression.with_terms(lambda term: Term(term.field))
+    test = index_test(on_value, lambda value, _: value)
+    return set(map(test, values))
