@@ -81,6 +81,7 @@ class CatalogRow:
         original: The name of the table that this one was restored from, until `apply` stores a link for it.
         unknown: Members that a later release wrote.
         stored_facts: `facts`, likewise.
+        schema: The digest of the stored schema (see `stored_schema`). Only a managed table has one.
     """
 
     indexes: dict[str, str]
@@ -101,6 +102,7 @@ class CatalogRow:
     original: str = ""
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
     stored_facts: dict[str, Any] = dataclasses.field(default_factory=dict)
+    schema: str = ""
 
     @staticmethod
     def decode(value: bytes | None) -> CatalogRow:
@@ -118,6 +120,7 @@ class CatalogRow:
         others["links"] = list(map(Link.decode, held.pop("links", ())))
         others["children"] = set(map(place_in, held.pop("children", ())))
         others["original"] = held.pop("original", "")
+        others["schema"] = held.pop("schema", "")
         return CatalogRow(indexes, work, **others, description=description, unknown=held)
 
     def encode(self) -> bytes:
@@ -140,6 +143,7 @@ class CatalogRow:
             "links": [link.encode() for link in self.links],
             "children": sorted(map(place_text, self.children)),
             "original": self.original,
+            "schema": self.schema,
         }
         return json.dumps(held | without_empty(optional) | self.unknown, default=sorted).encode()
 

@@ -17,6 +17,7 @@ SWEEPS: Final = encode((4,))
 _DESCRIPTION: Final = encode((5,))
 GUARDS: Final = encode((6,))
 _JOBS: Final = encode((7,))
+_SCHEMA: Final = encode((8,))
 
 
 class Place(NamedTuple):
@@ -51,6 +52,11 @@ class Place(NamedTuple):
         """The key of the description."""
         # No index has '@' in its name, so this text key is not the position of a sweep.
         return self.catalog_key + b"_@description" if self.is_text else self.head + _DESCRIPTION
+
+    @property
+    def schema_key(self) -> bytes:
+        """The key of the schema of a managed table."""
+        return self.catalog_key + b"_@schema" if self.is_text else self.head + _SCHEMA
 
     @property
     def jobs_head(self) -> bytes:
