@@ -1,0 +1,140 @@
+"""What migration files use to define fields, nested records and references without the application's classes."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Any
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.schemas import fields, schema
+from pytikv.model.schemas.hints import Described, type_of, with_implied_missing
+from pytikv.model.schemas.limits import TESTS
+from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.types import ANY, Type, map_records, record_name
+from pytikv.model.schemas.values import as_json, fault_of, typed
+from pytikv.model.storage.table_schema import NAME, check_name
+
+
+class Limits:
+    """The constraints of a type, by their names in pydantic and msgspec: `Annotated[str, Limits(max_length=80)]`."""
+
+    def __init__(self, **limits: object) -> None:
+        for name in limits.keys() - TESTS.keys():
+            raise SchemaError(f"there is no limit {name!r}, only {', '.join(TESTS)}")
+        vars(self).update(limits)
+
+
+def Field(
+    name: str,
+    type: object,
+    *,
+    missing: object = ...,
+    group: str | None = None,
+    may_be_absent: bool = False,
+    stored_name: str | None = None,
+    older_stored_names: Sequence[str] = (),
+) -> fields.Field:
+    """A field of a table or of a nested record.
+
+    Args:
+        name: Its name in classes.
+        type: A type hint, with `Record` in place of the application's classes.
+        missing: The value of the rows that lack the field. Default: None if the type allows that. A field without
+            such a value is required.
+        group: The group in which it is stored.
+        may_be_absent: Whether a record may have no value at all, as with `NotRequired` or `msgspec.UNSET`.
+        stored_name: Its name in stored values, if that differs.
+        older_stored_names: The names that an adopted table had for it in `renamed`.
+    """
+    if not isinstance(name, str) or not name or "." in name:
+        raise SchemaError(f"{name!r} is not a valid name for a field")
+    if group is not None and not NAME.fullmatch(group):
+        raise SchemaError(f"{group!r} is not a valid name for a group")
+    field = fields.Field(name, stored_name or name, checked_type(type), may_be_absent=may_be_absent, group=group)
+    held = checked_value(field, "missing", missing)
+    return with_implied_missing(dataclasses.replace(field, missing=held, older_stored_names=tuple(older_stored_names)))
+
+
+def Record(name: str, *members: fields.Field) -> Any:
+    """The type of a nested record: `Record("Address", Field("city", str))`.
+
+    Without fields, it stands for the record of this name that encloses it, or that an altered field has already.
+    """
+    if not isinstance(name, str) or not name.isidentifier():
+        raise SchemaError(f"{name!r} is not a valid name for a record")
+    if not members:
+        return Annotated[object, Described({"$ref": name})]
+    return Annotated[object, Described(fields.Record(name, checked_fields(members)).type)]
+
+
+def Reference(
+    fields: str | tuple[str, ...], parent: str, *, on_delete: str = "restrict", parent_prefix: bytes | None = None
+) -> schema.Reference:
+    """A reference of `CreateTable`; see `Ref`. `parent_prefix` is for a parent that has another prefix."""
+    check_name(parent)
+    if on_delete not in ("restrict", "cascade", "set_null"):
+        raise SchemaError(f"on_delete must be 'restrict', 'cascade' or 'set_null', not {on_delete!r}")
+    return schema.Reference(field_names(fields), parent, on_delete, parent_prefix)
+
+
+def field_names(given: str | Sequence[str]) -> tuple[str, ...]:
+    """Return one name or several as a tuple."""
+    return (given,) if isinstance(given, str) else tuple(given)
+
+
+def checked_type(hint: object) -> Type:
+    """Return the type of a hint in a file. `make` passes the type itself. Raises SchemaError."""
+    if isinstance(hint, Mapping):
+        return hint
+    found = type_of(hint)
+    if found == ANY and hint not in (Any, object, Any | None):
+        raise SchemaError(f"{hint!r} is not a type that a table knows: write Any to allow all values")
+    return found
+
+
+def checked_value(field: fields.Field, option: str, value: object) -> tuple[Any, ...]:
+    """Return a tuple with a value for a field as JSON has it, or an empty one for `...`. Raises SchemaError."""
+    if value is ...:
+        return ()
+    try:
+        held = as_json(value)
+    except (TypeError, ValueError):
+        raise SchemaError(f"{option}= of the field {field.name!r} must be a constant, not {value!r}") from None
+    if fault := fault_of(field.type, held):
+        reason = f"{'.'.join(fault.path) or 'it'} {fault.reason}"
+        raise SchemaError(
+            f"{option}={value!r} does not fit the field {field.name!r}, {type_text(field.type)}: {reason}"
+        )
+    # 0 and 0.0 are the same value of a float field.
+    return (as_json(typed(field.type, held)),)
+
+
+def checked_fields(given: Sequence[object]) -> dict[str, fields.Field]:
+    """Return the fields of a table or a record by their names. Raises SchemaError."""
+    found: dict[str, fields.Field] = {}
+    for field in given:
+        if not isinstance(field, fields.Field):
+            raise SchemaError(f'{field!r} is not a field: write Field("name", str)')
+        if any(one.name == field.name or one.stored_name == field.stored_name for one in found.values()):
+            raise SchemaError(f"the field {field.name!r} is listed twice")
+        found[field.name] = field
+    return found
+
+
+def with_records(type_: Type, known: Mapping[str, Type], around: Sequence[str]) -> Type:
+    """Resolve each `Record` without fields. It means one `around` it, one that is `known`, or else an empty one."""
+
+    def resolve(arm: Type) -> Type:
+        name = record_name(arm)
+        if "$ref" in arm:
+            return arm if name in around else known.get(name, fields.Record(name, {}).type)
+        if name in around:
+            raise SchemaError(f"the record {name} is defined within itself: leave out its fields, or use another name")
+        record = fields.Record.of(arm)
+        for field in record.fields.values():
+            inner = with_records(field.type, {}, [*around, name])
+            record = record.with_field(field.name, dataclasses.replace(field, type=inner))
+        return record.type
+
+    return map_records(type_, resolve)

@@ -1,0 +1,171 @@
+"""Read a folder of migration files, and replay their steps without a store."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import re
+import traceback
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from pytikv._interrupts import pass_interrupt
+from pytikv.jobs.source_modules import load_module
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.migrations.steps.data import Cancel
+from pytikv.model.migrations.steps.fields import DropField, DropName, RenameField
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.schemas.evolution import check_parents, check_schema
+from pytikv.model.schemas.schema import Schema
+
+FILE_NAME: Final = re.compile(r"[0-9]+(_[\w-]+)?")
+
+
+@dataclasses.dataclass(frozen=True)
+class Migration:
+    """One file. `before` has the steps of `apply`, and `after` those of `finish`."""
+
+    name: str
+    parent: str | None
+    path: Path
+    before: tuple[MigrationStep, ...]
+    after: tuple[MigrationStep, ...]
+
+    @property
+    def steps(self) -> tuple[MigrationStep, ...]:
+        """All steps, in their order."""
+        return (*self.before, *self.after)
+
+
+def load(folder: str | os.PathLike[str]) -> tuple[Migration, ...]:
+    """Return the migrations of a folder, parents first. Raises SchemaError unless their steps fit together."""
+    path = Path(folder).absolute()
+    if not path.is_dir():
+        raise SchemaError(f"there is no folder of migrations at {path}: pytikv schema make creates one")
+    files = [file for file in sorted(path.glob("*.py")) if not file.name.startswith(("_", "."))]
+    history = History()
+    return tuple(map(history.add, _in_order(list(map(_read, files)))))
+
+
+def replay(migrations: Iterable[Migration]) -> dict[str, Schema]:
+    """Return the schemas of the tables after all steps."""
+    history = History()
+    for migration in migrations:
+        history.add(migration)
+    return history.schemas
+
+
+def _read(path: Path) -> Migration:
+    if not FILE_NAME.fullmatch(path.stem):
+        raise SchemaError(f"{path} is not named like 0002_add_cents.py. If it is no migration, begin its name with _")
+    try:
+        names = vars(load_module(path))
+    except Exception as error:  # the file may raise anything
+        pass_interrupt()
+        lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]
+        place = f"{path}, line {lines[-1]}" if lines else path
+        reason = error if isinstance(error, SchemaError) else f"{type(error).__name__}: {error}"
+        raise SchemaError(f"{place}: {reason}") from error
+    if not isinstance(names.get("parent", ...), (str, type(None))):
+        raise SchemaError(f"{path} must set `parent` to the name of the migration before it, or to None")
+    if "before" not in names and "after" not in names:
+        raise SchemaError(f"{path} must list its steps in `before` and `after`")
+    return migration_of(path, names["parent"], _steps(path, names, "before"), _steps(path, names, "after"))
+
+
+def _steps(path: Path, names: Mapping[str, object], name: str) -> Sequence[MigrationStep]:
+    steps = names.get(name, ())
+    if not isinstance(steps, (list, tuple)) or not all(isinstance(step, MigrationStep) for step in steps):
+        raise SchemaError(f"{path}: `{name}` must be a list of steps, such as AddField or Backfill, not {steps!r}")
+    return steps
+
+
+def migration_of(
+    path: Path, parent: str | None, before: Sequence[MigrationStep], after: Sequence[MigrationStep]
+) -> Migration:
+    """Return a migration with the steps that a file lists, and those that they imply."""
+    finishing: list[MigrationStep] = [DropName(step) for step in before if isinstance(step, RenameField)]
+    for step in after:
+        finishing.append(step)
+        if isinstance(step, RenameField):
+            finishing.append(DropName(step))
+    return Migration(path.stem, parent, path, tuple(before), tuple(finishing))
+
+
+def _in_order(migrations: list[Migration]) -> Iterator[Migration]:
+    names = {one.name for one in migrations}
+    children: dict[str | None, Migration] = {}
+    for one in migrations:
+        if one.parent is not None and one.parent not in names:
+            raise SchemaError(f"{one.path} has the parent {one.parent!r}, which is not in its folder")
+        if (other := children.setdefault(one.parent, one)) is not one:
+            raise SchemaError(
+                f"the migrations {other.name} and {one.name} both have the parent {one.parent}. In the one that no "
+                "store has applied, set `parent` to the last migration of the other branch"
+            )
+    name = None
+    while child := children.pop(name, None):
+        yield child
+        name = child.name
+    if children:
+        raise SchemaError(f"the parents of {', '.join(one.name for one in children.values())} form a circle")
+
+
+class History:
+    """Follows the schemas of a folder's tables from file to file."""
+
+    def __init__(self) -> None:
+        self.schemas: dict[str, Schema] = {}
+        self._steps: list[MigrationStep] = []
+
+    def add(self, migration: Migration) -> Migration:
+        """Replay a file, and return it with steps that know their place. Raises SchemaError."""
+        before = tuple(self._add(migration, step, waits=False) for step in migration.before)
+        after = tuple(self._add(migration, step, waits=True) for step in migration.after)
+        try:
+            self._check_references(migration)
+        except SchemaError as error:
+            raise SchemaError(f"{migration.name}: {error}") from None
+        return dataclasses.replace(migration, before=before, after=after)
+
+    def _add(self, migration: Migration, step: MigrationStep, *, waits: bool) -> MigrationStep:
+        try:
+            self._check(step, waits=waits)
+            self._steps.append(step.placed(migration.name, self.schemas))
+            self._apply(step)
+        except SchemaError as error:
+            raise SchemaError(f"{migration.name} cannot {step}: {error}") from None
+        return self._steps[-1]
+
+    def _check(self, step: MigrationStep, *, waits: bool) -> None:
+        if isinstance(step, CreateTable):
+            if step.table in self.schemas:
+                raise SchemaError("an earlier step has created it")
+            return
+        for table in step.tables:
+            if table not in self.schemas:
+                raise SchemaError(f"the folder has no table {table!r} at this step")
+            step.check(self.schemas[table])
+        if isinstance(step, Cancel) and not any(map(step.cancels, self._steps)):
+            raise SchemaError("no earlier migration of this name has a step with this function")
+        if waits and isinstance(step, DropField):
+            field = step.field_in(step.announce(self.schemas[step.table]))
+            if field.is_required and not field.fill:
+                raise SchemaError("it is required, so give fill=, the value for the rows that the new release inserts")
+
+    def _apply(self, step: MigrationStep) -> None:
+        for table in step.tables:
+            if isinstance(step, DropTable):
+                del self.schemas[table]
+                continue
+            self.schemas[table] = step.schema if isinstance(step, CreateTable) else step.apply(self.schemas[table])
+            check_schema(self.schemas[table])
+
+    def _check_references(self, migration: Migration) -> None:
+        check_parents(self.schemas)
+        gone = {step.table for step in migration.steps if isinstance(step, DropTable)} - self.schemas.keys()
+        for schema in self.schemas.values():
+            for parent in gone & {ref.parent for ref in schema.refs}:
+                raise schema.error(f"it refers to {parent!r}, which is dropped: drop the reference first")

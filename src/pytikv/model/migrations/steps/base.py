@@ -1,0 +1,114 @@
+"""What all steps have in common. No I/O.
+
+A step changes the schema of its table in up to three stages:
+
+    announce    during `apply`, for a step that waits for `finish`: the classes of the new release are admitted
+    enforce     for a step that `scans`: writes must meet the new rule, and then the rows are checked
+    apply       the step is done. If rows break the rule, `revert` comes instead
+"""
+
+from __future__ import annotations
+
+import abc
+import copy
+import hashlib
+import json
+from collections.abc import Mapping
+from typing import Any, ClassVar, NamedTuple, Self
+
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.source import Source
+from pytikv.model.storage.table_schema import check_name
+
+
+class Subject(NamedTuple):
+    """A part of a table. `kind` is table, field, index, check or option. A field includes all that is nested in it."""
+
+    table: str
+    kind: str
+    name: str
+
+
+class MigrationStep(abc.ABC):
+    """One entry of `before` or `after`. It does not change once it is made."""
+
+    is_data: ClassVar[bool] = False
+    """Whether it runs a function of the file."""
+    scans: ClassVar[bool] = False
+    """Whether all rows must be checked against the schema that `enforce` returns, if that is another one."""
+
+    tables: tuple[str, ...]
+    migration = ""
+    """The name of its file, once it is `placed`."""
+
+    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+        """Return a copy that knows its file. `schemas` are what the steps before it have made."""
+        step = copy.copy(self)
+        step.migration = migration
+        return step
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        """What it changes or depends on. No later step on one of these may run before it."""
+        return frozenset()
+
+    @property
+    def digest(self) -> str:
+        """16 hex digits that identify what it does. Stores keep them, so they must never change."""
+        text = json.dumps([type(self).__name__, self.tables, self.content()], sort_keys=True)
+        return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+    @abc.abstractmethod
+    def content(self) -> Any:
+        """Return its arguments, other than the tables, as JSON."""
+
+    def check(self, schema: Schema) -> None:  # noqa: B027 (most steps have nothing to add)
+        """Raise SchemaError for a mistake in the files that `apply` tolerates, because a store may skip a step."""
+
+    def announce(self, schema: Schema) -> Schema:
+        """Return the schema while the step waits."""
+        return schema
+
+    def enforce(self, schema: Schema) -> Schema:
+        """Return the schema while the rows are checked."""
+        return schema
+
+    def revert(self, schema: Schema) -> Schema:
+        """Return the schema after a check of the rows has failed."""
+        return schema
+
+    def apply(self, schema: Schema) -> Schema:
+        """Return the schema after the step. Raises SchemaError."""
+        return schema
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        """Tell whether a store that has not finished a step of an earlier file can skip it, because of this one."""
+        return False
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, MigrationStep) and self.digest == other.digest
+
+    def __hash__(self) -> int:
+        return hash(self.digest)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__}: {self}>"
+
+    @abc.abstractmethod
+    def __str__(self) -> str: ...
+
+
+class SchemaStep(MigrationStep):
+    """A step that changes the schema of one table."""
+
+    def __init__(self, table: str) -> None:
+        check_name(table)
+        self.table = table
+        self.tables = (table,)
+
+    @abc.abstractmethod
+    def source(self) -> Source:
+        """Return the step as a file has it."""
+
+    def _subjects(self, kind: str, *names: str) -> frozenset[Subject]:
+        return frozenset(Subject(self.table, kind, name) for name in names)

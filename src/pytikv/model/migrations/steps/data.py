@@ -1,0 +1,84 @@
+"""The steps that run a function of the migration file. No I/O."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from pytikv.introspection.syntax_trees import function_syntax
+from pytikv.jobs.source_modules import source_of
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.definitions import field_names
+from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.storage.table_schema import check_name
+
+
+class DataStep(MigrationStep):
+    """A step with a function. Its digest covers that function, and all that it uses in the same file."""
+
+    is_data = True
+
+    def __init__(self, function: Callable[..., Any], tables: Sequence[str]) -> None:
+        if not inspect.isfunction(function):
+            raise SchemaError(f"{type(self).__name__} needs a function that `def` defines, not {function!r}")
+        if not tables:
+            raise SchemaError(f"{type(self).__name__} must name the tables that {function.__name__} uses")
+        for table in tables:
+            check_name(table)
+        self.function = function
+        self.tables = tuple(dict.fromkeys(tables))
+
+    def content(self) -> Any:
+        function = inspect.unwrap(self.function)
+        module = source_of(function.__module__)
+        if module is None:
+            # The file has imported it, so its code is no part of the file.
+            return function.__qualname__
+        return function_syntax(function, module.source)
+
+
+class Backfill(DataStep):
+    """Change each row of a table once.
+
+    `function` gets the row as a dict, typed by the schema at this step. It returns the fields to change, or None.
+    """
+
+    def __init__(self, table: str, function: Callable[[dict[str, Any]], Mapping[str, Any] | None]) -> None:
+        super().__init__(function, [table])
+        if inspect.iscoroutinefunction(function):
+            raise SchemaError(f"{function.__name__} must not be async: it is called for each row, and is not awaited")
+        self.table = table
+
+    def __str__(self) -> str:
+        return f"backfill {self.table} with {self.function.__name__}"
+
+
+class Run(DataStep):
+    """Call `function(db)`. It runs at least once, so it must be safe to repeat. `tables` names those that it uses."""
+
+    def __init__(self, function: Callable[..., object], tables: str | Sequence[str]) -> None:
+        super().__init__(function, field_names(tables))
+
+    def __str__(self) -> str:
+        return f"run {self.function.__name__} on {', '.join(self.tables)}"
+
+
+class Cancel(MigrationStep):
+    """Skip a `Backfill` or `Run` of an earlier file, in the stores that have not finished it.
+
+    Other steps are cancelled by their opposites, such as `AddCheck` by `DropCheck`.
+    """
+
+    def __init__(self, migration: str, function: str) -> None:
+        self.cancelled = (migration, function)
+        self.tables = ()
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        return isinstance(earlier, DataStep) and (earlier.migration, earlier.function.__name__) == self.cancelled
+
+    def content(self) -> Any:
+        return self.cancelled
+
+    def __str__(self) -> str:
+        return f"cancel {'.'.join(self.cancelled)}"

@@ -1,0 +1,283 @@
+"""The steps that add, change, rename and drop fields, at any depth; see `schemas.paths`. No I/O."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Any, Self
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations import definitions
+from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
+from pytikv.model.schemas import paths
+from pytikv.model.schemas.evolution import conversion_reason
+from pytikv.model.schemas.fields import Dropped, Field, Record, records_in
+from pytikv.model.schemas.hints import with_implied_missing
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.source import Source, call, literal
+from pytikv.model.schemas.subtypes import includes, joined
+from pytikv.model.schemas.type_text import field_options, type_source, type_text
+from pytikv.model.schemas.types import ANY, Type, outline
+
+
+class FieldStep(SchemaStep):
+    """A step on one field, whose `name` has dots if it is nested."""
+
+    def __init__(self, table: str, name: str) -> None:
+        super().__init__(table)
+        if not isinstance(name, str) or not all(name.split(".")):
+            raise SchemaError(f"{name!r} is not a valid name for a field")
+        self.name = name
+        self.path = tuple(name.split("."))
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        return self._subjects("field", self.path[0])
+
+    def _call(self, *arguments: Source, **keywords: Source) -> Source:
+        return call(type(self).__name__, literal(self.table), literal(self.name), *arguments, **keywords)
+
+    def _records(self, schema: Schema) -> list[Record]:
+        """Return the records around the field. The last is its own."""
+        with _naming(schema):
+            return paths.records_along(schema.record, self.path[:-1])
+
+    def field_in(self, schema: Schema) -> Field:
+        """Return the field. Raises SchemaError."""
+        with _naming(schema):
+            return paths.field_in(self._records(schema)[-1], self.path[-1])
+
+    def _exists(self, schema: Schema) -> bool:
+        try:
+            self.field_in(schema)
+        except SchemaError:
+            return False
+        return True
+
+    def _with_record(self, schema: Schema, record: Record) -> Schema:
+        return schema.with_record(paths.with_record_at(schema.record, self.path[:-1], record))
+
+    def _with_field(self, schema: Schema, field: Field, **changes: Any) -> Schema:
+        record = self._records(schema)[-1].with_field(self.path[-1], dataclasses.replace(field, **changes))
+        return self._with_record(schema, record)
+
+
+@contextlib.contextmanager
+def _naming(schema: Schema) -> Iterator[None]:
+    try:
+        yield
+    except paths.NoSuchFieldError as error:
+        raise schema.error(str(error)) from None
+
+
+def _check_free(schema: Schema, record: Record, name: str) -> None:
+    if record.find(name):
+        raise schema.error(f"the name {name!r} is taken. It is free after the `finish` that drops or renames its field")
+
+
+class AddField(FieldStep):
+    """Add a field. No row is rewritten, so it must allow None or have `missing`. The options are those of `Field`."""
+
+    def __init__(self, table: str, name: str, type: object, *, missing: object = ..., **options: Any) -> None:
+        super().__init__(table, name)
+        self.field = definitions.Field(self.path[-1], type, missing=missing, **options)
+        if self.field.is_required:
+            raise SchemaError(f"the new field {name!r} needs missing=, the value for the rows that do not have it")
+        if self.field.older_stored_names:
+            raise SchemaError(f"the new field {name!r} cannot have older stored names: use RenameField")
+        if self.field.group and len(self.path) > 1:
+            raise SchemaError(f"the nested field {name!r} cannot have a group")
+
+    def apply(self, schema: Schema) -> Schema:
+        records = self._records(schema)
+        _check_free(schema, records[-1], self.field.name)
+        type_ = definitions.with_records(self.field.type, {}, [record.name for record in records])
+        stored_name = records[-1].free_stored_name(self.field.stored_name)
+        return self._with_field(schema, self.field, type=type_, stored_name=stored_name)
+
+    def content(self) -> Any:
+        return [self.name, Record("", {self.field.name: self.field}).type]
+
+    def source(self) -> Source:
+        return self._call(type_source(self.field.type), **field_options(self.field))
+
+    def __str__(self) -> str:
+        return f"add the field {self.table}.{self.name}"
+
+
+class AlterField(FieldStep):
+    """Give a field a wider or a narrower type. For a narrower one, all rows are checked.
+
+    It belongs in `after`, because the old release may not read the new values, and may write the old ones. If the new
+    type excludes the field's missing value, the field becomes required. `may_be_absent` is as in `Field`.
+    """
+
+    scans = True
+    narrows = False
+    """Whether it allows no new value, once it is `placed`. Only then can the later steps do without it."""
+
+    def __init__(self, table: str, name: str, type: object, *, may_be_absent: bool = False) -> None:
+        super().__init__(table, name)
+        self.type = definitions.checked_type(type)
+        self.may_be_absent = may_be_absent
+
+    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+        step = super().placed(migration, schemas)
+        step.narrows = includes(self.field_in(schemas[self.table]).type, self.type)
+        return step
+
+    def _type_in(self, schema: Schema) -> Type:
+        known = {record.name: record.type for record in records_in(self.field_in(schema).type)}
+        return definitions.with_records(self.type, known, [record.name for record in self._records(schema)])
+
+    def check(self, schema: Schema) -> None:
+        field = self.field_in(schema)
+        for name in {one.name for one in records_in(self.type)} & {one.name for one in records_in(field.type)}:
+            raise schema.error(f'write Record("{name}"), and change its fields by steps on "{self.name}.FIELD"')
+        if reason := conversion_reason(schema, self.path, field.type, self._type_in(schema)):
+            raise schema.error(reason)
+
+    def announce(self, schema: Schema) -> Schema:
+        # An earlier step of `after` may add the field.
+        if not self._exists(schema):
+            return schema
+        return self._with_field(schema, self.field_in(schema), announced=outline(self.type))
+
+    def enforce(self, schema: Schema) -> Schema:
+        field, type_ = self.field_in(schema), self._type_in(schema)
+        if includes(type_, field.type) and (self.may_be_absent or not field.may_be_absent):
+            return schema
+        wide = self._with_field(schema, field, type=joined(field.type, type_))
+        return self._with_writable(wide, self.apply(schema).fields[self.path[0]].type)
+
+    def revert(self, schema: Schema) -> Schema:
+        return self._with_writable(schema, None)
+
+    def _with_writable(self, schema: Schema, type_: Type | None) -> Schema:
+        outer = dataclasses.replace(schema.fields[self.path[0]], writable=type_)
+        return schema.with_record(schema.record.with_field(outer.name, outer))
+
+    def apply(self, schema: Schema) -> Schema:
+        field = paths.retyped(self.field_in(schema), self._type_in(schema))
+        # `writable` cannot say that a row must have the field, so only a nested field stops being absent.
+        may_be_absent = self.may_be_absent or (field.may_be_absent and len(self.path) == 1)
+        field = with_implied_missing(dataclasses.replace(field, may_be_absent=may_be_absent))
+        if field.announced == outline(self.type):
+            field = dataclasses.replace(field, announced=None)
+        return self.revert(self._with_field(schema, field))
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        if not isinstance(earlier, AlterField) or (earlier.table, earlier.name) != (self.table, self.name):
+            return False
+        return earlier.narrows and not includes(earlier.type, self.type)
+
+    def content(self) -> Any:
+        return [self.name, self.type, self.may_be_absent]
+
+    def source(self) -> Source:
+        options = {"may_be_absent": "True"} if self.may_be_absent else {}
+        return self._call(type_source(self.type), **options)
+
+    def __str__(self) -> str:
+        return f"change the type of {self.table}.{self.name} to {type_text(self.type)}"
+
+
+class RenameField(FieldStep):
+    """Rename a field. No row is rewritten, and both names work until `finish`."""
+
+    def __init__(self, table: str, name: str, new_name: str) -> None:
+        super().__init__(table, name)
+        self.new_name = definitions.Field(new_name, ANY).name
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        if len(self.path) > 1:
+            return super().touches
+        return self._subjects("field", self.name, self.new_name)
+
+    def apply(self, schema: Schema) -> Schema:
+        field = self.field_in(schema)
+        # After a rollback, a field may get back the name that it still answers to.
+        if self.new_name not in field.former_names:
+            _check_free(schema, self._records(schema)[-1], self.new_name)
+        former = tuple(name for name in (*field.former_names, field.name) if name != self.new_name)
+        retired = tuple(name for name in field.retired_names if name != self.new_name)
+        schema = self._with_field(schema, field, name=self.new_name, former_names=former, retired_names=retired)
+        return schema.with_rules_renamed(lambda path: paths.resolved(schema.record, path) or path)
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        back = (self.table, (*self.path[:-1], self.new_name), self.path[-1])
+        return isinstance(earlier, DropName) and (earlier.table, earlier.path, earlier.new_name) == back
+
+    def content(self) -> Any:
+        return [self.name, self.new_name]
+
+    def source(self) -> Source:
+        return self._call(literal(self.new_name))
+
+    def __str__(self) -> str:
+        return f"rename the field {self.table}.{self.name} to {self.new_name}"
+
+
+class DropName(FieldStep):
+    """Stop the old name of a renamed field from working. Each `RenameField` implies it, so files do not list it."""
+
+    def __init__(self, rename: RenameField) -> None:
+        super().__init__(rename.table, rename.name)
+        self.new_name = rename.new_name
+
+    def apply(self, schema: Schema) -> Schema:
+        record, old = self._records(schema)[-1], self.path[-1]
+        field = record.find(old)
+        if field is None or field.name == old:
+            return schema
+        former = tuple(name for name in field.former_names if name != old)
+        field = dataclasses.replace(field, former_names=former, retired_names=(*field.retired_names, old))
+        return self._with_record(schema, record.with_field(field.name, field))
+
+    def content(self) -> Any:
+        return self.name
+
+    def source(self) -> Source:
+        return self._call()
+
+    def __str__(self) -> str:
+        return f"drop the old name {self.table}.{self.name}"
+
+
+class DropField(FieldStep):
+    """Drop a field and its values. A later field of this name does not get them.
+
+    The old release must be able to read the rows that the new one inserts. So from `apply` on, these get the value
+    `fill`, which a required field needs.
+    """
+
+    def __init__(self, table: str, name: str, *, fill: object = ...) -> None:
+        super().__init__(table, name)
+        self.fill = fill
+
+    def announce(self, schema: Schema) -> Schema:
+        if not self._exists(schema):
+            return schema
+        field = self.field_in(schema)
+        return self._with_field(schema, field, fill=definitions.checked_value(field, "fill", self.fill))
+
+    def apply(self, schema: Schema) -> Schema:
+        field = self.field_in(schema)
+        dropped = [Dropped(field.name, one, field.group) for one in (field.stored_name, *field.older_stored_names)]
+        return self._with_record(schema, self._records(schema)[-1].with_field(field.name, None).with_dropped(*dropped))
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        if not isinstance(earlier, AlterField) or earlier.table != self.table:
+            return False
+        return earlier.narrows and earlier.path[: len(self.path)] == self.path
+
+    def content(self) -> Any:
+        return [self.name, definitions.checked_value(Field(self.name, self.name, ANY), "fill", self.fill)]
+
+    def source(self) -> Source:
+        return self._call() if self.fill is ... else self._call(fill=literal(self.fill))
+
+    def __str__(self) -> str:
+        return f"drop the field {self.table}.{self.name}"

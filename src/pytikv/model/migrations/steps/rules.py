@@ -1,0 +1,274 @@
+"""The steps that add and drop indexes, checks and references. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations import definitions
+from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
+from pytikv.model.queries.language.rules import expression_of, index_as_data
+from pytikv.model.schemas import rules
+from pytikv.model.schemas.expression_json import to_json
+from pytikv.model.schemas.rule_text import expression_source, index_arguments, names_source, reference_arguments
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.source import Source, call, literal
+from pytikv.model.schemas.stored_form import reference_json
+from pytikv.model.storage.table_schema import NAME, Index, IndexSchema, Part, index_name
+from pytikv.model.storage.tuples import Desc
+
+T = TypeVar("T")
+
+
+def checked_parts(spec: Any) -> tuple[Part, ...]:
+    """Return the parts of a key or an index that is given as one field or as a tuple. Raises SchemaError."""
+    listed = spec if isinstance(spec, tuple) else (spec,)
+    parts = tuple(Part(one.value, True) if isinstance(one, Desc) else Part(one) for one in listed)
+    names: list[object] = [part.field for part in parts]
+    if not names or not all(isinstance(name, str) for name in names) or len(set(names)) < len(names):
+        raise SchemaError(f"a key or an index needs a field, or a tuple of different fields, not {spec!r}")
+    return parts
+
+
+def checked_index(spec: Any, *, is_unique: bool = False) -> IndexSchema:
+    """Return an index that is given as for `Table`. `make` passes the checked one. Raises SchemaError."""
+    if isinstance(spec, IndexSchema):
+        return spec
+    if not isinstance(spec, Index):
+        spec = Index(*spec) if isinstance(spec, tuple) else Index(spec)
+    plain: Any = index_as_data(spec)
+    parts = checked_parts(plain.parts)
+    name = plain.name or index_name([part.field for part in parts])
+    where = None if plain.where is None else expression_of(plain.where)
+    index = IndexSchema(name, parts, plain.unique or is_unique, plain.covering, where, plain.each)
+    if not NAME.fullmatch(name):
+        raise SchemaError(f"{name!r} is not a valid name for an index")
+    if index.each not in (None, *index.fields):
+        raise SchemaError(f"index {name!r}: each={index.each!r} must be one of its fields")
+    return index
+
+
+def _without(named: Mapping[str, T], name: str) -> dict[str, T]:
+    return {key: value for key, value in named.items() if key != name}
+
+
+class AddIndex(SchemaStep):
+    """Build an index. It takes the arguments of `Index`. A unique one binds all releases from the start."""
+
+    def __init__(self, table: str, *parts: Any, **options: Any) -> None:
+        super().__init__(table)
+        is_whole = len(parts) == 1 and not options
+        self.index = checked_index(parts[0] if is_whole else Index(*parts, **options))
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        fields = [path[0] for path in rules.index_paths(self.index)]
+        return self._subjects("index", self.index.name) | self._subjects("field", *fields)
+
+    def check(self, schema: Schema) -> None:
+        if self.index.name in schema.indexes:
+            raise schema.error(f"it has an index {self.index.name!r} already: give the new one another name")
+
+    def apply(self, schema: Schema) -> Schema:
+        return schema.replace(indexes={**schema.indexes, self.index.name: self.index})
+
+    def content(self) -> Any:
+        return [self.index.name, rules.index_json(self.index)]
+
+    def source(self) -> Source:
+        parts, options = index_arguments(self.index)
+        if self.index.is_unique:
+            options = {"unique": "True", **options}
+        return call("AddIndex", literal(self.table), *parts, **options)
+
+    def __str__(self) -> str:
+        return f"build the {'unique ' if self.index.is_unique else ''}index {self.index.name} of {self.table}"
+
+
+class DropIndex(SchemaStep):
+    """Drop an index and its entries."""
+
+    def __init__(self, table: str, name: str) -> None:
+        super().__init__(table)
+        self.name = name
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        return self._subjects("index", self.name)
+
+    def check(self, schema: Schema) -> None:
+        if self.name not in schema.indexes:
+            raise schema.error(f"it has no index {self.name!r}")
+
+    def apply(self, schema: Schema) -> Schema:
+        return schema.replace(indexes=_without(schema.indexes, self.name))
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        return isinstance(earlier, AddIndex) and (earlier.table, earlier.index.name) == (self.table, self.name)
+
+    def content(self) -> Any:
+        return self.name
+
+    def source(self) -> Source:
+        return call("DropIndex", literal(self.table), literal(self.name))
+
+    def __str__(self) -> str:
+        return f"drop the index {self.name} of {self.table}"
+
+
+class AddCheck(SchemaStep):
+    """Add a check, or replace the one of this name. All rows must pass it."""
+
+    scans = True
+
+    def __init__(self, table: str, name: str, condition: object) -> None:
+        super().__init__(table)
+        if not isinstance(name, str) or not name:
+            raise SchemaError(f"{name!r} is not a valid name for a check")
+        self.name = name
+        self.condition = expression_of(condition)
+        self._replaced = f"{name} (until finish)"
+        """The name of the check that it replaces, which stays in force until the rows are known to pass the new one."""
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        return self._subjects("check", self.name) | self._subjects("field", *self.condition.fields)
+
+    def announce(self, schema: Schema) -> Schema:
+        return schema.with_announced("checks", self.condition)
+
+    def enforce(self, schema: Schema) -> Schema:
+        checks = {**schema.checks, self.name: self.condition}
+        if schema.checks.get(self.name, self.condition) != self.condition:
+            checks.setdefault(self._replaced, schema.checks[self.name])
+        return schema.replace(checks=checks)
+
+    def revert(self, schema: Schema) -> Schema:
+        checks = dict(schema.checks)
+        if self._replaced in checks:
+            checks[self.name] = checks.pop(self._replaced)
+        elif checks.get(self.name) == self.condition:
+            del checks[self.name]
+        return schema.replace(checks=checks)
+
+    def apply(self, schema: Schema) -> Schema:
+        schema = _with_check_dropped(self.enforce(schema), self._replaced)
+        return schema.without_announced("checks", self.condition)
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        return isinstance(earlier, AddCheck) and (earlier.table, earlier.name) == (self.table, self.name)
+
+    def content(self) -> Any:
+        return [self.name, to_json(self.condition)]
+
+    def source(self) -> Source:
+        return call("AddCheck", literal(self.table), literal(self.name), expression_source(self.condition))
+
+    def __str__(self) -> str:
+        return f"add the check {self.name} of {self.table}"
+
+
+def _with_check_dropped(schema: Schema, name: str) -> Schema:
+    if name not in schema.checks:
+        return schema
+    dropped = tuple(sorted({*schema.dropped_checks, schema.checks[name]}, key=repr))
+    return schema.replace(checks=_without(schema.checks, name), dropped_checks=dropped)
+
+
+class DropCheck(SchemaStep):
+    """Drop a check."""
+
+    def __init__(self, table: str, name: str) -> None:
+        super().__init__(table)
+        self.name = name
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        return self._subjects("check", self.name)
+
+    def check(self, schema: Schema) -> None:
+        if self.name not in schema.checks:
+            raise schema.error(f"it has no check {self.name!r}")
+
+    def apply(self, schema: Schema) -> Schema:
+        return _with_check_dropped(schema, self.name)
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        return isinstance(earlier, AddCheck) and (earlier.table, earlier.name) == (self.table, self.name)
+
+    def content(self) -> Any:
+        return self.name
+
+    def source(self) -> Source:
+        return call("DropCheck", literal(self.table), literal(self.name))
+
+    def __str__(self) -> str:
+        return f"drop the check {self.name} of {self.table}"
+
+
+class AddReference(SchemaStep):
+    """Add a reference, or replace the one of these fields. It takes the arguments of `Reference`.
+
+    All rows must have their parents.
+    """
+
+    def __init__(self, table: str, fields: str | tuple[str, ...], parent: str, **options: Any) -> None:
+        super().__init__(table)
+        self.reference = definitions.Reference(fields, parent, **options)
+        self.fields = self.reference.fields
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        return self._subjects("field", *self.fields)
+
+    def announce(self, schema: Schema) -> Schema:
+        return schema.with_announced("refs", self.reference)
+
+    def apply(self, schema: Schema) -> Schema:
+        others = [ref for ref in schema.refs if ref.fields != self.fields]
+        return schema.replace(refs=tuple(sorted([*others, self.reference]))).without_announced("refs", self.reference)
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        return isinstance(earlier, AddReference) and (earlier.table, earlier.fields) == (self.table, self.fields)
+
+    def content(self) -> Any:
+        return reference_json(self.reference)
+
+    def source(self) -> Source:
+        arguments, options = reference_arguments(self.reference)
+        return call("AddReference", literal(self.table), *arguments, **options)
+
+    def __str__(self) -> str:
+        return f"add the reference of {self.table}.{', '.join(self.fields)} to {self.reference.parent}"
+
+
+class DropReference(SchemaStep):
+    """Drop the reference of a field, or of a tuple of fields."""
+
+    def __init__(self, table: str, fields: str | tuple[str, ...]) -> None:
+        super().__init__(table)
+        self.fields = definitions.field_names(fields)
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        return self._subjects("field", *self.fields)
+
+    def check(self, schema: Schema) -> None:
+        if self.apply(schema) == schema:
+            raise schema.error(f"it has no reference of {', '.join(self.fields)}")
+
+    def apply(self, schema: Schema) -> Schema:
+        return schema.replace(refs=tuple(ref for ref in schema.refs if ref.fields != self.fields))
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        return isinstance(earlier, AddReference) and (earlier.table, earlier.fields) == (self.table, self.fields)
+
+    def content(self) -> Any:
+        return self.fields
+
+    def source(self) -> Source:
+        return call("DropReference", literal(self.table), names_source(self.fields))
+
+    def __str__(self) -> str:
+        return f"drop the reference of {self.table}.{', '.join(self.fields)}"

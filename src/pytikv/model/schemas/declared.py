@@ -1,0 +1,87 @@
+"""The schema that a table's declaration amounts to. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from pytikv.model.description.field_types import NULL
+from pytikv.model.errors import SchemaError
+from pytikv.model.records.classes import Records
+from pytikv.model.schemas import rules
+from pytikv.model.schemas.fields import Field, by_name
+from pytikv.model.schemas.hints import fields_of, tag_of, with_implied_missing
+from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.types import arms_of, union
+from pytikv.model.storage.table_schema import TableSchema
+
+
+def schema_of(table: Any) -> Schema:
+    """Return the schema of a `Table`; see `declared_schema`."""
+    options = {**table._options, "version": table.version}  # noqa: SLF001 (they are no part of a table's public names)
+    return declared_schema(table.schema, table.rows.records, options)
+
+
+def declared_schema(table: TableSchema, records: Records[Any], options: Mapping[str, Any]) -> Schema:
+    """Return the schema of a declaration, from its checked parts and the arguments of its `Table`.
+
+    The missing value of a field is its constant default. Raises SchemaError for what a managed table cannot have.
+    """
+    for reason in _refusals(table, records, options):
+        raise SchemaError(f"table {table.name!r} cannot have migrations, because {reason}")
+    return Schema(
+        name=table.name,
+        prefix=table.prefix,
+        keys=table.place.keys,
+        key=table.key,
+        shards=table.shards,
+        codec=options["codec"] or records.default_codec,
+        compress=bool(options["compress"]),
+        version=options.get("version", 0),
+        tag=tag_of(records.cls),
+        has_extras=records.has_extras,
+        fields=by_name(_field(field, table, options) for field in fields_of(records.view).values()),
+        indexes=dict(table.indexes),
+        checks=dict(table.checks),
+        refs=tuple(sorted(_reference(fields, ref, table) for fields, ref in options["refs"].items())),
+        revision=options["revision"],
+        updated=options["updated"],
+        expires=table.expires,
+        ids=options["ids"] and options["ids"].blocks.name,
+    )
+
+
+def _refusals(table: TableSchema, records: Records[Any], options: Mapping[str, Any]) -> Iterator[str]:
+    if records.kind == "protobuf":
+        yield "its rows are protobuf messages: use a dataclass, struct or pydantic model, or change it by table apply"
+    if options["upgrade"]:
+        yield "it has upgrade functions: run its migrate, then remove upgrade=. Later conversions are Backfill steps"
+    for name, index in table.indexes.items():
+        if index.where is not None and index.condition is None:
+            yield f"its index {name!r} has a function as its condition: write one such as where=c.deleted == None"
+        for field, *_ in rules.index_paths(index):
+            if field not in records.fields:
+                yield (
+                    f"its index {name!r} needs the property {field!r}: index an expression such as c.email.lower(), "
+                    "or store the value in a field"
+                )
+
+
+def _field(field: Field, table: TableSchema, options: Mapping[str, Any]) -> Field:
+    group = next((group for group, names in table.groups.items() if field.name in names), None)
+    older = tuple(old for old, new in options["renamed"].items() if new == field.name)
+    field = dataclasses.replace(field, group=group, older_stored_names=older)
+    if field.name not in table.key_fields:
+        return field
+    if options["ids"] and field.name == table.key_fields[-1]:
+        # None only asks for an id, and is never stored.
+        field = dataclasses.replace(field, type=union(arm for arm in arms_of(field.type) if arm != NULL))
+    return with_implied_missing(dataclasses.replace(field, missing=()))
+
+
+def _reference(fields: tuple[str, ...], ref: Any, table: TableSchema) -> Reference:
+    if isinstance(ref.parent, str):
+        return Reference(fields, ref.parent, ref.on_delete)
+    parent = ref.parent.schema
+    return Reference(fields, parent.name, ref.on_delete, None if parent.prefix == table.prefix else parent.prefix)

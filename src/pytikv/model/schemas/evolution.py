@@ -1,0 +1,118 @@
+"""What must hold for a schema after each step, and the changes that no step can make. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from pytikv.model.schemas import rules
+from pytikv.model.schemas.fields import Field
+from pytikv.model.schemas.paths import resolved
+from pytikv.model.schemas.rules import Path
+from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.subtypes import conflict
+from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.types import Type, arms_of, inner_types, is_nullable, kind_of
+
+NEW_FIELD: Final = """Convert it in three releases:
+  1. Add a new field, write both, and add a Backfill of the new one to `after`.
+  2. Read the new field, and still write both.
+  3. Drop the old field.
+If all programs can stop meanwhile, one file can do it all, with pytikv schema apply --stopped."""
+
+NEW_TABLE: Final = """Move the rows to a new table in three releases:
+  1. Declare the new table, write both, and add a Run step that copies the rows to `after`.
+  2. Read the new table, and still write both.
+  3. Drop the old table.
+If all programs can stop meanwhile, one file can do it all, with pytikv schema apply --stopped."""
+
+_OPTION_KINDS: Final = {"revision": "int", "updated": "datetime", "expires": "datetime"}
+
+
+def conversion_reason(schema: Schema, path: Path, old: Type, new: Type) -> str:
+    """Tell why the stored values of a field cannot simply get another type, and what to do. Empty: they can."""
+    reason = conflict(old, new)
+    if not reason and _kinds_within(old) != _kinds_within(new):
+        # The entry of a stored value depends on its type: 1 has another key than 1.0, and a date than its text.
+        in_keys = [(name,) for name in schema.key_fields]
+        in_keys += [one for index in schema.indexes.values() for one in rules.index_paths(index)]
+        if any(one[0] == path[0] and path[-1] in one for one in in_keys):
+            reason = "the key or an index has the values in the form of the old type"
+    if not reason:
+        return ""
+    recipe = NEW_TABLE if path[0] in schema.key_fields else NEW_FIELD
+    return f"the field {'.'.join(path)!r} cannot change from {type_text(old)} to {type_text(new)}: {reason}. {recipe}"
+
+
+def _kinds(type_: Type) -> set[str]:
+    return set(map(kind_of, arms_of(type_))) - {"None"}
+
+
+def _kinds_within(type_: Type) -> set[str]:
+    return _kinds(type_).union(*(_kinds_within(inner) for arm in arms_of(type_) for inner in inner_types(arm)))
+
+
+def check_schema(schema: Schema) -> None:
+    """Raise SchemaError if the rules of a table do not fit its fields."""
+    for faults in (_faults_of_names, _faults_of_keys, _faults_of_options):
+        for fault in faults(schema):
+            raise schema.error(fault)
+    for ref in schema.refs:
+        for fault in _faults_of_reference(schema, ref):
+            raise schema.error(f"the reference to {ref.parent!r} {fault}")
+
+
+def _faults_of_names(schema: Schema) -> Iterator[str]:
+    for rule, path in schema.uses():
+        if (path[0] not in schema.fields) or (len(path) > 1 and resolved(schema.record, path) != path):
+            yield f"{rule} needs the field {'.'.join(path)!r}"
+
+
+def _faults_of_keys(schema: Schema) -> Iterator[str]:
+    uses = [("the key", name) for name in schema.key_fields]
+    for index in schema.indexes.values():
+        uses += [(f"the index {index.name!r}", name) for name in index.fields if name != index.each]
+    for rule, name in uses:
+        if name in schema.fields and (fault := _fault_in_key(schema.fields[name])):
+            yield f"{rule} cannot contain {name!r}, which {fault}"
+
+
+def _fault_in_key(field: Field) -> str:
+    if field.group:
+        return "is in a group"
+    if any(kind_of(arm) in ("record", "dict", "list") and "x-tuple" not in arm for arm in arms_of(field.type)):
+        return f"has the type {type_text(field.type)}"
+    return ""
+
+
+def _faults_of_options(schema: Schema) -> Iterator[str]:
+    for option, kind in _OPTION_KINDS.items():
+        if (name := getattr(schema, option)) and _kinds(schema.fields[name].type) != {kind}:
+            yield f"{option}={name!r} needs a field of the type {kind}, without a serializer"
+    if schema.expires and not schema.expiry_index:
+        yield f"expires={schema.expires!r} needs a plain index over this field"
+    if schema.keys == "text" and (schema.groups or schema.refs or schema.shards):
+        yield "text keys do not support groups, references or shards"
+
+
+def _faults_of_reference(schema: Schema, ref: Reference) -> Iterator[str]:
+    whole = [index.fields for index in schema.indexes.values() if rules.is_plain(index)]
+    if not any(fields[: len(ref.fields)] == ref.fields for fields in (schema.key_fields, *whole)):
+        yield f"needs a key or an index of all rows that begins with {', '.join(ref.fields)}"
+    free = [schema.fields[name] for name in ref.fields if name not in schema.key_fields]
+    if ref.on_delete == "set_null" and not any(is_nullable(field.type) for field in free):
+        yield "has on_delete='set_null', so it needs a field that may be None and is not part of the key"
+
+
+def check_parents(schemas: Mapping[str, Schema]) -> None:
+    """Raise SchemaError if a reference between two of these tables does not fit its parent."""
+    for child in schemas.values():
+        for ref in child.refs:
+            parent = schemas.get(ref.parent)
+            if parent is None or parent.prefix != (child.prefix if ref.parent_prefix is None else ref.parent_prefix):
+                continue
+            wanted = [_kinds(parent.fields[name].type) for name in parent.key_fields]
+            if wanted != [_kinds(child.fields[name].type) for name in ref.fields]:
+                raise child.error(f"the reference to {ref.parent!r} needs fields with the types of that table's key")
+            if parent.expires or parent.keys == "text":
+                raise child.error(f"it cannot refer to {ref.parent!r}, which has text keys or rows that expire")

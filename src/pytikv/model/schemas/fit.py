@@ -1,0 +1,162 @@
+"""Compare a class with a stored schema. No I/O.
+
+A class is a view. It may leave out fields and rules, and it may have narrower or wider types: then it is a single row
+that cannot be read or written. It must not declare what the schema lacks, or read stored values as something else.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Final, NamedTuple
+
+from pytikv.model.schemas import rules
+from pytikv.model.schemas.fields import Field, Record
+from pytikv.model.schemas.pairing import field_for, paired_records
+from pytikv.model.schemas.paths import resolved
+from pytikv.model.schemas.rule_text import key_source
+from pytikv.model.schemas.schema import FIELD_OPTIONS, Schema
+from pytikv.model.schemas.source import one_line
+from pytikv.model.schemas.subtypes import conflict
+from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.types import Type, record_name
+from pytikv.model.schemas.values import Scope
+
+_MIGRATE: Final = "run pytikv schema make and pytikv schema apply"
+
+
+class FieldFit(NamedTuple):
+    """A field of a class, and the field of the schema that it shows."""
+
+    declared: Field
+    """Its `stored_name` is the one with which the class itself encodes and decodes it."""
+    stored: Field
+    records: tuple[RecordFit, ...]
+    """The records that both types have, also within containers."""
+
+
+@dataclasses.dataclass(eq=False)
+class RecordFit:
+    """A class or a nested class, and its record in the schema. That of a recursive class contains itself."""
+
+    declared: Record
+    stored: Record
+    fields: list[FieldFit] = dataclasses.field(default_factory=list)
+
+    @property
+    def omitted(self) -> list[Field]:
+        """The fields of the schema that the class does not have."""
+        shown = {one.stored.name for one in self.fields}
+        return [field for field in self.stored.fields.values() if field.name not in shown]
+
+
+class Fit(NamedTuple):
+    """How a class shows a schema."""
+
+    record: RecordFit
+    names: Mapping[str, str]
+    """The schema's name for each field of the class."""
+    indexes: Mapping[str, str]
+    """The schema's name for each declared index. Indexes are matched by what they contain."""
+
+
+def fit(declared: Schema, stored: Schema) -> Fit:
+    """Compare the `schema_of` a declared table with the stored schema. Raises SchemaError."""
+    record = _Matcher(stored).record(declared.record.type, stored.record.type, "", ({}, {}))
+    names = {one.declared.name: one.stored.name for one in record.fields}
+    own = in_names_of(declared, stored)
+    if difference := layout_difference(own, stored):
+        raise stored.error(f"{difference}. Declare the table as it is stored")
+    for rule in _unknown_rules(own, stored):
+        raise stored.error(f"its schema does not have {rule}. If it is new, {_MIGRATE}. If it was dropped, remove it")
+    indexes = {name: rules.same_index(index, stored.indexes) for name, index in own.indexes.items()}
+    return Fit(record, names, indexes)
+
+
+def in_names_of(declared: Schema, stored: Schema) -> Schema:
+    """Return a declaration whose key and rules name the fields as the stored schema does."""
+
+    def rename(path: rules.Path) -> rules.Path:
+        if path[0] in declared.fields and (field := field_for(declared.fields[path[0]], stored.record)):
+            path = (field.name, *path[1:])
+        return resolved(stored.record, path) or path
+
+    return declared.with_rules_renamed(rename)
+
+
+def layout_difference(declared: Schema, stored: Schema) -> str:
+    """Describe a difference that no migration can bridge, or return an empty text."""
+    if declared.key != stored.key:
+        old, new = (one_line(key_source(one.key)) for one in (stored, declared))
+        return f"it has key={old}, but is declared with key={new}"
+    for option in ("prefix", "keys", "shards", "codec"):
+        old, new = getattr(stored, option), getattr(declared, option)
+        if old != new:
+            return f"it has {option}={old!r}, but is declared with {option}={new!r}"
+    if declared.tag and declared.tag != stored.tag:
+        return f"the tag of its rows is {stored.tag or None}, but that of the struct is {declared.tag}"
+    return ""
+
+
+def _unknown_rules(declared: Schema, stored: Schema) -> Iterator[str]:
+    announced = stored.announced
+    for option in (*FIELD_OPTIONS, "ids"):
+        value = getattr(declared, option)
+        if value not in (None, getattr(stored, option)) and (option, value) not in announced.options:
+            yield f"{option}={value!r}"
+    for name, index in declared.indexes.items():
+        if not rules.same_index(index, stored.indexes):
+            yield f"the index {name!r} as it is declared"
+    for name, check in declared.checks.items():
+        if check not in (*stored.checks.values(), *announced.checks, *stored.dropped_checks):
+            yield f"the check {name!r} as it is declared"
+    for ref in declared.refs:
+        if ref not in (*stored.refs, *announced.refs):
+            yield f"the reference of {', '.join(ref.fields)} to {ref.parent!r} with on_delete={ref.on_delete!r}"
+
+
+class _Matcher:
+    """Matches the fields of one class, at any depth. `scopes` has the enclosing records of the class and the schema."""
+
+    def __init__(self, schema: Schema) -> None:
+        self._schema = schema
+        self._open: dict[tuple[str, str], RecordFit] = {}
+
+    def record(self, declared: Type, stored: Type, prefix: str, scopes: tuple[Scope, Scope]) -> RecordFit:
+        names = record_name(declared), record_name(stored)
+        if names in self._open:
+            return self._open[names]
+        found = self._open[names] = RecordFit(Record.of(declared), Record.of(stored))
+        scopes = {**scopes[0], names[0]: declared}, {**scopes[1], names[1]: stored}
+        for own in found.declared.fields.values():
+            path = prefix + own.name
+            field = self._field(found, own, path)
+            pairs = paired_records(own.type, field.type, scopes)
+            records = tuple(self.record(mine, theirs, f"{path}.", scopes) for mine, theirs in pairs)
+            found.fields.append(FieldFit(own, field, records))
+        del self._open[names]
+        return found
+
+    def _field(self, record: RecordFit, own: Field, path: str) -> Field:
+        field = field_for(own, record.stored)
+        if field is None:
+            raise self._schema.error(f"the field {path!r} {_why_unknown(own.name, record.stored)}")
+        for other in record.fields:
+            if other.stored.name == field.name:
+                raise self._schema.error(f"{other.declared.name!r} and {own.name!r} are one field: declare only one")
+        reason = conflict(field.type, own.type)
+        if reason and (field.announced is None or conflict(field.announced, own.type)):
+            types = f"has the type {type_text(field.type)}, but is declared as {type_text(own.type)}"
+            raise self._schema.error(f"the field {path!r} {types}: {reason}")
+        if own.group not in (None, field.group):
+            raise self._schema.error(f"the field {path!r} is not stored in the group {own.group!r}")
+        return field
+
+
+def _why_unknown(name: str, record: Record) -> str:
+    for field in record.fields.values():
+        if name in field.retired_names:
+            return f"was renamed to {field.name!r}: use that name in the class"
+    if any(one.name == name for one in record.dropped):
+        return "was dropped: remove it from the class"
+    return f"is not in its schema: {_MIGRATE}"

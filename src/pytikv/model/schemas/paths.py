@@ -1,0 +1,99 @@
+"""Find and change the fields of nested records. No I/O.
+
+A step names a field as in `address.zip`. Lists and dicts do not show, so `items.price` is the price of each item. Where
+a field may hold several kinds of record, the name of one comes next, as in `pet.Cat.lives`.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable
+
+from pytikv.model.schemas.fields import Field, Record, records_in
+from pytikv.model.schemas.rules import Path
+from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, kind_of, map_records, record_name
+from pytikv.model.schemas.values import Scope, fault_of
+
+
+class NoSuchFieldError(LookupError):
+    """A path leads nowhere. The message says where it ends."""
+
+
+def field_in(record: Record, name: str) -> Field:
+    """Return a field by its present name. Raises NoSuchFieldError."""
+    if name not in record.fields:
+        raise NoSuchFieldError(f"{record.name or 'it'} has no field {name!r}, only {', '.join(record.fields)}")
+    return record.fields[name]
+
+
+def records_along(record: Record, path: Path) -> list[Record]:
+    """Return a record and those nested in it, down to the one that the path leads to. Raises NoSuchFieldError."""
+    found = [record]
+    while path:
+        record, path = _descend(field_in(record, path[0]), path[1:])
+        found.append(record)
+    return found
+
+
+def _descend(field: Field, rest: Path) -> tuple[Record, Path]:
+    records = {record.name: record for record in records_in(field.type)}
+    if len(records) == 1:
+        return records.popitem()[1], rest
+    if rest and rest[0] in records:
+        return records[rest[0]], rest[1:]
+    if not records:
+        raise NoSuchFieldError(f"the field {field.name!r} defines no record")
+    choices = " or ".join(f"{field.name}.{name}" for name in records)
+    raise NoSuchFieldError(f"the field {field.name!r} has several records: write {choices}")
+
+
+def path_into(field: Field, record: str) -> Path:
+    """Return the part of a path that leads into one record of a field."""
+    if len({one.name for one in records_in(field.type)}) > 1:
+        return field.name, record
+    return (field.name,)
+
+
+def with_record_at(record: Record, path: Path, changed: Record) -> Record:
+    """Replace the nested record that a path leads to."""
+    if not path:
+        return changed
+    field = field_in(record, path[0])
+    inner, rest = _descend(field, path[1:])
+    new = with_record_at(inner, rest, changed).type
+    type_ = map_records(field.type, lambda arm: new if arm.get("$id") == inner.name else arm)
+    return record.with_field(field.name, retyped(field, type_))
+
+
+def retyped(field: Field, type_: Type) -> Field:
+    """Return a field with another type. If that excludes its missing value, the field becomes required."""
+    missing = tuple(value for value in field.missing if fault_of(type_, value) is None)
+    return dataclasses.replace(field, type=type_, missing=missing)
+
+
+def resolved(record: Record, path: Path, find: Callable[[Record, str], Field | None] = Record.find) -> Path | None:
+    """Return the path of a column with the present names of its fields, or None if there is no such field.
+
+    Unlike that of a step, the path of a column has the keys of dicts, and no names of records.
+    """
+    return _resolved(record.type, path, {}, find)
+
+
+def _resolved(type_: Type, path: Path, scope: Scope, find: Callable[[Record, str], Field | None]) -> Path | None:
+    if not path or type_ == ANY:
+        return path
+    for arm in arms_of(type_):
+        name = path[0]
+        if kind_of(arm) == "record":
+            if "$ref" not in arm:
+                scope = {**scope, record_name(arm): arm}
+            if (field := find(Record.of(scope[record_name(arm)]), name)) is None:
+                continue
+            name, inner = field.name, [field.type]
+        else:
+            # The name is a key of a dict, or a member of a named tuple.
+            inner = inner_types(arm)
+        for one in reversed(inner):
+            if (rest := _resolved(one, path[1:], scope, find)) is not None:
+                return name, *rest
+    return None
