@@ -72,6 +72,8 @@ def test_reads_and_writes_import_nothing_once_the_client_is_connected(is_remote,
     program = f"""
 import sys, pytikv
 {DECLARE}
+# Only the store knows that a table has no migrations, so its first use would import the inferred rules.
+users.description
 with pytikv.TransactionClient.connect({url!r}) as db:
     before = set(sys.modules)
     for options in ({{}}, {{"pessimistic": True}}, {{"pipelined": True}}):

@@ -204,18 +204,21 @@ class Reader:
 
     def _of_function(self, function: types.FunctionType) -> str:
         self._first_module = self._first_module or function.__globals__
-        source = source_text(function)
+        source, used = self._contents(function)
         if source is None:
             self.has_bytecode = True
             codes = codes_of(function.__code__)
             source = self.text([_bytecode(code, function.__doc__, self._known) for code in codes])
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
-        used = sorted(dict(references(function)).items())
         texts = [self._of_reference(function, name, value) for name, value in used]
         if self._rules is Rules.PRESENT:
             texts += inner_imports(function)
         fixed = [one for one in defaults if self._known.is_data(one)]
         return self.text([source, fixed, [text for text in texts if text]])
+
+    def _contents(self, function: types.FunctionType) -> tuple[str | None, list[tuple[str, Any]]]:
+        """Return the source text of a function, and the outer names that it reads with their values."""
+        return source_text(function), sorted(dict(references(function)).items())
 
     def _of_reference(self, function: types.FunctionType, name: str, value: Any) -> str:
         """Return the text of something that a function uses. It is empty for state, which may differ in each run."""

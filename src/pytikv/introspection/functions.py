@@ -121,7 +121,12 @@ def syntax_of(function: types.FunctionType) -> _Function | None:
 def source_text(function: types.FunctionType) -> str | None:
     """Return the syntax tree of a function as a text that is the same in each Python. None: it has no source."""
     node = syntax_of(function)
-    return None if node is None else _tree_text([node.args, node.body], _variables(node))
+    return None if node is None else function_text(node)
+
+
+def function_text(node: _Function) -> str:
+    """Like `source_text`, for the syntax tree of a function."""
+    return _tree_text([node.args, node.body], _variables(node))
 
 
 def definition_text(statement: ast.stmt) -> tuple[str, set[str]]:

@@ -28,6 +28,7 @@ import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
 
+from pytikv.calls.iterators import take_all
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import TakesFields, is_strict
@@ -35,10 +36,11 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.description.digests import fields_digest
 from pytikv.model.description.sources import keep_code
 from pytikv.model.description.value import Description
 from pytikv.model.earlier_queries.methods import EarlierQueries
-from pytikv.model.errors import read_only
+from pytikv.model.errors import read_only, shown
 from pytikv.model.queries.language.columns import Column, Columns
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Assignments
@@ -209,9 +211,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         return state
 
     def _declaration_for_workers(self) -> tuple[str, str]:
-        from pytikv.model.inferred.description.facts import fields_digest
-
-        return f"table {self.name!r}", fields_digest(self.description)
+        return f"table {self.name!r}", fields_digest(self.cls)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
@@ -559,3 +559,14 @@ async def _reflected(db: AsyncTransactionClient, name: str, prefix: bytes) -> Re
     from pytikv.model.reflection.finding import find
 
     return ReflectedTable(await find(db, name, prefix))
+
+
+def checked_tables(tables: Any) -> list[Table[Any]]:
+    """Return the argument `tables` as a list without repetitions. Raises WrongType."""
+    listed: list[Any] = take_all(tables) if isinstance(tables, Iterable) else [None]
+    if not all(isinstance(table, Table) for table in listed):
+        raise WrongType(f"tables must be a list of tables, such as [users, orders], not {shown(tables)}")
+    for table in listed:
+        if isinstance(table, ReflectedTable):
+            raise read_only(table.name)
+    return list(dict.fromkeys(listed))

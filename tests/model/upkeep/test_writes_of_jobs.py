@@ -7,9 +7,9 @@ import pytest
 from pytikv.errors import InvalidArgument
 from pytikv.model import Index, RowError, plan
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.inferred.changes.migrating import RowMigration
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
-from pytikv.model.upkeep.maintenance import Maintenance
 from tests.jobs.counting import stored_jobs
 from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release
 from tests.support.cases import each_value
@@ -29,7 +29,7 @@ def interrupt(progress):
 
 
 def needs_migration(db, table):
-    return in_client(db, lambda core: Maintenance(core, table.rows, Pace(), None).needs_migration())
+    return in_client(db, lambda core: RowMigration(core, table.rows, Pace(), None).needs_migration())
 
 
 @each_value(

@@ -23,10 +23,9 @@ from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, for_deleting, runtime_of
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError, WrongType
-from pytikv.model.inferred.changes.deployment import checked_tables
 from pytikv.model.patterns.lease import Lease, LeaseLost
 from pytikv.model.storage.walk import BATCH, Pace, Progress
-from pytikv.model.table import Table
+from pytikv.model.table import Table, checked_tables
 from pytikv.model.upkeep.sweep import Sweep, expiry_index
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Task

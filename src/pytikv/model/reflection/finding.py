@@ -13,12 +13,12 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
 from pytikv.model.catalog.row import CatalogRow, is_catalog
+from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.description.field_types import NULL, Schema, union
 from pytikv.model.description.matching import TOP
 from pytikv.model.description.stored_form import parts_of
 from pytikv.model.description.value import Description, FieldDescription, RefDescription
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.inferred.catalog.descriptions import read_stored
 from pytikv.model.records.framing import BODY, codec_of
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row

@@ -8,7 +8,6 @@ from typing import Final
 
 from pytikv.model.records.terms import Term
 from pytikv.model.schemas.expressions import Expression
-
 from pytikv.model.schemas.schema import Reference
 from pytikv.model.schemas.source import QUOTED, Source, call, literal, with_double_quotes
 from pytikv.model.storage.table_schema import IndexSchema, Part, index_name

@@ -7,7 +7,7 @@ shows that its work is still wanted.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, ClassVar, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -23,7 +23,7 @@ from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.walk import OnProgress, Pace
+from pytikv.model.storage.walk import Found, OnProgress, Pace
 
 _OF_CLIENT: Final = ("_db", "_backend", "_transitions", "_pace", "_on_progress")
 _DERIVED: Final = ("_schema", "_layout", "_stored", "_catalog", "_declaration")
@@ -92,6 +92,14 @@ async def revise(catalog: Catalog, txn: AsyncTransaction, edit: Callable[[Catalo
         return False
     await catalog.write(txn, row)
     return True
+
+
+async def delete_pairs(catalog: Catalog, txn: AsyncTransaction, found: Sequence[Found]) -> int:
+    """Delete some pairs in a step that conflicts with any change of the catalog row. Return their number."""
+    if found:
+        await txn.batch_delete([key for key, _ in found])
+        await txn.lock_keys([catalog.key])
+    return len(found)
 
 
 async def require(catalog: Catalog, txn: AsyncTransaction, test: Callable[[CatalogRow], bool]) -> None:

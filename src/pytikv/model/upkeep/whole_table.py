@@ -7,7 +7,7 @@ imported by the first call, because most programs make none.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Executor
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
@@ -18,18 +18,16 @@ from pytikv.errors import InvalidArgument
 from pytikv.jobs.arguments import check_name
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.dispatch import Work, on_whole_table
+from pytikv.model.storage.dispatch import Work, listed, on_whole_table
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
 if TYPE_CHECKING:
     from pytikv.client.watch.blocking import Watch
     from pytikv.client.watch.watch import AsyncWatch
     from pytikv.model.upkeep.checks import CheckReport
-    from pytikv.model.upkeep.maintenance import Maintenance
     from pytikv.model.watch.changes import RecordChange, WatchOptions
 
 R = TypeVar("R")
-_Task = Callable[["Maintenance"], Coroutine[Any, Any, object]]
 
 
 class TableUpkeep(Generic[R]):
@@ -39,22 +37,6 @@ class TableUpkeep(Generic[R]):
 
     def _run_job(self, operation: str, db: object, work: Work[Any], *, writes: bool = True) -> Any:
         return on_whole_table(self.rows.schema, operation, db, work, writes=writes)
-
-    def _maintain(
-        self,
-        operation: str,
-        db: object,
-        pace: Pace,
-        on_progress: OnProgress | None,
-        work: _Task,
-        *,
-        writes: bool = True,
-    ) -> Any:
-        from pytikv.model.upkeep.maintenance import Maintenance
-
-        return self._run_job(
-            operation, db, lambda core: work(Maintenance(core, self.rows, pace, on_progress)), writes=writes
-        )
 
     @overload  # generated
     def build_index(
@@ -104,8 +86,11 @@ class TableUpkeep(Generic[R]):
         is then missing again, and the next build starts over. Raises SchemaError if a program that cannot maintain the
         index writes meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
         """
-        return self._maintain(
-            "build_index", db, Pace(batch, jobs, rate, executor), on_progress, lambda job: job.build_index(name)
+        from pytikv.model.upkeep.maintenance import Maintenance
+
+        pace = Pace(batch, jobs, rate, executor)
+        return self._run_job(
+            "build_index", db, lambda core: Maintenance(core, self.rows, pace, on_progress).build_index(name)
         )
 
     @overload  # generated
@@ -183,6 +168,7 @@ class TableUpkeep(Generic[R]):
         db: TransactionClient,
         *,
         convert: Callable[[R], R] | None = None,
+        drop: Iterable[str] = (),
         batch: int = BATCH,
         on_progress: OnProgress | None = None,
         jobs: int = 1,
@@ -195,6 +181,7 @@ class TableUpkeep(Generic[R]):
         db: AsyncTransactionClient,
         *,
         convert: Callable[[R], R] | None = None,
+        drop: Iterable[str] = (),
         batch: int = BATCH,
         on_progress: OnProgress | None = None,
         jobs: int = 1,
@@ -206,6 +193,7 @@ class TableUpkeep(Generic[R]):
         db: Any,
         *,
         convert: Callable[[R], R] | None = None,
+        drop: Iterable[str] = (),
         batch: int = BATCH,
         on_progress: OnProgress | None = None,
         jobs: int = 1,
@@ -222,10 +210,17 @@ class TableUpkeep(Generic[R]):
         A strict client deletes only the fields that `apply` has retired, and that no program has written since. It also
         stores the defaults that rows lack, after which these defaults may change.
 
+        If rows keep a removed field, a warning in the log names it. `drop` deletes such fields from all rows, whichever
+        program they belong to. Name a nested field by its class, as in "Address.zip". Raises SchemaError if the
+        applied class or an index still has the field.
+
         `jobs`, `rate` and `executor` are those of `build_index`. With text keys, `convert` needs one job.
         """
-        return self._maintain(
-            "migrate", db, Pace(batch, jobs, rate, executor), on_progress, lambda job: job.migrate(convert)
+        from pytikv.model.inferred.changes.migrating import RowMigration
+
+        pace, names = Pace(batch, jobs, rate, executor), listed("drop", drop)
+        return self._run_job(
+            "migrate", db, lambda core: RowMigration(core, self.rows, pace, on_progress).migrate(convert, drop=names)
         )
 
     @overload  # generated
@@ -325,7 +320,14 @@ class TableUpkeep(Generic[R]):
     def needs_migration(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, bool]: ...
     def needs_migration(self, db: Any) -> Any:
         """Return whether a row has an older version than the table. Reads until it finds one, and writes nothing."""
-        return self._maintain("needs_migration", db, Pace(), None, lambda job: job.needs_migration(), writes=False)
+        return self._run_job("needs_migration", db, self._needs_migration, writes=False)
+
+    async def _needs_migration(self, db: AsyncTransactionClient) -> bool:
+        if not self.rows.codec.version:
+            return False
+        from pytikv.model.inferred.changes.migrating import RowMigration
+
+        return await RowMigration(db, self.rows, Pace(), None).needs_migration()
 
     @overload  # generated
     def watch(self, db: TransactionClient, **options: Unpack[WatchOptions]) -> Watch[RecordChange[R]]: ...

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -23,12 +23,13 @@ from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
 from pytikv.model.catalog.leases import Leases, View, share
 from pytikv.model.catalog.row import READY, CatalogRow
+from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.description.stored_form import Stored, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.borrowed import lost_indexes
 from pytikv.model.inferred.catalog.comparisons import Comparisons
-from pytikv.model.inferred.catalog.descriptions import read_stored, run_repeatable
+from pytikv.model.inferred.catalog.descriptions import run_repeatable
 from pytikv.model.inferred.catalog.doubts import (
     Code,
     Doubt,
@@ -42,8 +43,9 @@ from pytikv.model.inferred.catalog.doubts import (
 from pytikv.model.inferred.description.changes import Change, Difference
 from pytikv.model.inferred.description.differences import abandoned_index
 from pytikv.model.inferred.description.evidence import Evidence
-from pytikv.model.inferred.description.releases import READS, WRITES, Release, Releases, source_digest
+from pytikv.model.inferred.description.releases import READS, WRITES, Release, Releases, by_source, source_digest
 from pytikv.model.inferred.description.reviews import is_accepted, to_review
+from pytikv.model.inferred.description.rewording import logic_marks, rewordings, without_wording
 from pytikv.model.inferred.description.verdicts import OF_NEW_ROWS, Verdict, ignored_revision, still_needed
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import reachable
@@ -245,7 +247,7 @@ class Admission:
         if releases.is_replaced(self._release, stored):
             review = review._replace(omitted=tuple(still_needed(stored.description, stored, row.facts, declared)))
         # An empty table is no exception: a queue is often empty, while the release before goes on writing it.
-        changes = self._changes(releases, stored, row)
+        changes = self._changes(releases, stored, row, past.reworded)
         hooks = tuple(one for one in changes if one.change is Change.READING_CHANGED)
         owners = hook_owners(declared, past, stored.description)
         if all(spares_indexes(self.code, declared, one) for one in owners):
@@ -264,9 +266,12 @@ class Admission:
         before = Verdict(stored.description, row.facts, self._comparisons.declared, has_unreviewed=False).before
         has_run = is_exact and releases.has_run(own, stored, row.memory)
         filled = row.facts.filled_places(stored.description, self._comparisons.declared)
-        return Past(marks, releases.accepted(own), before, has_run, filled, row.facts.unstored)
+        reworded = rewordings(marks | logic_marks(self._comparisons.declared))
+        return Past(marks, releases.accepted(own), before, has_run, filled, row.facts.unstored, reworded)
 
-    def _changes(self, releases: Releases, stored: Stored, row: CatalogRow) -> list[Difference]:
+    def _changes(
+        self, releases: Releases, stored: Stored, row: CatalogRow, reworded: Mapping[str, str]
+    ) -> list[Difference]:
         if releases.has_run(self._release, stored, row.memory):
             return []
         declared, oldest = self._comparisons.declared, row.oldest_version(MAX_TIMESTAMP)
@@ -278,8 +283,12 @@ class Admission:
             filled=row.facts.filled_places(stored.description, declared),
         )
 
+        def by_logic(description: Description) -> Description:
+            return without_wording(by_source(description), reworded)
+
         def compare(before: Description, after: Description, evidence: Evidence) -> list[Difference]:
-            return to_review(before, after, evidence, releases.comparable(before, self._release))
+            reduced = releases.comparable(before, self._release)
+            return to_review(before, after, evidence, by_logic if reduced is by_source else reduced)
 
         found = Verdict(stored.description, row.facts, declared, has_unreviewed=True).differences(evidence, compare)
         # A class may lack any top-level field. `_harms` reports a missing revision, and fields that a new row needs.
@@ -327,7 +336,9 @@ class Admission:
                 return releases.after_use(self._release, use, row.memory)
             mark, doubt = judge(self.code, self._comparisons.declared, self._past(releases, stored, row))
             used = releases.after_use(self._release, use, row.memory, is_doubted=doubt is not None)
-            return used.after_accepting(self._release, [mark, self.code.names])
+            return used.after_accepting(
+                self._release, [mark, self.code.names, *logic_marks(self._comparisons.declared)]
+            )
 
         await self._edit(backend, edit)
 

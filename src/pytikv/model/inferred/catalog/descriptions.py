@@ -1,4 +1,4 @@
-"""Read, store and delete the description of a table.
+"""Store the description of a table.
 
 It has a key of its own, because programs read the catalog row again and again. That row has only its digest, which
 tells them when to read the description.
@@ -10,14 +10,15 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import Reader, run_alone
+from pytikv.client.txn.for_tables.access import run_alone
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.matching import Matching
-from pytikv.model.description.stored_form import Stored, decode, digest_of, encode, with_releases
+from pytikv.model.description.stored_form import Stored, digest_of, encode, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.description.facts import UNREVIEWED, Facts
@@ -34,12 +35,6 @@ _MAX_EARLIER: Final = 64
 async def run_repeatable(backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
     """Like `run_alone`, also after a commit with an unknown outcome."""
     return await until_determined(lambda: run_alone(backend, work))
-
-
-async def read_stored(reader: Reader, place: Place) -> Stored | None:
-    """Return the stored description of a table, or None. Raises SchemaError if it cannot be decoded."""
-    value = await reader.get(place.description_key)
-    return None if value is None else decode(value, place)
 
 
 async def write_description(txn: AsyncTransaction, description: Description, stored: Stored | None) -> None:

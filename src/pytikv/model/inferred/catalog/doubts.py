@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.model.description.matching import TOP, FieldMatch, Matching
@@ -31,6 +31,7 @@ from pytikv.model.inferred.description.read_code import (
     validated_fields,
 )
 from pytikv.model.inferred.description.reviews import is_accepted
+from pytikv.model.inferred.description.rewording import without_wording
 
 _UNKNOWN: Final = Difference(
     Change.READING_CHANGED, "", "runs code that is not accepted, such as another helper, setting or version of Python"
@@ -128,6 +129,8 @@ class Past(NamedTuple):
     """The fields that every row stores, as (record, stored name)."""
     unstored: Collection[str]
     """The fields whose stored values may differ from what programs read, because accepted code changes them."""
+    reworded: Mapping[str, str] = {}
+    """The code that has had several wordings; see `description.rewording`."""
 
 
 def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | None]:
@@ -137,7 +140,9 @@ def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | N
             return mark, None
     if _is_trusted(code.source, past):
         return code.doubted, Doubt([_UNKNOWN], timed=code.timed)
-    matching = Matching(past.before, declared)
+    # Reworded code stays in doubt, since its settings may differ. But it inherits a review that lets it change values.
+    reworded = past.reworded if past.unstored else {}
+    matching = Matching(without_wording(past.before, reworded), without_wording(declared, reworded))
     factories = [one for one in matching.fields if has_other_factory(one) and _place(one) not in past.filled]
     has_same_validators = _has_same_validators(matching, past)
     if code.doubted not in past.marks and (past.has_run or (has_same_validators and not factories)):

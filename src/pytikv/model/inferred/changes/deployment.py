@@ -19,16 +19,16 @@ from pytikv.jobs.crews import check_workers
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.transitions import Transitions
-from pytikv.model.errors import SchemaError, read_only, shown
+from pytikv.model.errors import SchemaError, shown
 from pytikv.model.inferred.catalog.descriptions import note_repair, save_description
 from pytikv.model.inferred.changes.accepting import accept_steps
+from pytikv.model.inferred.changes.migrating import RowMigration
 from pytikv.model.inferred.changes.planning import Plan, Step, plan_of
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.job_ledgers import fence_of
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
-from pytikv.model.table import ReflectedTable, Table
+from pytikv.model.table import Table, checked_tables
 from pytikv.model.upkeep.checks import Check
-from pytikv.model.upkeep.maintenance import Maintenance
 from pytikv.model.upkeep.orphans import LinkCheck
 
 __all__ = ["SAMPLE", "Step", "accept", "apply", "checked_tables", "plan"]
@@ -138,17 +138,6 @@ def _checked(tables: Any, sample: int | None) -> list[Table[Any]]:
     return checked_tables(tables)
 
 
-def checked_tables(tables: Any) -> list[Table[Any]]:
-    """Return the argument `tables` as a list without repetitions. Raises WrongType."""
-    listed: list[Any] = take_all(tables) if isinstance(tables, Iterable) else [None]
-    if not all(isinstance(table, Table) for table in listed):
-        raise WrongType(f"tables must be a list of tables, such as [users, orders], not {shown(tables)}")
-    for table in listed:
-        if isinstance(table, ReflectedTable):
-            raise read_only(table.name)
-    return list(dict.fromkeys(listed))
-
-
 async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None) -> list[Step]:
     plans = [await plan_of(db, table, sample, None) for table in tables]
     return [step for one in plans for step in (*one.misfits, *one.warnings.values(), *one.due)]
@@ -200,6 +189,8 @@ async def _carry_out(
     for step in planned.warnings.values():
         if not step.is_accepted:
             logger.warning("applying a change that plan reports: %s", step)
+    if planned.ambiguity:
+        logger.warning("applying table %r as its next release. %s", table.name, planned.ambiguity)
     # This makes the indexes of an empty table ready, before an older release writes the first row.
     await Transitions(table.rows.catalog.declaration, backend_of(db)).introduce()
     await _settle_code(db, table, planned)
@@ -210,7 +201,7 @@ async def _carry_out(
     for step in steps:
         report = None if on_progress is None else functools.partial(on_progress, step)
         if step.action == "migrate":
-            await Maintenance(db, table.rows, pace, report).migrate(keeps_unknown=True)
+            await RowMigration(db, table.rows, pace, report).migrate(keeps_unknown=True)
         elif step.action == "build":
             options: dict[str, Any] = {"batch": pace.batch, "jobs": pace.jobs, "rate": pace.rate}
             await table.build_index(db, step.name, on_progress=report, executor=pace.executor, **options)
@@ -222,7 +213,7 @@ async def _carry_out(
     if table.references.has_outgoing:
         await Linking(table.rows.catalog.declaration, backend_of(db)).introduce()
     if planned.lacks_mark:
-        await Maintenance(db, table.rows, pace, None).migrate(keeps_unknown=True)
+        await RowMigration(db, table.rows, pace, None).migrate(keeps_unknown=True)
     if planned.recoded:
         await note_repair(backend_of(db), table.description, planned.recoded)
     return steps

@@ -14,6 +14,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, is_strict, now_ts, snapshot_at
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.catalog.row import READY, CatalogRow
+from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.stored_links import read_links
 from pytikv.model.description.matching import Matching
 from pytikv.model.description.stored_form import Stored, digest_of
@@ -21,10 +22,10 @@ from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.admission import Review
 from pytikv.model.inferred.catalog.borrowed import lost_indexes
-from pytikv.model.inferred.catalog.descriptions import read_stored
 from pytikv.model.inferred.changes.history import History
 from pytikv.model.inferred.changes.late_indexes import stopped_writes
 from pytikv.model.inferred.changes.link_steps import LinkSteps
+from pytikv.model.inferred.changes.migrating import RowMigration
 from pytikv.model.inferred.changes.samples import Sample
 from pytikv.model.inferred.changes.trial import Trial
 from pytikv.model.inferred.changes.upgrade_trial import UpgradeTrial
@@ -32,6 +33,7 @@ from pytikv.model.inferred.description.changes import AFTER, BEFORE, LATER, STOP
 from pytikv.model.inferred.description.differences import GROUP_MOVE, differences, stopped_queries
 from pytikv.model.inferred.description.evidence import Evidence
 from pytikv.model.inferred.description.facts import lineage_names
+from pytikv.model.inferred.description.field_differences import BACKFILL_NONE
 from pytikv.model.inferred.description.misreads import misreads
 from pytikv.model.inferred.description.releases import Releases, first_digest, is_same_declaration
 from pytikv.model.inferred.description.verdicts import Verdict
@@ -39,7 +41,6 @@ from pytikv.model.records.fields import is_flat
 from pytikv.model.rows.expiry import time_at
 from pytikv.model.storage.walk import Pace
 from pytikv.model.table import Table
-from pytikv.model.upkeep.maintenance import Maintenance
 from pytikv.types import MAX_TIMESTAMP
 
 logger: Final = logging.getLogger("pytikv")
@@ -47,6 +48,11 @@ logger: Final = logging.getLogger("pytikv")
 _NEED_ALL_ROWS: Final = (Change.DEFAULT_CHANGED, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED)
 """The changes that are safe if all rows are known to be up to date."""
 _UNAFFECTED: Final = ". No stored row is affected now"
+_NO_NONE: Final = "accept this step once no running program writes None" + _UNAFFECTED
+_WHOSE: Final = (
+    "pytikv cannot tell whether this is the next release, or another service that does not use {}. If several services "
+    "share the table, make it a managed table with pytikv schema make"
+)
 
 
 @pickled_in("pytikv.model.planning")
@@ -101,6 +107,8 @@ class Plan:
     """The fields that the class reads with other values than the sampled rows store, each with an example."""
     warnings: dict[Difference, Step] = dataclasses.field(default_factory=dict)
     """The other unsafe steps, and the notes. `plan_of` adds them."""
+    ambiguity: str = ""
+    """A sentence about what the declaration takes for removed, although it may belong to another service."""
 
 
 async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> Plan:
@@ -254,7 +262,7 @@ async def _is_migration_due(db: AsyncTransactionClient, findings: _Findings, pac
     if findings.row.oldest_version(MAX_TIMESTAMP) < table.version:
         return True
     # Programs that use pytikv 0.1.0 write older rows without a trace in the catalog.
-    return pace is not None and await Maintenance(db, table.rows, pace, None).needs_migration()
+    return pace is not None and await RowMigration(db, table.rows, pace, None).needs_migration()
 
 
 @dataclasses.dataclass
@@ -282,6 +290,8 @@ class _Findings:
             faults.append((name, f"is stored in the group {group!r}, which is not declared"))
         misfits = [self._step("unsafe", name, reason, BEFORE) for name, reason in faults]
         found = self._differences({one.name for one in misfits})
+        if self.has_all_rows and not misfits:
+            found = [one._replace(reason=one.reason.replace(BACKFILL_NONE, _NO_NONE)) for one in found]
         found += [Difference(Change.PARENT_MISSING, *stray) for stray in self.links.strays.found(self.trial.seen)]
 
         before = None if self.stored is None else self.stored.description
@@ -296,7 +306,16 @@ class _Findings:
         late = [step.name for step in due if (step.action, step.when) == ("build", AFTER)]
         stopped = list(stopped_writes(self.table.description, late))
         changed_rows = dict(self.trial.changed.found(self.trial.seen))
-        return Plan(misfits, found, due, recoded - undeclared, lacks_mark, stopped=stopped, changed_rows=changed_rows)
+        return Plan(
+            misfits,
+            found,
+            due,
+            recoded - undeclared,
+            lacks_mark,
+            stopped=stopped,
+            changed_rows=changed_rows,
+            ambiguity=self._ambiguity(),
+        )
 
     def _step(self, action: str, name: str, reason: str, when: str) -> Step:
         return Step(self.table.name, action, name, reason, when)
@@ -398,7 +417,21 @@ class _Findings:
             yield self._step("describe", "", reason + advice, BEFORE)
         elif not is_same_declaration(self.stored, self.table.description):
             reason = "the stored description is that of another release" + self._removals(self.stored.description)
+            if ambiguity := self._ambiguity():
+                reason += f". {ambiguity}"
             yield self._step("describe", "", reason, AFTER)
+
+    def _ambiguity(self) -> str:
+        """Return a sentence about the applied fields and rules that the declaration lacks, or an empty text."""
+        lacking = [f"the reference {name!r}" for name, _ in self.links.to_remove()]
+        if self.stored is not None:
+            applied, declared = self.stored.description, self.table.description
+            records = Matching(applied, declared).records
+            lacking += [f"the field {one.name_of(field)!r}" for one in records for field in one.removed]
+            for option in ("revision", "updated", "expires"):
+                if getattr(applied, option) and not getattr(declared, option):
+                    lacking.append(f"{option}={getattr(applied, option)!r}")
+        return _WHOSE.format(", ".join(lacking)) if lacking else ""
 
     def _removals(self, stored: Description) -> str:
         """Return a sentence about the fields that `apply` lets a strict `migrate` delete, or an empty text."""
@@ -412,7 +445,7 @@ class _Findings:
 
     def _upkeep(self, recoded: frozenset[str], *, migrates: bool, may_write_early: bool) -> Iterator[Step]:
         for name, reason in self.links.to_remove():
-            yield self._step("unlink", name, reason, AFTER)
+            yield self._step("unlink", name, f"{reason}. {_WHOSE.format('it')}", AFTER)
         for name, reason in self.trial.misplaced.found(self.trial.seen):
             yield self._step("repair", name, reason, AFTER)
         if migrates:

@@ -1,9 +1,7 @@
-"""What the migration of a strict client does to fields: it deletes the retired ones, and stores missing defaults.
+"""What a migration does to fields: it deletes those that `removed_fields` chooses, and reports those that stay.
 
-It also stores the values that accepted code reads, so that a later release can remove that code.
-
-It deletes only fields that its own program has removed (`description.lineage`) and that no other program uses. When it
-has passed all rows, the catalog knows that no row lacks a field of the class (`description.facts`).
+A strict client also stores missing defaults, and the values that accepted code reads, so that a later release can
+change both. When it has passed all rows, the catalog knows that no row lacks a field (`description.facts`).
 """
 
 from __future__ import annotations
@@ -11,10 +9,11 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.leases import Leases
@@ -22,45 +21,101 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
+from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.inferred.catalog.descriptions import edit_row, run_repeatable
 from pytikv.model.inferred.catalog.doubts import Doubt, coded_fields
+from pytikv.model.inferred.changes.removed_fields import Removal, field_text, named_fields, removal
 from pytikv.model.inferred.description.evidence import records_within
 from pytikv.model.inferred.description.facts import (
     RETIRED,
     Facts,
     KnownClass,
     lineage_names,
-    lineage_names_of,
     stored_fields,
 )
 from pytikv.model.inferred.description.memory import Names
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import library_of, plain_fields
+from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.table_job import TableJob
 
 logger: Final = logging.getLogger("pytikv")
 
 _ANY_CHANGE: Final = Doubt([])
 
+_DELETES: Final = "migrate deletes the field {names} of table {table!r}, which its class has removed"
+_DELETES_GROUP: Final = "migrate deletes the group {names} of table {table!r}, which its class has removed"
+_KEEPS: Final = (
+    "migrate keeps the fields {names} of table {table!r}, because another program or an index may still use them. If "
+    "none does, run pytikv table apply, and delete them with migrate(db, drop=[{names}])"
+)
+_KEEPS_PROTOBUF: Final = (
+    "migrate keeps the fields {names} of table {table!r}. To delete the values of a protobuf field, clear it with a "
+    "class that has it, in a backfill"
+)
+_SKIPS: Final = (
+    "migrate keeps the fields {names} in the rows of table {table!r} that have a newer version or do not fit the "
+    "class: correct the rows that table.check(db) lists, and migrate with the newest release"
+)
+_UNKNOWN: Final = "migrate is to drop {names}, but no known class of table {table!r} had such a field"
+_OVERWRITES: Final = (
+    "migrate overwrites the stored values of {names} in table {table!r} with what the class's validators and hooks "
+    "make of them. This cannot be undone"
+)
+_UNAPPLIED: Final = (
+    "migrate does not store the defaults of {names} in table {table!r}, because the applied class lacks these fields: "
+    "run pytikv table apply with this release, and migrate again"
+)
+
 
 class SettledFields(TableJob):
     """Deletes and fills the fields for one migration. Several of its steps may run at once."""
 
-    _began = 0
-    _filling: frozenset[str] = frozenset()
-    _storing: frozenset[str] = frozenset()
-    _has_logged = False
-    _last_retired: tuple[bytes | None, tuple[Names, list[str]]] | None = None
-    _deleted: frozenset[str] = frozenset()
+    def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, drop: Collection[str]) -> None:
+        super().__init__(db, rows, pace, None)
+        self._is_strict = self._backend.config.strict
+        self._drop = named_fields(drop, self._comparisons.declared)
+        self._began = 0
+        self._filling: frozenset[str] = frozenset()
+        self._storing: frozenset[str] = frozenset()
+        self._last_removal: tuple[bytes | None, Removal] | None = None
+        self._logged: frozenset[tuple[str, str]] = frozenset()
+
+    @property
+    def _comparisons(self) -> Comparisons:
+        return self._rows.catalog.inferred.comparisons
+
+    def _warn(self, message: str, names: Iterable[str]) -> None:
+        """Log a message, once for each of some names."""
+        if new := sorted(name for name in set(names) if (message, name) not in self._logged):
+            self._logged |= {(message, name) for name in new}
+            logger.warning(message.format(names=", ".join(map(repr, new)), table=self._schema.name))
+
+    async def prepare(self) -> bool:
+        """Check `drop` against the catalog, and tell whether the steps have anything to do. Raises SchemaError."""
+        planned = await self._removal(self._backend)
+        if self._rows.records.kind == "protobuf" and self._is_strict:
+            self._warn(_KEEPS_PROTOBUF, _texts(planned.kept))
+        if self._drop:
+            memory = (await self._catalog.load(self._backend)).row.memory
+            self._warn(_UNKNOWN, _texts(self._drop) - _texts(memory.retired) - _texts(memory.undescribed))
+        return self._is_strict or any(planned)
 
     async def begin(self, *, is_continued: bool) -> None:
         """Announce the fields that will be in every row, and wait until all writers know that they must report gaps."""
-        comparisons = self._catalog.inferred.comparisons
+        if not self._is_strict:
+            return
+        comparisons = self._comparisons
 
         async def announce(txn: AsyncTransaction, row: CatalogRow) -> None:
             if (stored := await comparisons.stored(self._backend, row)) is None:
                 return
+            added = [
+                one.name_of(field) for one in Matching(stored, comparisons.declared).records for field in one.added
+            ]
+            self._warn(_UNAPPLIED, added if stored_fields(comparisons.declared) else ())
             # An earlier version of pytikv leaves no trace when it writes with the described class.
             wanted = stored_fields(comparisons.declared) & stored_fields(stored)
             filling = wanted & row.facts.filling if is_continued else wanted - row.facts.filled(stored)
@@ -81,7 +136,7 @@ class SettledFields(TableJob):
 
         That cannot be undone, so the result is empty unless the class is applied and its code is not in doubt.
         """
-        admission, comparisons = self._catalog.inferred.admission, self._catalog.inferred.comparisons
+        admission, comparisons = self._catalog.inferred.admission, self._comparisons
         if row.description != comparisons.digest or admission.doubt(self._backend) is not None:
             return frozenset()
         return frozenset(coded_fields(admission.code, comparisons.declared))
@@ -93,7 +148,9 @@ class SettledFields(TableJob):
         # A program records its fields in the catalog before it writes them, so a new read of the catalog shows every
         # field that these rows can have.
         backend = backend_of(txn)
-        names, groups = await self._retired(backend)
+        planned = await self._removal(backend)
+        names, groups = planned.names, planned.groups
+        await self._report_kept(txn, found, planned)
         if not self._schema.groups and not groups and not self._storing:
             # Most rows need nothing, and then their keys and records need not be decoded.
             found = {key: value for key, value in found.items() if self._is_due((value,), names)}
@@ -110,7 +167,9 @@ class SettledFields(TableJob):
         for row in await self._stored.whole(txn.batch_get, own):
             if self._is_due(row.values, names):
                 (due if self._fits(row) else left).append(row)
-        if any(self._is_due(row.values, {}) for row in await self._stored.whole(txn.batch_get, left)):
+        left = await self._stored.whole(txn.batch_get, left)
+        self._warn(_SKIPS, self._present(left, names))
+        if any(self._is_due(row.values, {}) for row in left):
             await self._catalog.inferred.sharing.note_gaps(backend, self._filling)
         if due:
             await self._catalog.duty(txn, is_upkeep=True)
@@ -133,6 +192,7 @@ class SettledFields(TableJob):
         if left:
             await self._note_unstored(backend_of(txn), left)
         for fields, alike in due.items():
+            self._warn(_OVERWRITES, fields)
             await self._catalog.duty(txn, is_upkeep=True)
             await self._rows.writer.update_rows(txn, [row.encoded_key for row in alike], {}, refreshed=fields)
         return {row.row_key for alike in due.values() for row in alike}
@@ -157,12 +217,14 @@ class SettledFields(TableJob):
 
     async def finish(self) -> None:
         """Store what the migration has shown about all rows."""
+        if not self._is_strict:
+            return
 
         async def end(txn: AsyncTransaction, row: CatalogRow) -> None:
-            facts, stored = row.facts, await self._catalog.inferred.comparisons.stored(self._backend, row)
+            facts, stored = row.facts, await self._comparisons.stored(self._backend, row)
             if stored is not None and facts.began == self._began:
                 facts = facts.after_filling(stored)
-            is_applied = row.description == self._catalog.inferred.comparisons.digest
+            is_applied = row.description == self._comparisons.digest
             if is_applied and (done := facts.storing & self._storing):
                 facts = facts._replace(unstored=facts.unstored - done, storing=facts.storing - done)
             # Retired classes stay while the table has undeclared indexes, because writers borrow their types.
@@ -172,59 +234,53 @@ class SettledFields(TableJob):
 
         await self._transitions.change(end)
 
-    async def retired_names(self) -> list[str]:
-        """Return what the steps would delete now."""
-        names, groups = await self._retired(self._backend)
+    async def retired_names(self) -> list[str] | None:
+        """Return what the steps would delete now, or None if they only report."""
+        if not self._is_strict and not self._drop:
+            return None
+        names, groups, _, _ = await self._removal(self._backend)
         return [*sorted(f"{record}/{name}" for record in names for name in names[record]), *sorted(groups)]
 
     def _is_newer(self, row: StoredRow) -> bool:
         codec = self._rows.codec
         return not codec.is_plain and codec.version_of(row.values[0]) > codec.version
 
-    async def _retired(self, backend: TxnBackend) -> tuple[Names, list[str]]:
-        """Return the fields and groups that this program has removed, and that no program has used since `apply`."""
+    async def _removal(self, backend: TxnBackend) -> Removal:
         view = await Leases.of(backend, self._catalog.key).read(backend)
         # Comparing the descriptions takes as long as a step, and the catalog row rarely changes.
-        if self._last_retired is None or self._last_retired[0] != view.value:
-            self._last_retired = view.value, await self._retired_in(backend, view.row)
-        return self._last_retired[1]
+        if self._last_removal is None or self._last_removal[0] != view.value:
+            stored, declared = await self._comparisons.stored(backend, view.row), self._comparisons.declared
+            infers = self._is_strict and stored is not None
+            self._last_removal = view.value, removal(view.row, stored or declared, declared, self._drop, infers=infers)
+        return self._last_removal[1]
 
-    async def _retired_in(self, backend: TxnBackend, catalog: CatalogRow) -> tuple[Names, list[str]]:
-        declared = self._catalog.inferred.comparisons.declared
-        stored = await self._catalog.inferred.comparisons.stored(backend, catalog)
-        if stored is None:
-            return {}, []
-        removed, in_use = catalog.memory.removed_names(stored, declared), _in_use(catalog, stored, declared)
-        own = catalog.facts.removed_by(stored, declared)
+    async def _report_kept(self, txn: AsyncTransaction, found: Mapping[bytes, bytes], planned: Removal) -> None:
+        """Warn of the removed fields that some rows keep. The catalog cannot tell whether any row still has them."""
+        if all((_KEEPS, name) in self._logged for name in _texts(planned.kept)):
+            return
+        rows = await self._stored.whole(txn.batch_get, self._stored.all_at(found))
+        kept = self._present(rows, planned.kept)
+        for group, names in planned.kept_groups.items():
+            if await txn.batch_get([self._layout.group_key(row.encoded_key, group) for row in rows]):
+                kept.update(names)
+        self._warn(_KEEPS_PROTOBUF if self._rows.records.kind == "protobuf" else _KEEPS, kept)
 
-        def may_go(record: str, name: str) -> bool:
-            return name not in in_use.get(record, ()) and own >= lineage_names_of(declared, record, name)
-
-        going = {record: frozenset(name for name in removed[record] if may_go(record, name)) for record in removed}
-        names = {record: gone for record, gone in going.items() if gone}
-        kept = sorted(name for record in removed for name in removed[record] - names.get(record, frozenset()))
-        if kept and not self._has_logged:
-            self._has_logged = True
-            logger.warning(
-                "migrate keeps the fields %s of table %r, because another program or an index may still use them. To "
-                "delete them, stop that program, drop that index, and run pytikv table apply and migrate again. If "
-                "they stay, and no other program uses the table, raise version and migrate without strict",
-                *(", ".join(map(repr, kept)), self._schema.name),
-            )
-        others = self._declaration.duty(catalog).other_groups
-        return names, [group for group in others if all(may_go(TOP, one) for one in catalog.rows["groups"][group])]
-
-    def _log_deletion(self, what: str) -> None:
-        if what not in self._deleted:
-            self._deleted |= {what}
-            logger.warning("migrate deletes %s of table %r, which its class has removed", what, self._schema.name)
+    def _present(self, rows: Sequence[StoredRow], names: Names) -> set[str]:
+        """Return those of some fields that any of the rows stores."""
+        found: set[str] = set()
+        for row in rows:
+            with contextlib.suppress(RowError):  # `check` reports such a row
+                fields = plain_fields(self._rows.codec, self._rows.records, row.values)
+                for _, record, members in _records(self._comparisons.declared, fields):
+                    found.update(field_text(record, name) for name in members.keys() & names.get(record, ()))
+        return found
 
     async def _delete_groups(self, txn: AsyncTransaction, rows: Sequence[StoredRow], groups: list[str]) -> set[bytes]:
         owners = {self._layout.group_key(row.encoded_key, group): row.row_key for row in rows for group in groups}
         stored = await read_to_write(txn, list(owners)) if owners else {}
         for group in groups:
             if any(self._layout.group_key(row.encoded_key, group) in stored for row in rows):
-                self._log_deletion(f"the group {group!r}")
+                self._warn(_DELETES_GROUP, [group])
         await write_all(txn, dict.fromkeys(stored))
         return {owners[key] for key in stored}
 
@@ -236,7 +292,7 @@ class SettledFields(TableJob):
             fields = plain_fields(self._rows.codec, self._rows.records, values)
         except RowError:
             return False  # no class reads a default from a damaged row
-        declared = self._catalog.inferred.comparisons.declared
+        declared = self._comparisons.declared
         for head, record, members in _records(declared, fields):
             own = declared.definitions[record]["properties"] if record else self._declaration.stored_names
             lacking = [head + name for name in own if name not in members]
@@ -255,9 +311,9 @@ class SettledFields(TableJob):
         codec = self._rows.codec
         library = library_of(codec)
         fields = library.decode(codec.opened(value))
-        for _, record, members in list(_records(self._catalog.inferred.comparisons.declared, fields)):
+        for _, record, members in list(_records(self._comparisons.declared, fields)):
             for name in sorted(members.keys() & names.get(record, ())):
-                self._log_deletion(f"the field {f'{record}.{name}' if record else name!r}")
+                self._warn(_DELETES, [field_text(record, name)])
                 del members[name]
         return codec.closed(library.encode(fields), 0 if codec.is_plain else codec.version_of(value))
 
@@ -278,20 +334,5 @@ def _remaining(facts: Facts, stored: Description) -> tuple[KnownClass, ...]:
     return tuple(one for one, its in facts.described(stored) if one.state != RETIRED or lineage_names(its) - settled)
 
 
-def _in_use(catalog: CatalogRow, stored: Description, declared: Description) -> dict[str, set[str]]:
-    """Return the described fields, and those of later writers, other services and live indexes, by their records."""
-    found: dict[str, set[str]] = {}
-    for record in Matching(stored, declared).records:
-        names = found.setdefault(record.new_name, set())
-        names.update(record.old_fields, catalog.memory.undescribed.get(record.old_name, ()))
-    found[TOP].update(stored.renamed)
-    for other in catalog.facts.other_services(stored):
-        for record in Matching(other, declared).records:
-            found.setdefault(record.new_name, set()).update(record.old_fields, () if record.path else other.renamed)
-    for index in catalog.live():
-        if index not in declared.indexes:
-            form = catalog.forms.get(index, {})
-            found[TOP].update(
-                name for names in (*form.get("names", ()), *form.get("cover_names", ())) for name in names
-            )
-    return found
+def _texts(names: Names) -> set[str]:
+    return {field_text(record, name) for record in names for name in names[record]}

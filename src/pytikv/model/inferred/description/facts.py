@@ -15,14 +15,14 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.model.description.field_types import REFERENCE
 from pytikv.model.description.matching import TOP, Matching
-from pytikv.model.description.stored_form import Stored, checksum, encode, fields_in, without_empty
+from pytikv.model.description.stored_form import Stored, encode, fields_in, without_empty
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.description.changes import Change
 from pytikv.model.inferred.description.differences import differences
 from pytikv.model.inferred.description.evidence import Place
 from pytikv.model.inferred.description.lineage import extended, removed_by
-from pytikv.model.inferred.description.releases import READS, WRITES, by_labels, described_by, source_digest
+from pytikv.model.inferred.description.releases import READS, WRITES, described_by, source_digest
 from pytikv.model.records.renames import names_for
 
 UNREVIEWED: Final = ""
@@ -264,12 +264,6 @@ def stored_fields(writer: Description) -> frozenset[str]:
     if writer.codec == "protobuf" or writer.upgrades:
         return frozenset()
     return frozenset(name for _, field, names in _places(writer) if not field.may_be_absent for name in names)
-
-
-def fields_digest(description: Description) -> str:
-    """Return a digest of the fields and types at any depth. Defaults and code are left out, as processes may differ."""
-    fields = [(place, field.schema) for place, field, _ in _places(by_labels(description))]
-    return checksum(json.dumps(fields, sort_keys=True, default=repr).encode())
 
 
 def lineage_names(description: Description) -> frozenset[str]:

@@ -16,6 +16,7 @@ from pytikv.model.inferred.description.members import member_differences, reused
 from pytikv.model.inferred.description.misreads import declared_changes, swapped_names
 from pytikv.model.inferred.description.read_code import code_differences, has_other_factory, other_factory
 
+BACKFILL_NONE: Final = "backfill them, check that with pytikv table plan --sample 0, and then accept this step"
 _OF_DEFAULT: Final = ("default", "factory")
 _OF_THE_MOMENT: Final = ("datetime", "date", "time", "UUID")
 """The types whose defaults programs often compute by mistake when the class is defined."""
@@ -195,7 +196,7 @@ class _Judge:
     def _without_none(self, field: FieldMatch) -> Difference:
         if not field.record.path and any(part.field == field.name for part in self._declared.key):
             return Difference(Change.KEY_NARROWED, field.name)
-        reason = f"{self._types_text(field)}, so rows with None cannot be read: first backfill them"
+        reason = f"{self._types_text(field)}, so rows with None cannot be read: {BACKFILL_NONE}"
         return Difference(Change.NONE_REMOVED, field.name, reason)
 
     def _types_text(self, field: FieldMatch) -> str:
@@ -232,8 +233,8 @@ class _Judge:
             return other_factory(field)
         rewrite = way_to_rewrite(self._declared)
         advice = (
-            "with the old default, first run migrate as a strict client, or backfill the field and then accept this "
-            f"step, or {rewrite}"
+            "with the old default, first run apply and then migrate as a strict client, or backfill the field and "
+            f"then accept this step, or {rewrite}"
         )
         if not any(place in self._evidence.lacking for place in places):
             advice += ". If all rows have the field, accept this step"

@@ -15,6 +15,16 @@ NOTHING: Final = "-"
 """A part in which nothing counts. It equals the absence of a fingerprint."""
 
 
+class Fingerprint(str):
+    """The fingerprint of code in this program."""
+
+    logic = ""
+    """The digest of the code without its messages, if known. Stored texts must not change, so they lack it."""
+
+    def __reduce__(self) -> tuple[type[str], tuple[str]]:
+        return str, (str(self),)
+
+
 class Parts(NamedTuple):
     """The digests of one value."""
 

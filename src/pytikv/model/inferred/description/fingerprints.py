@@ -12,9 +12,10 @@ from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.introspection.code_texts import HelperReader, Reader, Rules, Types, ValueReader
+from pytikv.introspection.messages import LogicReader
 from pytikv.model.description.sources import classes_within
 from pytikv.model.description.stored_form import checksum
-from pytikv.model.inferred.description.fingerprint_parts import NOTHING, Parts
+from pytikv.model.inferred.description.fingerprint_parts import NOTHING, Fingerprint, Parts
 from pytikv.model.records.fields import kind_of
 from pytikv.model.records.scalars import BY_CLASS
 
@@ -36,14 +37,29 @@ def fingerprint(value: Any, owner: type | None = None) -> str:
     constant counts only by its source, since its value may differ in each run.
     """
     source, values = _digests(value, owner, Rules.PRESENT)
-    return Parts(*_first_digests(value, owner), source, values, source).encode()
+    return _with_logic(Parts(*_first_digests(value, owner), source, values, source), value, owner)
 
 
 def partial_fingerprint(found: list[Any], owner: type, *, counted: list[Any], portable: list[Any]) -> str:
     """Like `fingerprint` of `found`, of which only some count, and only some are the same with any libraries."""
     source, values = _digests(counted, owner, Rules.PRESENT) if counted else (NOTHING, NOTHING)
     of_portable = _digest(Reader(owner, Rules.PRESENT, TYPES), portable) if portable else NOTHING
-    return Parts(*_first_digests(found, owner), source, values, of_portable).encode()
+    return _with_logic(Parts(*_first_digests(found, owner), source, values, of_portable), counted, owner)
+
+
+def _with_logic(parts: Parts, value: Any, owner: type | None) -> Fingerprint:
+    found = Fingerprint(parts.encode())
+    if owner is None:
+        return found
+    reader = LogicReader(owner, Rules.PRESENT, TYPES)
+    try:
+        text = reader.helpers([value])
+    except Exception:  # an object may raise anything when it is looked at
+        pass_interrupt()
+        return found
+    if not reader.has_bytecode and not reader.reads_errors:
+        found.logic = checksum(text.encode(errors="backslashreplace"))
+    return found
 
 
 def helper_text(code: list[Any], owner: type) -> str:

@@ -59,7 +59,7 @@ class Memory(NamedTuple):
         for name in given.keys() & {"upgrades", "writers", "recoded", "unrepaired"}:
             given[name] = frozenset(given[name])
         for name in given.keys() & {"retired", "undescribed"}:
-            given[name] = _joined(given[name].items())
+            given[name] = joined_names(given[name].items())
         return Memory(**given)
 
     def encode(self) -> dict[str, Any]:
@@ -97,9 +97,9 @@ class Memory(NamedTuple):
         new_names = [new.identity for old, new in pairs if new.identity not in names_for(old.identity, renames)]
         expiry = [new.name for old, new in pairs if old.name == stored.expires]
         return self._replace(
-            retired=_joined([*self.retired.items(), (TOP, writer.renamed)]),
+            retired=joined_names([*self.retired.items(), (TOP, writer.renamed)]),
             upgrades=self.upgrades.union(writer.upgrades),
-            undescribed=_joined([*self.undescribed.items(), *added, (TOP, new_names)]),
+            undescribed=joined_names([*self.undescribed.items(), *added, (TOP, new_names)]),
             ignores_expiry=self.ignores_expiry or (stored.expires is not None and expiry != [writer.expires]),
             writers=self.writers | {digest_of(writer)} if self.has_room and not is_strict else self.writers,
             recoded=self.recoded | recoded_indexes(matching),
@@ -152,7 +152,7 @@ class Memory(NamedTuple):
             upgrade_code={**self.upgrade_code, **before.upgrade_code, **declared.upgrade_code},
         )
         if stored is None:
-            return kept._replace(retired=_joined([*self.retired.items(), (TOP, declared.renamed)]))
+            return kept._replace(retired=joined_names([*self.retired.items(), (TOP, declared.renamed)]))
 
         matching = Matching(stored, declared)
         reshaped = self._reshaped(matching)
@@ -170,7 +170,7 @@ class Memory(NamedTuple):
         for other in others:
             records = Matching(other, before).records
             retired += [(one.new_name, one.old_fields.keys() - one.new_fields.keys()) for one in records]
-        return self._replace(retired=_joined(retired))
+        return self._replace(retired=joined_names(retired))
 
     def removed_names(self, stored: Description, declared: Description) -> Names:
         """Return the retired names that a declaration does not store, by the names of its records."""
@@ -181,7 +181,7 @@ class Memory(NamedTuple):
         for one in matching.records:
             own = {*one.new_fields, *(() if one.path else declared.renamed)}
             removed[one.new_name] = retired.get(one.new_name, frozenset()) - own
-        return _joined(removed.items())
+        return joined_names(removed.items())
 
     def _retired_after(self, matching: Matching, undescribed: Names) -> Names:
         # A nested class may have another name now.
@@ -192,7 +192,7 @@ class Memory(NamedTuple):
             gone.append((one.new_name, known - one.new_fields.keys()))
             gone.append((one.new_name, self.retired.get(one.old_name, ())))
         gone.append((TOP, [*matching.stored.renamed, *matching.declared.renamed]))
-        return _joined(gone)
+        return joined_names(gone)
 
     def _reshaped(self, matching: Matching) -> int | None:
         if all(one.old_fields.keys() == one.new_fields.keys() for one in matching.records):
@@ -206,7 +206,8 @@ def _place(record: str, field: FieldDescription, arm: Schema) -> str:
     return f"{record}.{field.identity}.{first}"
 
 
-def _joined(pairs: Iterable[tuple[str, Iterable[str]]]) -> Names:
+def joined_names(pairs: Iterable[tuple[str, Iterable[str]]]) -> Names:
+    """Join names by their records, and leave out the records without any."""
     joined: dict[str, frozenset[str]] = {}
     for record, names in pairs:
         joined[record] = joined.get(record, frozenset()).union(names)

@@ -72,6 +72,12 @@ def reading_code(description: Description) -> list[tuple[str, str, Parts]]:
     return sorted(one for one in found if one[2].source != NOTHING)
 
 
+def all_fingerprints(description: Description) -> list[str]:
+    """Return the fingerprints of a class's code, and of the functions in its declaration."""
+    of_class = [one for site in _sites(Matching(description, description)) for one in site.new.values()]
+    return [*of_class, *description.code.values()]
+
+
 def validated_fields(description: Description) -> set[str]:
     """Return the fields of the table's class that have code of their own, or that a setting of the class converts."""
     found = {(field_of(name), label) for name, label, _ in reading_code(description) if label != "factory"}

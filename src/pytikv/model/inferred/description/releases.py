@@ -73,7 +73,7 @@ def _with_part(description: Description, part: Callable[[Parts], str]) -> Descri
         chosen = {label: part(Parts.decode(one)) for label, one in code.items()}
         return {label: one for label, one in chosen.items() if one != NOTHING}
 
-    return _edited(description, edit)
+    return with_edited_code(description, edit)
 
 
 def source_digest(description: Description) -> str:
@@ -83,10 +83,12 @@ def source_digest(description: Description) -> str:
 
 def by_labels(description: Description) -> Description:
     """Make all fingerprints compare equal, and keep what has one."""
-    return _edited(description, lambda code: dict.fromkeys(code, ""))
+    return with_edited_code(description, lambda code: dict.fromkeys(code, ""))
 
 
-def _edited(description: Description, edit: Callable[[Fingerprints], Fingerprints]) -> Description:
+def with_edited_code(description: Description, edit: Callable[[Fingerprints], Fingerprints]) -> Description:
+    """Return a description in which a function has replaced each group of fingerprints."""
+
     def edited(members: dict[str, Any]) -> dict[str, Any]:
         # The order of the members stays, since it counts in a digest.
         for word in members.keys() & {CODE, "x-field-code"}:
@@ -132,7 +134,12 @@ class Release(NamedTuple):
     @staticmethod
     def of(description: Description) -> Release:
         """Return the release of this program that has a description."""
-        forms = (description, by_source(description), by_portable(description), _edited(description, lambda _: {}))
+        forms = (
+            description,
+            by_source(description),
+            by_portable(description),
+            with_edited_code(description, lambda _: {}),
+        )
         digest, code, portable, shape = map(digest_of, forms)
         return Release(digest, code, portable, shape, first_digest(description), tools())
 

@@ -1,0 +1,13 @@
+"""Read the description of a table without migrations. `inferred.catalog.descriptions` writes it."""
+
+from __future__ import annotations
+
+from pytikv.client.txn.for_tables.access import Reader
+from pytikv.model.description.stored_form import Stored, decode
+from pytikv.model.storage.place import Place
+
+
+async def read_stored(reader: Reader, place: Place) -> Stored | None:
+    """Return the stored description of a table, or None. Raises SchemaError if it cannot be decoded."""
+    value = await reader.get(place.description_key)
+    return None if value is None else decode(value, place)
