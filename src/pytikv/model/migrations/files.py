@@ -45,13 +45,13 @@ def load(folder: str | os.PathLike[str]) -> tuple[Migration, ...]:
     if not path.is_dir():
         raise SchemaError(f"there is no folder of migrations at {path}: pytikv schema make creates one")
     files = [file for file in sorted(path.glob("*.py")) if not file.name.startswith(("_", "."))]
-    history = History()
+    history = History({})
     return tuple(map(history.add, _in_order(list(map(_read, files)))))
 
 
-def replay(migrations: Iterable[Migration]) -> dict[str, Schema]:
-    """Return the schemas of the tables after all steps."""
-    history = History()
+def replay(migrations: Iterable[Migration], start: Mapping[str, Schema] | None = None) -> dict[str, Schema]:
+    """Return the schemas of the tables after all steps. `start` has those that earlier files have made."""
+    history = History(start or {})
     for migration in migrations:
         history.add(migration)
     return history.schemas
@@ -116,8 +116,8 @@ def _in_order(migrations: list[Migration]) -> Iterator[Migration]:
 class History:
     """Follows the schemas of a folder's tables from file to file."""
 
-    def __init__(self) -> None:
-        self.schemas: dict[str, Schema] = {}
+    def __init__(self, schemas: Mapping[str, Schema]) -> None:
+        self.schemas = dict(schemas)
         self._steps: list[MigrationStep] = []
 
     def add(self, migration: Migration) -> Migration:

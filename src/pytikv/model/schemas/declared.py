@@ -9,6 +9,7 @@ from typing import Any
 from pytikv.model.description.field_types import NULL
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
+from pytikv.model.records.plain import model_form
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, by_name
 from pytikv.model.schemas.hints import fields_of, tag_of, with_implied_missing
@@ -57,6 +58,12 @@ def _refusals(table: TableSchema, records: Records[Any], options: Mapping[str, A
         yield "its rows are protobuf messages: use a dataclass, struct or pydantic model, or change it by table apply"
     if options["upgrade"]:
         yield "it has upgrade functions: run its migrate, then remove upgrade=. Later conversions are Backfill steps"
+    serialized = model_form(records.cls, False).encoded if records.kind == "pydantic" else frozenset()
+    for field in sorted(serialized & _fields_of_rules(table)):
+        yield (
+            f"its key, an index or a check reads {field!r}, whose stored form only a serializer knows: give that "
+            "serializer when_used='json', or store a plain copy in another field"
+        )
     for name, index in table.indexes.items():
         if index.where is not None and index.condition is None:
             yield f"its index {name!r} has a function as its condition: write one such as where=c.deleted == None"
@@ -66,6 +73,11 @@ def _refusals(table: TableSchema, records: Records[Any], options: Mapping[str, A
                     f"its index {name!r} needs the property {field!r}: index an expression such as c.email.lower(), "
                     "or store the value in a field"
                 )
+
+
+def _fields_of_rules(table: TableSchema) -> set[str]:
+    indexed = [path[0] for index in table.indexes.values() for path in rules.index_paths(index)]
+    return {*table.key_fields, *indexed}.union(*(check.fields for check in table.checks.values()))
 
 
 def _field(field: Field, table: TableSchema, options: Mapping[str, Any]) -> Field:

@@ -7,7 +7,6 @@ a field may hold several kinds of record, the name of one comes next, as in `pet
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
 
 from pytikv.model.schemas.fields import Field, Record, records_in
 from pytikv.model.schemas.rules import Path
@@ -37,21 +36,15 @@ def records_along(record: Record, path: Path) -> list[Record]:
 
 def _descend(field: Field, rest: Path) -> tuple[Record, Path]:
     records = {record.name: record for record in records_in(field.type)}
+    # The name of the only record may be given too, since another step may add or remove a second one.
+    if rest and rest[0] in records and (len(records) > 1 or rest[0] not in records[rest[0]].fields):
+        return records[rest[0]], rest[1:]
     if len(records) == 1:
         return records.popitem()[1], rest
-    if rest and rest[0] in records:
-        return records[rest[0]], rest[1:]
     if not records:
         raise NoSuchFieldError(f"the field {field.name!r} defines no record")
     choices = " or ".join(f"{field.name}.{name}" for name in records)
     raise NoSuchFieldError(f"the field {field.name!r} has several records: write {choices}")
-
-
-def path_into(field: Field, record: str) -> Path:
-    """Return the part of a path that leads into one record of a field."""
-    if len({one.name for one in records_in(field.type)}) > 1:
-        return field.name, record
-    return (field.name,)
 
 
 def with_record_at(record: Record, path: Path, changed: Record) -> Record:
@@ -71,15 +64,15 @@ def retyped(field: Field, type_: Type) -> Field:
     return dataclasses.replace(field, type=type_, missing=missing)
 
 
-def resolved(record: Record, path: Path, find: Callable[[Record, str], Field | None] = Record.find) -> Path | None:
+def resolved(record: Record, path: Path) -> Path | None:
     """Return the path of a column with the present names of its fields, or None if there is no such field.
 
     Unlike that of a step, the path of a column has the keys of dicts, and no names of records.
     """
-    return _resolved(record.type, path, {}, find)
+    return _resolved(record.type, path, {})
 
 
-def _resolved(type_: Type, path: Path, scope: Scope, find: Callable[[Record, str], Field | None]) -> Path | None:
+def _resolved(type_: Type, path: Path, scope: Scope) -> Path | None:
     if not path or type_ == ANY:
         return path
     for arm in arms_of(type_):
@@ -87,13 +80,13 @@ def _resolved(type_: Type, path: Path, scope: Scope, find: Callable[[Record, str
         if kind_of(arm) == "record":
             if "$ref" not in arm:
                 scope = {**scope, record_name(arm): arm}
-            if (field := find(Record.of(scope[record_name(arm)]), name)) is None:
+            if (field := Record.of(scope[record_name(arm)]).find(name)) is None:
                 continue
             name, inner = field.name, [field.type]
         else:
             # The name is a key of a dict, or a member of a named tuple.
             inner = inner_types(arm)
         for one in reversed(inner):
-            if (rest := _resolved(one, path[1:], scope, find)) is not None:
+            if (rest := _resolved(one, path[1:], scope)) is not None:
                 return name, *rest
     return None

@@ -1,0 +1,41 @@
+"""Give the records of a class the names that a schema has for them, so that renaming a class changes nothing."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+
+from pytikv.model.schemas.fields import Record, by_name, definitions_in, records_in
+from pytikv.model.schemas.pairing import paired_records
+from pytikv.model.schemas.types import Type, map_records, record_name
+from pytikv.model.schemas.values import Scope
+
+
+def aligned(declared: Type, stored: Type, scope: Scope) -> Type | None:
+    """Return a declared type with the names of the stored one. The enclosing records in `scope` are aligned already.
+
+    Returns None if the records do not correspond one to one, as when only one of the types is recursive.
+    """
+    pairs = {(record_name(own), record_name(other)) for own, other in paired_records(declared, stored, (scope, scope))}
+    pairs |= {(name, name) for name in scope}
+    names = dict(pairs)
+    if len(set(names.values())) < len(pairs):
+        return None
+    taken = {*names.values(), *(record.name for record in records_in(stored))}
+    for name in sorted(definitions_in(declared).keys() - names.keys()):
+        names[name] = name
+        while names[name] in taken:
+            names[name] += "_"
+        taken.add(names[name])
+    return _renamed(declared, names)
+
+
+def _renamed(type_: Type, names: Mapping[str, str]) -> Type:
+    def rename(arm: Type) -> Type:
+        name = names[record_name(arm)]
+        if "$ref" in arm:
+            return {"$ref": name}
+        fields = Record.of(arm).fields.values()
+        return Record(name, by_name(dataclasses.replace(one, type=_renamed(one.type, names)) for one in fields)).type
+
+    return map_records(type_, rename)

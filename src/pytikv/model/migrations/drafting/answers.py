@@ -1,0 +1,68 @@
+"""What `make` cannot tell from the classes, and must be told. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from pytikv.errors import WrongType
+from pytikv.model.errors import SchemaError, shown
+
+
+class FieldGone(SchemaError):
+    """No class has the field at `path` any more. `candidates` are the new fields beside it."""
+
+    def __init__(self, message: str = "", *, path: str = "", candidates: Sequence[str] = ()) -> None:
+        super().__init__(message)
+        self.path = path
+        self.candidates = candidates
+
+    @classmethod
+    def at(cls, path: str, candidates: Sequence[str]) -> FieldGone:
+        """Return the error with its advice."""
+        text = f"no class has the field {path} any more. "
+        if candidates:
+            new = candidates[0] if len(candidates) == 1 else "NEW"
+            text += f"If it is now {' or '.join(candidates)}, pass renames={ {path: new} } or --rename {path}={new}. "
+        text += f"To delete its values, pass drops={[path]} or --drop {path}"
+        return cls(text, path=path, candidates=candidates)
+
+
+class ValueNeeded(SchemaError):
+    """The field at `path` needs a value for the rows that do not bring one. `need` says why."""
+
+    def __init__(self, message: str = "", *, path: str = "", need: str = "") -> None:
+        super().__init__(message)
+        self.path = path
+        self.need = need
+
+    @classmethod
+    def at(cls, path: str, need: str, other_way: str) -> ValueNeeded:
+        """Return the error with its advice."""
+        text = f"{need}. Pass values={{{path!r}: ...}} or --value {path}=JSON. Or {other_way}"
+        return cls(text, path=path, need=need)
+
+
+class Answers:
+    """The arguments of `make`, by paths such as `user.address.zip`. Each is taken once."""
+
+    def __init__(
+        self,
+        renames: Mapping[str, str] | None = None,
+        drops: Iterable[str] = (),
+        values: Mapping[str, object] | None = None,
+    ) -> None:
+        for name, given in (("renames", renames), ("values", values)):
+            if not isinstance(given or {}, Mapping):
+                raise WrongType(f"{name} must be a dict with keys such as 'user.mail', not {shown(given)}")
+        self.renames = dict(renames or {})
+        self.drops = dict.fromkeys([drops] if isinstance(drops, str) else drops, True)
+        self.values = dict(values or {})
+
+    def check_all_taken(self) -> None:
+        """Raise SchemaError for an answer that fits no change, since it may be misspelt."""
+        for path in self.renames:
+            raise SchemaError(f"cannot rename {path!r}: the migrations of the given tables have no such TABLE.FIELD")
+        for path in self.drops:
+            raise SchemaError(f"cannot drop {path!r}: name a TABLE or TABLE.FIELD that only the migrations still have")
+        for path in self.values:
+            raise SchemaError(f"{path!r} needs no value: it is no TABLE.FIELD that is added or dropped")

@@ -1,0 +1,59 @@
+"""The steps that lead from the schemas of a folder to those of the declared tables. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from pytikv.model.migrations.drafting.answers import Answers
+from pytikv.model.migrations.drafting.draft import Draft, Stage
+from pytikv.model.migrations.drafting.field_changes import FieldChanges
+from pytikv.model.migrations.drafting.rule_changes import RuleChanges
+from pytikv.model.migrations.drafting.union import union_of
+from pytikv.model.migrations.steps.rules import DropReference
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.schemas.fit import in_names_of
+from pytikv.model.schemas.schema import Schema
+
+
+def differences(stored: Mapping[str, Schema], declarations: Iterable[Schema], answers: Answers) -> Draft:
+    """Return the steps. A table without a declaration stays as it is, unless it is among the drops."""
+    declared: dict[str, Schema] = {}
+    for one in declarations:
+        declared[one.name] = union_of(declared[one.name], one) if one.name in declared else one
+
+    draft = Draft()
+    for one in _parents_first(declared):
+        if one.name not in stored:
+            draft.add(Stage.CREATE, CreateTable.of(one))
+            continue
+        fields = FieldChanges(stored[one.name], draft, answers)
+        fields.compare(one)
+        RuleChanges(fields.schema, draft, fields.added, fields.dropped).compare(in_names_of(one, fields.schema))
+    _drop({name: one for name, one in stored.items() if name not in declared and answers.drops.pop(name, False)}, draft)
+    answers.check_all_taken()
+    return draft
+
+
+def _drop(tables: Mapping[str, Schema], draft: Draft) -> None:
+    gone = set()
+    for one in reversed(_parents_first(tables)):
+        for ref in one.refs:
+            # The tables refer to each other in a circle.
+            if ref.parent in gone:
+                draft.add(Stage.LOOSEN, DropReference(one.name, ref.fields))
+        draft.add(Stage.DROP_DATA, DropTable(one.name))
+        gone.add(one.name)
+
+
+def _parents_first(tables: Mapping[str, Schema]) -> list[Schema]:
+    waiting, ordered = dict(tables), []
+
+    def visit(name: str) -> None:
+        if table := waiting.pop(name, None):
+            for ref in table.refs:
+                visit(ref.parent)
+            ordered.append(table)
+
+    for name in tables:
+        visit(name)
+    return ordered

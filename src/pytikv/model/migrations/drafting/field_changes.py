@@ -1,0 +1,180 @@
+"""Find the steps that give a schema the fields of its classes, at any depth. No I/O."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from pytikv.model.description.field_types import NULL
+from pytikv.model.migrations.definitions import checked_value
+from pytikv.model.migrations.drafting.alignment import aligned
+from pytikv.model.migrations.drafting.answers import Answers, FieldGone, ValueNeeded
+from pytikv.model.migrations.drafting.draft import Draft, Stage
+from pytikv.model.migrations.steps.base import SchemaStep
+from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, RenameField
+from pytikv.model.schemas.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
+from pytikv.model.schemas.fields import Field, Record, records_in
+from pytikv.model.schemas.fit import in_names_of, layout_difference
+from pytikv.model.schemas.pairing import field_for
+from pytikv.model.schemas.paths import records_along
+from pytikv.model.schemas.rules import Path
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.source import literal, one_line
+from pytikv.model.schemas.subtypes import includes, is_same, joined
+from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.types import Type, arms_of, inner_types, map_records, outline, record_name, union
+from pytikv.model.schemas.values import fault_of, typed
+
+_EMPTY_VALUES: Final[tuple[Any, ...]] = (None, "", 0, False, [], {})
+
+
+class FieldChanges:
+    """Adds the steps for the fields of one table to a draft."""
+
+    def __init__(self, schema: Schema, draft: Draft, answers: Answers) -> None:
+        self.schema = schema
+        """What the steps of `before` have made so far."""
+        self.added: list[AddField] = []
+        self.dropped: list[DropField] = []
+        self._draft = draft
+        self._answers = answers
+
+    def compare(self, declared: Schema) -> None:
+        """Add the steps. Raises SchemaError for what needs an answer or several releases."""
+        self._rename_and_drop(declared.record, ())
+        if difference := layout_difference(in_names_of(declared, self.schema), self.schema):
+            raise self.schema.error(f"{difference}. {NEW_TABLE}")
+        self._add_and_alter(declared.record, ())
+
+    def _stored(self, path: Path) -> Record:
+        return records_along(self.schema.record, path)[-1]
+
+    def _full_name(self, *path: str) -> str:
+        return ".".join((self.schema.name, *path))
+
+    def _expand(self, step: SchemaStep, note: str = "") -> None:
+        self.schema = step.apply(self.schema)
+        self._draft.add(Stage.EXPAND, step, note)
+
+    # --- fields that the classes no longer have -----------------------------------------------------------------------
+
+    def _rename_and_drop(self, declared: Record, path: Path) -> None:
+        stored = self._stored(path)
+        # `renamed=` in a declaration is as good as an answer.
+        new_fields = [one for one in declared.fields.values() if one.name not in stored.fields]
+        told = {old: one.name for one in new_fields for old in one.older_stored_names}
+        for name in stored.fields:
+            if new_name := self._answers.renames.pop(self._full_name(*path, name), told.get(name)):
+                self._rename(declared, (*path, name), str(new_name).rpartition(".")[2])
+
+        stored = self._stored(path)
+        matches = {one.name: field_for(one, stored) for one in declared.fields.values()}
+        for field in stored.fields.values():
+            if field in matches.values():
+                continue
+            full_name = self._full_name(*path, field.name)
+            if not self._answers.drops.pop(full_name, False):
+                raise FieldGone.at(full_name, [name for name, match in matches.items() if match is None])
+            self._drop(field, (*path, field.name))
+
+    def _rename(self, declared: Record, path: Path, new_name: str) -> None:
+        name = ".".join(path)
+        if new_name not in declared.fields:
+            raise self.schema.error(f"cannot rename {name!r}, because no class has the field {new_name!r}")
+        if path[-1] in declared.fields:
+            advice = "Use the new name in all classes. A later migration can give the old one to another field"
+            raise self.schema.error(f"cannot rename {name!r}, because a class still has it. {advice}")
+        self._expand(RenameField(self.schema.name, name, new_name), "Both names work until finish.")
+
+    def _drop(self, field: Field, path: Path) -> None:
+        full_name, note = self._full_name(*path), ""
+        fill = self._answers.values.pop(full_name, ...)
+        if fill is ... and field.is_required:
+            fill = next((value for value in _EMPTY_VALUES if fault_of(field.type, value) is None), ...)
+            if fill is ...:
+                need = f"the old release needs {full_name} ({type_text(field.type)}) in the rows that the new one adds"
+                raise ValueNeeded.at(full_name, need, "allow None in it now, and drop it in a later release")
+        if fill is not ...:
+            fill = typed(field.type, checked_value(field, "fill", fill)[0])
+            note = "Until finish, the old release reads `fill` in the rows that the new one adds."
+        self.dropped.append(DropField(self.schema.name, ".".join(path), fill=fill))
+        self._draft.add(Stage.DROP_DATA, self.dropped[-1], note)
+
+    # --- fields that the classes have ---------------------------------------------------------------------------------
+
+    def _add_and_alter(self, declared: Record, path: Path) -> None:
+        stored = self._stored(path)
+        for own in declared.fields.values():
+            if field := field_for(own, stored):
+                self._compare_field(field, own, (*path, field.name))
+            else:
+                self._add(own, (*path, own.name))
+
+    def _add(self, field: Field, path: Path) -> None:
+        table, name, full_name = self.schema.name, ".".join(path), self._full_name(*path)
+        missing = self._answers.values.pop(full_name, next(iter(field.missing), ...))
+        if missing is ... and field.is_required:
+            need = f"the new field {full_name} ({type_text(field.type)}) has no constant default for the stored rows"
+            raise ValueNeeded.at(full_name, need, "allow None in it, backfill it, and require it in a later release")
+        type_ = field.type
+        if missing is None and fault_of(type_, None):
+            type_ = union([type_, NULL])
+            note = "Put a Backfill before this step. Until then, the new release cannot read the old rows."
+            self._draft.add(Stage.TIGHTEN, AlterField(table, name, outline(field.type)), note)
+        options = {"group": field.group, "may_be_absent": field.may_be_absent, "stored_name": field.stored_name}
+        self.added.append(AddField(table, name, type_, missing=missing, **options))
+        self._expand(self.added[-1])
+
+    def _compare_field(self, field: Field, own: Field, path: Path) -> None:
+        name = ".".join(path)
+        if own.group != field.group:
+            raise self.schema.error(f"the field {name!r} cannot move into or out of a group. {NEW_FIELD}")
+        scope = {record.name: record.type for record in records_along(self.schema.record, path[:-1])}
+        type_ = aligned(own.type, field.type, scope)
+        if type_ is None:
+            raise self.schema.error(f"the classes in the field {name!r} cannot be split or merged. {NEW_FIELD}")
+        if reason := conversion_reason(self.schema, path, field.type, type_):
+            raise self.schema.error(reason)
+
+        known = {record.name for record in records_in(field.type)}
+        records = {record.name: record for record in records_in(type_)}
+        for record in sorted(known & records.keys()):
+            inner = (*path, record) if len(known | records.keys()) > 1 else path
+            self._rename_and_drop(records[record], inner)
+            self._add_and_alter(records[record], inner)
+        # A step defines only the records that are new.
+        type_ = map_records(type_, lambda arm: outline(arm) if record_name(arm) in known else arm)
+        self._alter(field, type_, path, may_be_absent=own.may_be_absent and not field.missing)
+
+    def _alter(self, field: Field, new: Type, path: Path, *, may_be_absent: bool) -> None:
+        table, name, old = self.schema.name, ".".join(path), outline(field.type)
+        widens = not includes(old, new) or (may_be_absent and not field.may_be_absent)
+        narrows = not includes(new, old) or (field.may_be_absent and not may_be_absent and len(path) > 1)
+        if widens:
+            # If it also narrows, a Backfill can stand between the two steps.
+            wide = joined(old, new) if narrows else new
+            step = AlterField(table, name, wide, may_be_absent=may_be_absent or field.may_be_absent)
+            note = f"Writing {_gained(old, new)} is refused until finish: the old release could not read it."
+            self._draft.add(Stage.LOOSEN, step, note)
+            new = outline(new)
+        if narrows:
+            note = f"Was {type_text(old)}. If rows do not fit, put a Backfill before this step."
+            self._draft.add(Stage.TIGHTEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
+        elif not widens and not is_same(old, new):
+            note = f"Was {type_text(old)}. Stored values stay, so each new name must mean what the old one did."
+            self._draft.add(Stage.LOOSEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
+
+
+def _gained(old: Type, new: Type) -> str:
+    """Name the values that only the new type allows."""
+    known = _listed_values(old)
+    gained = [one_line(literal(value)) for value in _listed_values(new) if value not in known]
+    return " or ".join(gained) or f"a value outside {type_text(old)}"
+
+
+def _listed_values(type_: Type) -> list[Any]:
+    values: list[Any] = []
+    for arm in arms_of(type_):
+        values += [None] if arm == NULL else arm.get("enum", ())
+        for inner in inner_types(arm):
+            values += _listed_values(inner)
+    return values

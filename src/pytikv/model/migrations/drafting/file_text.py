@@ -1,0 +1,56 @@
+"""The text of a migration file. No I/O."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from pytikv.model import migrations
+from pytikv.model.migrations.drafting.draft import Draft, Entry
+from pytikv.model.schemas.source import INDENT, QUOTED, WIDTH, call, laid_out, literal, one_line
+
+_STANDARD: Final = {
+    "datetime": ("UTC", "date", "datetime", "time", "timedelta", "timezone"),
+    "decimal": ("Decimal",),
+    "enum": ("Enum", "Flag", "IntFlag"),
+    "typing": ("Annotated", "Any", "Literal", "NamedTuple"),
+    "uuid": ("UUID",),
+}
+
+
+def file_text(parent: str | None, draft: Draft) -> str:
+    """Return a file with the steps of a draft. It imports only from the standard library and from pytikv."""
+    code = re.sub(QUOTED, "", " ".join(one_line(entry.step.source()) for entry in draft.entries))
+    used = set(re.findall(r"(?<![\w.])\w+", code))
+    sections = [
+        # A linter would replace these comparisons by `is`, which columns cannot define.
+        "# ruff: noqa: E711, E712\n" if re.search(r"[=!]= (None|True|False)", code) else "",
+        "".join(_import(module, names, used) for module, names in _STANDARD.items()),
+        _import(migrations.__name__, migrations.__all__, used),
+        f"parent = {one_line(literal(parent))}\n",
+        _list("before", draft.before),
+        _list("after", draft.after),
+    ]
+    return "\n".join(filter(None, sections))
+
+
+def _import(module: str, offered: Sequence[str], used: Collection[str]) -> str:
+    names = [name for name in offered if name in used]
+    if not names:
+        return ""
+    line = f"from {module} import {', '.join(names)}"
+    if len(line) > WIDTH:
+        line = laid_out(call(f"from {module} import ", *names))
+    return f"{line}\n"
+
+
+def _list(name: str, entries: Sequence[Entry]) -> str:
+    if not entries:
+        return f"{name} = []\n"
+    lines = [f"{name} = ["]
+    for entry in entries:
+        lines += textwrap.wrap(entry.note, WIDTH, initial_indent=f"{INDENT}# ", subsequent_indent=f"{INDENT}# ")
+        lines.append(laid_out((entry.step.source(), ","), INDENT))
+    return "\n".join([*lines, "]\n"])

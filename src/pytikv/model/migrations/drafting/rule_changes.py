@@ -1,0 +1,129 @@
+"""Find the steps that give a schema the indexes, checks, references and options of its classes. No I/O.
+
+A rule that could surprise the old release waits for `finish`. Indexes cannot wait, because the new release reads them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from pytikv.model.migrations.drafting.draft import Draft, Stage
+from pytikv.model.migrations.drafting.union import with_free_name
+from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
+from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, AddReference, DropCheck, DropIndex, DropReference
+from pytikv.model.migrations.steps.tables import AlterTable
+from pytikv.model.schemas import rules
+from pytikv.model.schemas.rules import Path
+from pytikv.model.schemas.schema import OPTIONS, Schema
+from pytikv.model.storage.table_schema import IndexSchema
+
+_WAITS: Final = "This takes effect at finish, also for the new release."
+
+
+class RuleChanges:
+    """Adds the steps for the rules of one table to a draft. `schema` has the new fields, and still the dropped ones."""
+
+    def __init__(self, schema: Schema, draft: Draft, added: Sequence[AddField], dropped: Sequence[DropField]) -> None:
+        self._schema = schema
+        self._draft = draft
+        self._added = added
+        self._dropped = dropped
+        self._added_constants = [step for step in added if _is_value(step.field.missing)]
+        """The new fields that have the same value, other than None, in all rows of the old release."""
+        fields = {step: step.field_in(step.announce(schema)) for step in dropped}
+        self._dropped_constants = [step for step, field in fields.items() if _is_value(field.fill or field.missing)]
+        """Likewise the dropped ones, in the rows of the new release."""
+
+    def compare(self, declared: Schema) -> None:
+        """Add the steps, for a declaration that has the schema's names. Raises SchemaError."""
+        self._indexes(declared)
+        self._checks(declared)
+        self._references(declared)
+        self._options(declared)
+
+    def _indexes(self, declared: Schema) -> None:
+        table, indexes = self._schema.name, dict(self._schema.indexes)
+        for index in self._schema.indexes.values():
+            if not rules.same_index(index, declared.indexes):
+                if index.is_unique:
+                    self._check_droppable(f"the unique index {index.name!r}", rules.part_paths(index))
+                self._draft.add(Stage.DROP_INDEX, DropIndex(table, index.name))
+        for index in declared.indexes.values():
+            if rules.same_index(index, indexes):
+                continue
+            self._check_buildable(index)
+            named = with_free_name(index, indexes)
+            indexes[named.name] = named
+            notes = []
+            if index.is_unique and not _read_by(rules.part_paths(index), self._added):
+                notes.append("From apply on, this also binds the old release.")
+            if named != index:
+                notes.append(f'The name "{index.name}" is taken in the store, but classes can go on using it.')
+            self._draft.add(Stage.EXPAND, AddIndex(table, named), " ".join(notes))
+
+    def _check_buildable(self, index: IndexSchema) -> None:
+        constants = [_read_by([path], self._added_constants) for path in rules.part_paths(index)]
+        if not index.is_unique or index.each or not all(constants):
+            return
+        # Such a condition may leave the old rows out.
+        if index.condition is None or not _read_by(rules.paths(index.condition), self._added_constants):
+            raise self._schema.error(
+                f"the new field {constants[0]!r} cannot be unique, because all stored rows get the same value. Give it "
+                "the default None, backfill it, and require it in a later release"
+            )
+
+    def _check_droppable(self, rule: str, paths: Iterable[Path]) -> None:
+        if name := _read_by(paths, self._dropped_constants):
+            raise self._schema.error(
+                f"the field {name!r} cannot be dropped together with {rule}, which would refuse the value that the new "
+                "release's rows get until finish. Remove only that rule now, and drop the field in a later release"
+            )
+
+    def _checks(self, declared: Schema) -> None:
+        table, stored = self._schema.name, self._schema.checks
+        for name, check in stored.items():
+            if _read_by(rules.paths(check), self._dropped):
+                self._draft.add(Stage.EXPAND, DropCheck(table, name), "It reads a field that the new release lacks.")
+            elif name not in declared.checks:
+                self._draft.add(Stage.LOOSEN, DropCheck(table, name))
+        for name, check in declared.checks.items():
+            if stored.get(name) != check:
+                self._draft.add(Stage.TIGHTEN, AddCheck(table, name, check), _WAITS if name in stored else "")
+
+    def _references(self, declared: Schema) -> None:
+        table = self._schema.name
+        for ref in self._schema.refs:
+            if all(ref.fields != one.fields for one in declared.refs):
+                self._check_droppable(f"the reference to {ref.parent!r}", [(name,) for name in ref.fields])
+                self._draft.add(Stage.LOOSEN, DropReference(table, ref.fields))
+        for ref in declared.refs:
+            if ref in self._schema.refs:
+                continue
+            step = AddReference(table, **ref._asdict())
+            # The rows of the old release have None in such a field, so they refer to nothing.
+            if any(one.name in ref.fields and one not in self._added_constants for one in self._added):
+                self._draft.add(Stage.EXPAND, step)
+            else:
+                self._draft.add(Stage.REFER, step, _WAITS)
+
+    def _options(self, declared: Schema) -> None:
+        for option in OPTIONS:
+            old, new = getattr(self._schema, option), getattr(declared, option)
+            if old == new:
+                continue
+            step = AlterTable(self._schema.name, **{option: new})
+            is_unnoticed = option in ("ids", "has_extras") or any(one.name == new for one in self._added)
+            if is_unnoticed and not old:
+                self._draft.add(Stage.EXPAND, step)
+            else:
+                self._draft.add(Stage.TIGHTEN, step, _WAITS)
+
+
+def _is_value(held: tuple[Any, ...]) -> bool:
+    return held not in ((), (None,))
+
+
+def _read_by(paths: Iterable[Path], steps: Sequence[FieldStep]) -> str:
+    """Return the name of a step's field that one of the paths leads to or through, or an empty text."""
+    return next((step.name for path in paths for step in steps if path[: len(step.path)] == step.path), "")

@@ -1,0 +1,81 @@
+"""Compare declared tables with a folder of migrations, and write the next file. It needs no store."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+from pytikv.errors import WrongType
+from pytikv.model.errors import SchemaError, shown
+from pytikv.model.migrations.drafting.answers import Answers
+from pytikv.model.migrations.drafting.differences import differences
+from pytikv.model.migrations.drafting.draft import Draft
+from pytikv.model.migrations.drafting.file_text import file_text
+from pytikv.model.migrations.files import load, migration_of, replay
+from pytikv.model.schemas.declared import schema_of
+from pytikv.model.schemas.fit import fit
+from pytikv.model.table import ReflectedTable, Table
+
+
+def make(
+    folder: str | os.PathLike[str],
+    tables: Iterable[Table[Any]],
+    name: str,
+    *,
+    renames: Mapping[str, str] | None = None,
+    drops: Iterable[str] = (),
+    values: Mapping[str, object] | None = None,
+) -> Path | None:
+    """Write the next migration and return its path, or None if nothing has changed; see `Migrations.make`."""
+    check_migration_name(name)
+    maker = Maker(folder, tables)
+    draft = maker.draft(Answers(renames, drops, values))
+    return maker.write(name, draft) if draft.entries else None
+
+
+def check_migration_name(name: object) -> None:
+    """Raise SchemaError unless the name can follow the number of a file."""
+    if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9_-]{1,100}", name):
+        raise SchemaError(f"{name!r} is not a valid name for a migration: use up to 100 letters, digits, '_' and '-'")
+
+
+class Maker:
+    """Makes the next migration of a folder, which need not exist yet."""
+
+    def __init__(self, folder: str | os.PathLike[str], tables: Iterable[object] | Table[Any]) -> None:
+        self._declared = []
+        for table in tables if isinstance(tables, Iterable) else [tables]:
+            if not isinstance(table, Table) or isinstance(table, ReflectedTable):
+                raise WrongType(f"make needs a list of tables that are declared with their classes, not {shown(table)}")
+            self._declared.append(schema_of(table))
+        self._folder = Path(folder)
+        self._migrations = load(folder) if self._folder.exists() else ()
+        self._schemas = replay(self._migrations)
+
+    @property
+    def undeclared(self) -> list[str]:
+        """The tables of the folder that were not given."""
+        return sorted(self._schemas.keys() - {one.name for one in self._declared})
+
+    def draft(self, answers: Answers) -> Draft:
+        """Return the steps that the folder lacks. Raises SchemaError, which may ask for a further answer."""
+        draft = differences(self._schemas, self._declared, answers)
+        before, after = ([entry.step for entry in entries] for entries in (draft.before, draft.after))
+        # What `apply` or a program would refuse must not get into a file.
+        schemas = replay([migration_of(Path("the next migration"), None, before, after)], self._schemas)
+        for one in self._declared:
+            fit(one, schemas[one.name])
+        return draft
+
+    def write(self, name: str, draft: Draft) -> Path:
+        """Write a draft as the next file."""
+        number = max((int(one.name.partition("_")[0]) for one in self._migrations), default=0) + 1
+        text = file_text(self._migrations[-1].name if self._migrations else None, draft)
+        self._folder.mkdir(parents=True, exist_ok=True)
+        path = self._folder / f"{number:04}_{name}.py"
+        with path.open("x", encoding="utf-8", newline="\n") as file:
+            file.write(text)
+        return path
