@@ -121,7 +121,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn.state.buffer": "MUST_NOT_EXIST LOCKED* ASSERT_* DELETED UNWRITTEN UNCHANGED",
         "jobs": "FORMAT",
         "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
-        "model.schemas.expression_json": "FORMAT",
+        "model.schemas": "FORMAT WIDTH MAX_RECORDS",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
     },
     "it measures time or patience, which the faults vary": {

@@ -12,7 +12,7 @@ from pytikv.model.schemas.hints import Described, type_of, with_implied_missing
 from pytikv.model.schemas.limits import TESTS
 from pytikv.model.schemas.type_text import type_text
 from pytikv.model.schemas.types import ANY, Type, map_records, record_name
-from pytikv.model.schemas.values import as_json, fault_of, typed
+from pytikv.model.schemas.values import as_json, fault_of, typed, with_field_names
 from pytikv.model.storage.table_schema import NAME, check_name
 
 
@@ -98,7 +98,7 @@ def checked_value(field: fields.Field, option: str, value: object) -> tuple[Any,
     if value is ...:
         return ()
     try:
-        held = as_json(value)
+        held = with_field_names(field.type, as_json(value), reverse=True)
     except (TypeError, ValueError):
         raise SchemaError(f"{option}= of the field {field.name!r} must be a constant, not {value!r}") from None
     if fault := fault_of(field.type, held):

@@ -29,7 +29,7 @@ from pytikv.model.records.scalars import scalar_of
 from pytikv.model.schemas.fields import Field, Record, by_name
 from pytikv.model.schemas.limits import limits_in, with_limits
 from pytikv.model.schemas.types import ANY, TEXT, Type, arms_of, choice, is_nullable, union, with_inner_types
-from pytikv.model.schemas.values import as_json, fault_of
+from pytikv.model.schemas.values import as_json, fault_of, typed
 
 MAX_RECORDS: Final = 1000
 """The most places with a nested record in one class. Classes that contain each other multiply them."""
@@ -98,7 +98,7 @@ class _Translator:
             type_, default = ANY, tuple(one for one in default if one is None)
         else:
             type_ = self.type(field.hint, around, [pydantic_fields(cls).get(name)])
-        missing = tuple(one for one in default if fault_of(type_, one) is None)
+        missing = tuple(as_json(typed(type_, one)) for one in default if fault_of(type_, one) is None)
         may_be_absent = not missing and _may_be_absent(view, field)
         stored_name = wire_names_of(cls).get(name, name)
         return with_implied_missing(Field(name, stored_name, type_, missing, may_be_absent=may_be_absent))

@@ -20,11 +20,16 @@ from pytikv.model.schemas.types import Type, kind_of
 
 
 def _places(number: decimal.Decimal) -> int:
-    return len(f"{number:f}".partition(".")[2].rstrip("0"))
+    """Count the digits after the point, without trailing zeros. Raises ValueError for NaN and infinity."""
+    if not number:
+        return 0
+    _, digits, exponent = number.as_tuple()
+    zeros = len(digits) - len(bytes(digits).rstrip(b"\0"))
+    return max(-int(exponent) - zeros, 0)
 
 
-def _digits(number: decimal.Decimal) -> int:
-    return len(f"{number:f}".partition(".")[0].lstrip("-0")) + _places(number)
+def _whole_digits(number: decimal.Decimal) -> int:
+    return max(number.adjusted() + 1, 0) if number else 0
 
 
 TESTS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
@@ -37,7 +42,7 @@ TESTS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
     "max_length": lambda value, length: len(value) <= length,
     "pattern": lambda value, pattern: re.search(pattern, value),
     "tz": lambda value, has_zone: (value.tzinfo is not None) == has_zone,
-    "max_digits": lambda value, count: _digits(value) <= count,
+    "max_digits": lambda value, count: _whole_digits(value) + _places(value) <= count,
     "decimal_places": lambda value, count: _places(value) <= count,
     "allow_inf_nan": lambda value, allows: allows or math.isfinite(value),
     "uuid_version": lambda value, version: value.version == version,
@@ -132,7 +137,16 @@ def broken_limit(limits: Mapping[str, Any], value: Any) -> str:
     for name, limit in limits.items():
         if not _passes(TESTS[name], value, limit):
             return f"{name}={limit!r}"
+    if (whole := _most_whole_digits(limits)) < math.inf and _whole_digits(value) > whole:
+        return f"of {whole} digits before the point"
     return ""
+
+
+def _most_whole_digits(limits: Mapping[str, Any]) -> float:
+    # As in SQL's NUMERIC, the places count towards the digits even if a value does not use them.
+    if "max_digits" in limits and "decimal_places" in limits:
+        return int(max(limits["max_digits"] - limits["decimal_places"], 0))
+    return math.inf
 
 
 def _passes(test: Callable[[Any, Any], object], value: Any, limit: Any) -> bool:
@@ -151,4 +165,6 @@ def implied_limits(arm: Type, other: Type) -> dict[str, Any]:
         tests = _IMPLIED_BY.get(name, {name: operator.eq})
         if any(_passes(test, given[one], limit) for one, test in tests.items() if one in given):
             implied[name] = arm[LIMITS][name]
+    if _most_whole_digits(implied) < _most_whole_digits(given):
+        del implied["max_digits"]
     return implied

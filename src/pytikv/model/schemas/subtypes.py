@@ -83,7 +83,11 @@ def _joined_arms(first: Type, second: Type) -> Type:
         return _with_members({"type": "integer", LIMITS: {"mask": mask}}, first, second)
 
     arm = {keyword: value for keyword, value in first.items() if keyword != LIMITS}
-    if limits := implied_limits(first, second) | implied_limits(second, first):
+    limits = implied_limits(first, second) | implied_limits(second, first)
+    for one in (first, second):
+        # Two limits can say more together than each does alone.
+        limits = implied_limits({**arm, LIMITS: limits}, one)
+    if limits:
         arm[LIMITS] = limits
     if not second.get("uniqueItems"):
         arm.pop("uniqueItems", None)

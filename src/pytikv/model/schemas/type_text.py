@@ -9,7 +9,7 @@ from pytikv.model.schemas.fields import Field, Record
 from pytikv.model.schemas.limits import typed_limits
 from pytikv.model.schemas.source import Source, call, listed, literal, one_line
 from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, is_nullable, kind_of, outline
-from pytikv.model.schemas.values import as_json, typed
+from pytikv.model.schemas.values import as_json, typed, with_field_names
 
 
 def type_text(type_: Type) -> str:
@@ -75,7 +75,7 @@ def field_options(field: Field) -> dict[str, Source]:
     """Return the keyword arguments of `Field` and `AddField`."""
     options = {}
     if field.missing:
-        options["missing"] = value_source(field.type, field.missing[0])
+        options["missing"] = literal(file_value(field.type, field.missing[0]))
     if field.stored_name != field.name:
         options["stored_name"] = literal(field.stored_name)
     for name in ("older_stored_names", "may_be_absent", "group"):
@@ -84,7 +84,7 @@ def field_options(field: Field) -> dict[str, Source]:
     return options
 
 
-def value_source(type_: Type, value: Any) -> Source:
-    """Return a value that is given as JSON has it, with its dates and Decimals if these give the same JSON."""
+def file_value(type_: Type, value: Any) -> Any:
+    """Return a stored value as a file has it: with its dates and Decimals if these give the same JSON."""
     found = typed(type_, value)
-    return literal(found if as_json(found) == value else value)
+    return with_field_names(type_, found if as_json(found) == value else value)

@@ -5,6 +5,8 @@ These functions walk the type for each value, so they are too slow for each row 
 
 from __future__ import annotations
 
+import functools
+import itertools
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -14,7 +16,7 @@ from pytikv.model.description.field_types import scalar_in
 from pytikv.model.records.plain import to_plain
 from pytikv.model.schemas.fields import Record
 from pytikv.model.schemas.limits import broken_limit, typed_limits
-from pytikv.model.schemas.types import Type, arms_of, inner_types, kind_of, record_name
+from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record, kind_of, record_name
 
 Scope = Mapping[str, Type]
 """The records that enclose a type, by their names."""
@@ -61,6 +63,37 @@ def typed(type_: Type, value: Any, scope: Scope = _OUTERMOST) -> Any:
         return _typed(type_, value, scope)
     except _MismatchError:
         return value
+
+
+def with_field_names(type_: Type, value: Any, *, reverse: bool = False, scope: Scope = _OUTERMOST) -> Any:
+    """Replace the stored names within a value by the names of the fields, which files use. Or do the reverse.
+
+    Stored names would not do for files, because they depend on the history of a store.
+    """
+    for arm in arms_of(type_):
+        found = _renamed(arm, value, reverse, scope)
+        if fault_of(arm, found if reverse else value, scope) is None:
+            return found
+    return value
+
+
+def _renamed(arm: Type, value: Any, reverse: bool, scope: Scope) -> Any:
+    if is_record(arm):
+        scope = {**scope, record_name(arm): arm}
+    rename = functools.partial(with_field_names, reverse=reverse, scope=scope)
+    inner = inner_types(arm)
+    if inner and isinstance(value, list):
+        return list(map(rename, itertools.cycle(inner), value))
+    if inner and isinstance(value, dict):
+        return {key: rename(inner[-1], one) for key, one in value.items()}
+    if record_name(arm) not in scope or not isinstance(value, dict):
+        return value
+    others, found = dict(value), {}
+    for field in Record.of(scope[record_name(arm)]).fields.values():
+        old, new = (field.name, field.stored_name) if reverse else (field.stored_name, field.name)
+        if old in others:
+            found[new] = rename(field.type, others.pop(old))
+    return others | found
 
 
 def arm_of(type_: Type, value: Any, scope: Scope = _OUTERMOST) -> Type | None:

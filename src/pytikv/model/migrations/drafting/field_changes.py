@@ -20,9 +20,9 @@ from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import literal, one_line
 from pytikv.model.schemas.subtypes import includes, is_same, joined
-from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.type_text import file_value, type_text
 from pytikv.model.schemas.types import Type, arms_of, inner_types, map_records, outline, record_name, union
-from pytikv.model.schemas.values import fault_of, typed
+from pytikv.model.schemas.values import fault_of
 
 _EMPTY_VALUES: Final[tuple[Any, ...]] = (None, "", 0, False, [], {})
 
@@ -94,7 +94,7 @@ class FieldChanges:
                 need = f"the old release needs {full_name} ({type_text(field.type)}) in the rows that the new one adds"
                 raise ValueNeeded.at(full_name, need, "allow None in it now, and drop it in a later release")
         if fill is not ...:
-            fill = typed(field.type, checked_value(field, "fill", fill)[0])
+            fill = file_value(field.type, checked_value(field, "fill", fill)[0])
             note = "Until finish, the old release reads `fill` in the rows that the new one adds."
         self.dropped.append(DropField(self.schema.name, ".".join(path), fill=fill))
         self._draft.add(Stage.DROP_DATA, self.dropped[-1], note)
@@ -111,7 +111,9 @@ class FieldChanges:
 
     def _add(self, field: Field, path: Path) -> None:
         table, name, full_name = self.schema.name, ".".join(path), self._full_name(*path)
-        missing = self._answers.values.pop(full_name, next(iter(field.missing), ...))
+        missing = self._answers.values.pop(
+            full_name, file_value(field.type, field.missing[0]) if field.missing else ...
+        )
         if missing is ... and field.is_required:
             need = f"the new field {full_name} ({type_text(field.type)}) has no constant default for the stored rows"
             raise ValueNeeded.at(full_name, need, "allow None in it, backfill it, and require it in a later release")

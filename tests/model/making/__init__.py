@@ -1,0 +1,1 @@
+"""Schemas as values, migration files, and `make`."""
