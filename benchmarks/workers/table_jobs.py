@@ -53,7 +53,7 @@ def new_jobs(db: pytikv.TransactionClient, rows: int) -> dict[str, Callable[...,
     newest = declare(index=["customer"], version=2, upgrade={1: capitalize})
     last = declare(index=["customer"], version=2)
     # A strict client refuses upgrades.
-    lenient = db.with_options(strict=False)
+    lenient = db.with_options(strict=False, isolation="SI")
     return {
         "build": lambda **options: table.build_index(db, "customer", **options),
         "check": lambda **options: table.check(db, **options),

@@ -66,8 +66,14 @@ from pytikv.settings.policies import (
 from pytikv.types import KEEP, Checksum, CompareAndSwap, Consistency, KeyRange, Timestamp, Versioned
 
 if TYPE_CHECKING:
+    from pytikv import backup as backup
+    from pytikv import cluster as cluster
+    from pytikv import k8s as k8s
     from pytikv import logging
     from pytikv import metrics as metrics
+    from pytikv import model as model
+    from pytikv import observe as observe
+    from pytikv import testing as testing
     from pytikv import tracing as tracing
     from pytikv.client.raw.blocking import RawClient
     from pytikv.client.raw.client import AsyncRawClient
@@ -198,7 +204,9 @@ _LAZY = {
 _MODULES = frozenset({"backup", "cluster", "k8s", "logging", "metrics", "model", "observe", "testing", "tracing"})
 """Only `logging` is in `__all__`, because others need packages that may not be installed."""
 
-__getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
+# A type checker that saw `__getattr__` would accept every misspelt name.
+if not TYPE_CHECKING:
+    __getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
 
 keep_former_paths()
 

@@ -8,7 +8,7 @@ from typing import Any
 
 
 class LazyNames:
-    """The late names of one module. Assign `get` to its `__getattr__`, and import them under `TYPE_CHECKING` too.
+    """The late names of one module. Import them if `TYPE_CHECKING`, and otherwise assign `get` to `__getattr__`.
 
     Args:
         namespace: The module's `globals()`.

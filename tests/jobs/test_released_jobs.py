@@ -115,13 +115,15 @@ def test_a_build_continues(db):
 def write_second_pass(db):
     """A client that is not strict continues a build. It must read eight rows again, and stops after five."""
     write_build(db)
-    interrupt(items(index=["shelf"]).build_index, db.with_options(strict=False), "shelf", batch=5, after=4)
+    interrupt(
+        items(index=["shelf"]).build_index, db.with_options(strict=False, isolation="SI"), "shelf", batch=5, after=4
+    )
 
 
 @sample("second_pass")
 def test_the_second_pass_of_a_build_continues(db):
     table, reports = items(index=["shelf"]), []
-    table.build_index(db.with_options(strict=False), "shelf", batch=1, on_progress=reports.append)
+    table.build_index(db.with_options(strict=False, isolation="SI"), "shelf", batch=1, on_progress=reports.append)
     layout = table.rows.layout
     assert (reports[0].position, reports[-1].rows) == (layout.row_key(layout.encoded(5)), 0)
     assert table.select(shelf=1).all(db) == ITEMS[1::3]

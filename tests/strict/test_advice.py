@@ -60,7 +60,7 @@ def test_drop_deletes_a_field_that_migrate_keeps(db, caplog, strict, options, gr
     running(db, applied(db, options=options))
     wide = applied(db, passport=(str, ""), city=(str, ""), options=options | groups)
     wide.update(db, 1, passport="C01X", city="Oslo")
-    last, client = applied(db, options=options), db.with_options(strict=strict)
+    last, client = applied(db, options=options), db.with_options(strict=strict, isolation="serializable")
     last.migrate(client)
     assert "migrate(db, drop=['city', 'passport'])" in caplog.text
     assert is_stored(db, "C01X")

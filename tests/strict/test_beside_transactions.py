@@ -66,7 +66,7 @@ def test_reads_need_the_transaction_or_a_snapshot(db):
         with db.begin() as txn:
             with pytest.raises(InvalidArgument, match=r"pass the transaction, or db\.snapshot\(\)"):
                 read(db)
-            inside = [read(txn), read(db.snapshot()), read(db.with_options(strict=False))]
+            inside = [read(txn), read(db.snapshot()), read(db.with_options(strict=False, isolation="SI"))]
         assert inside == [read(db)] * 3
 
 
@@ -186,7 +186,7 @@ def test_a_task_is_not_warned_after_the_block_or_with_another_client():
     async def test(db):
         async with await AsyncTransactionClient.connect("embedded://:memory:", strict=True) as other, db.begin():
             await by_event(helper(other, seats.put, Seat(1)))
-            await by_event(helper(db.with_options(strict=False), seats.put, Seat(1)))
+            await by_event(helper(db.with_options(strict=False, isolation="SI"), seats.put, Seat(1)))
             has_ended = asyncio.Event()
 
             async def later():

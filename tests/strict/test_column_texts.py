@@ -29,6 +29,6 @@ def test_other_clients_warn_and_store_it(new_place):
                 update(db)
             assert users.get(db, 1).name == "Ada"
             with pytest.warns(UserWarning, match="in an f-string"):
-                update(db.with_options(strict=False))
+                update(db.with_options(strict=False, isolation="SI"))
             assert users.get(db, 1).name == "c.name!"
         assert users.update(db, 1, name="eric.name, c.id").name == "eric.name, c.id"

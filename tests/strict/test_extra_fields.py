@@ -38,7 +38,7 @@ def test_a_put_keeps_the_field_of_another_release_and_replaces_extra_fields(new_
 
         old.put(db, Old(id=1, lang="de"))
         assert new.get(db, 1).lang == "de"
-        old.put(db.with_options(strict=False), Old(id=1))
+        old.put(db.with_options(strict=False, isolation="SI"), Old(id=1))
         assert new.get(db, 1).lang == "en"
 
 

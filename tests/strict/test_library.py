@@ -49,7 +49,7 @@ def db(new_place):
 def test_a_doubtful_query_raises_where_others_warn(db, call, said):
     parts.put(db, Part(1, more=["a"]))
     with pytest.warns(QueryWarning, match=said):
-        call(db.with_options(strict=False))
+        call(db.with_options(strict=False, isolation="SI"))
     with pytest.raises(RowError, match=said):
         call(db)
 
@@ -57,7 +57,7 @@ def test_a_doubtful_query_raises_where_others_warn(db, call, said):
 def test_only_a_write_that_an_unbuilt_unique_index_would_check_is_refused(db):
     Table("strict_late", Part, key="id").put_many(db, [Part(1, "a"), Part(2, "b")])
     late = Table("strict_late", Part, key="id", unique=["code"])
-    late.update(db.with_options(strict=False), 2, limit=1)
+    late.update(db.with_options(strict=False, isolation="SI"), 2, limit=1)
     for write in (lambda: late.put(db, Part(3, "a")), lambda: late.update(db, 2, code="a")):
         with pytest.raises(SchemaError, match="nothing was written: run pytikv table apply"):
             write()

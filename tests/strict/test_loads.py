@@ -132,7 +132,7 @@ def test_a_key_that_an_earlier_wave_had_stops_the_load_before_it_replaces_the_ro
 
 def test_other_clients_only_get_notes(db):
     items.put(db, Item(1, "a", 5))
-    report = load(db.with_options(strict=False), items, [{"id": 1, "name": "a", "stok": 3}] * 2)
+    report = load(db.with_options(strict=False, isolation="SI"), items, [{"id": 1, "name": "a", "stok": 3}] * 2)
     assert (report.is_complete, len(report.notes), items.get(db, 1).stock) == (True, 3, 0)
 
 

@@ -171,7 +171,7 @@ def test_an_update_of_a_computed_field_is_refused(db):
         lines.select(id=1).update(db, total=7)
     assert lines.get(db, 1) == Line(1, 5)
     with pytest.warns(UserWarning, match="a change of it is ignored"):
-        lines.update(db.with_options(strict=False), 1, total=7)
+        lines.update(db.with_options(strict=False, isolation="SI"), 1, total=7)
 
 
 def test_a_record_of_a_subclass_is_refused(db):
@@ -185,7 +185,7 @@ def test_a_record_of_a_subclass_is_refused(db):
     with pytest.raises(IncompleteWrite, match="this GoldCard as a Card"):
         load(db, cards, [GoldCard(1)])
     assert all_ids(db) == []
-    cards.put(db.with_options(strict=False), GoldCard(1))
+    cards.put(db.with_options(strict=False, isolation="SI"), GoldCard(1))
 
 
 def test_an_index_that_reads_the_clock_is_refused(db):

@@ -129,7 +129,10 @@ def test_a_rule_is_refused_until_the_table_matches_it(db, cls, line, matching):
 
 
 def test_a_unique_field_holds_or_is_refused_in_every_call(db):
-    ignoring, plain = Table("account", Account, key="id", index=["email"]), db.with_options(strict=False)
+    ignoring, plain = (
+        Table("account", Account, key="id", index=["email"]),
+        db.with_options(strict=False, isolation="SI"),
+    )
     with pytest.warns(UserWarning, match="ignores rules of class Account"):
         ignoring.put(plain, Account(id=1))
     for call in (
@@ -155,7 +158,7 @@ def test_a_unique_field_holds_or_is_refused_in_every_call(db):
 def test_a_relationship_does_not_read_as_empty(db):
     teams = Table("team", Team, key="id")
     with warnings.catch_warnings(action="ignore"):
-        teams.put(db.with_options(strict=False), Team(id=1))
+        teams.put(db.with_options(strict=False, isolation="SI"), Team(id=1))
     with pytest.raises(SchemaError, match="with_children"):
         teams.get(db, 1)
 

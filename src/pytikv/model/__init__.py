@@ -40,6 +40,11 @@ from pytikv.model.storage.walk import Progress
 from pytikv.model.table import Page, ReflectedTable, Table
 
 if TYPE_CHECKING:
+    from pytikv.model import batch as batch
+    from pytikv.model import bulk as bulk
+    from pytikv.model import export as export
+    from pytikv.model import patterns as patterns
+    from pytikv.model import regions as regions
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.grouped import Grouped
     from pytikv.model.has import Has
@@ -125,7 +130,9 @@ _LAZY = {
 """Names that few programs need. They are imported when they are first used."""
 _MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "patterns", "regions"})
 
-__getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
+# A type checker that saw `__getattr__` would accept every misspelt name.
+if not TYPE_CHECKING:
+    __getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
 
 
 def __dir__() -> list[str]:

@@ -5,6 +5,16 @@ The request path reports to `telemetry`, which passes calls on to exporters (sin
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from pytikv._lazy import LazyNames
 
-__getattr__ = LazyNames(globals(), {}, ("metrics", "profile", "telemetry", "tracing")).get
+if TYPE_CHECKING:
+    from pytikv.observe import metrics as metrics
+    from pytikv.observe import profile as profile
+    from pytikv.observe import telemetry as telemetry
+    from pytikv.observe import tracing as tracing
+
+# A type checker that saw `__getattr__` would accept every misspelt name.
+if not TYPE_CHECKING:
+    __getattr__ = LazyNames(globals(), {}, ("metrics", "profile", "telemetry", "tracing")).get

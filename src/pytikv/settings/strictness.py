@@ -5,8 +5,8 @@ makes the error and calls `report`, which alone decides what follows. A strict c
 goes on, after the `Signal` of the hazard.
 
 Programs of earlier releases must keep working, also with a strict client. So a new check of a released call that cannot
-tell a right program from a wrong one is no hazard: it only warns. Conflicts, lost leases and gaps in logs are facts,
-and raise for every client.
+tell a right program from a wrong one is no hazard: it only warns, with `warn_caller`. Conflicts, lost leases and gaps
+in logs are facts, and raise for every client.
 
 A table is declared without a client, and several clients may use it. So a hazard of a declaration is reported at the
 first use, and code that has no client is told by an argument `strict`.
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import enum
 import logging
+import sys
 import warnings
 from collections.abc import Callable, Collection, Mapping
 from types import MappingProxyType
@@ -130,3 +131,12 @@ def report(
         warnings.warn(said, category, stacklevel=stacklevel + 1)
     elif hazard.signal is Signal.LOG:
         log.warning("%s", said, stacklevel=2)
+
+
+def warn_caller(text: str) -> None:
+    """Give a UserWarning at the line of the program that has called pytikv, through whichever kind of client."""
+    # `skip_file_prefixes` of `warnings.warn` does this from Python 3.12 on.
+    frame, level = sys._getframe(), 1
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("pytikv."):
+        frame, level = frame.f_back, level + 1
+    warnings.warn(text, stacklevel=level)

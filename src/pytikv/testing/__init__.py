@@ -55,4 +55,6 @@ _LAZY = {
     "check_linearizability": "pytikv.testing.linearizability:check",
 }
 
-__getattr__ = LazyNames(globals(), _LAZY).get
+# A type checker that saw `__getattr__` would accept every misspelt name.
+if not TYPE_CHECKING:
+    __getattr__ = LazyNames(globals(), _LAZY).get

@@ -239,7 +239,7 @@ def test_a_strict_load_finds_a_key_that_two_files_share(new_place, tmp_path, for
             load(db, items, tmp_path, executor=pool)
         # The corrected file does not have the key, so the other one must be loaded again.
         assert stored_jobs(db) == []
-        report = load(db.with_options(strict=False), items, tmp_path, executor=pool)
+        report = load(db.with_options(strict=False, isolation="SI"), items, tmp_path, executor=pool)
         assert (report.is_complete, report.duplicates) == (True, 1)
         assert "any one is kept" in report.notes[0]
 

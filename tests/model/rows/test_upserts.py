@@ -53,6 +53,7 @@ def visits_table(prefix, **options):
     return Table("visit", Visit, key="id", prefix=prefix, **options)
 
 
+@pytest.mark.filterwarnings("ignore:.*upsert replaces the stored values")
 def test_a_record_is_inserted_or_its_row_is_changed(driver):
     db, do = driver.db, driver.do
     visits = visits_table(b"", ids=Sequence("visit"), revision="revision", updated="at")
@@ -77,6 +78,7 @@ def test_a_record_is_inserted_or_its_row_is_changed(driver):
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"shards": 3, "groups": {"note": ["note"]}}], ids=str)
+@pytest.mark.filterwarnings("ignore:.*upsert replaces the stored values")
 def test_upserts_agree_with_sqlite(db, new_prefix, options, pessimistic):
     visits, rng = visits_table(b"t" + new_prefix(), **options), random.Random(5)
     changes = [
@@ -218,6 +220,7 @@ def test_other_kinds_of_records(db, new_prefix, cls, extras):
     assert table.upsert(db, record, update={"name": table.c.name + "c", "id": 1}).name == "bc"
 
 
+@pytest.mark.filterwarnings("ignore:.*upsert replaces the stored values")
 def test_a_message_replaces_lists_nested_messages_and_unset_fields(db, new_prefix):
     fields = Table("field", FieldDescriptorProto, key="number", unique=["name"], prefix=new_prefix())
     fields.upsert(db, FieldDescriptorProto(number=1, name="a", json_name="set", options={"packed": True}))

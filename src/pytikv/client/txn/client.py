@@ -22,7 +22,7 @@ from pytikv.client.txn.backend.interface import STOP_SAFE_TIMESTAMP, WATCHES, Tx
 from pytikv.client.txn.batches.record_batches import AsyncBatchWriter
 from pytikv.client.txn.factories import PLAIN, Factories
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
-from pytikv.client.txn.retries.arguments import NOT_GIVEN, refuse_fields_as_options, shows_none
+from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.blocks import BlockLoop
 from pytikv.client.txn.retries.loop import run_retried
@@ -32,6 +32,7 @@ from pytikv.errors import ClientClosed, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, view_options
+from pytikv.settings.strictness import warn_caller
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 if TYPE_CHECKING:
@@ -104,9 +105,17 @@ class AsyncTransactionClient(AsyncAdministration):
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
         batch_concurrency, sync, isolation, strict, disk_full.
 
-        `service_class` is an alternative to `timeout`. Raises ConfigError.
+        `service_class` is an alternative to `timeout`. `strict=False` warns if it also ends serializable isolation, so
+        pass `isolation` with it. Raises ConfigError.
         """
-        return self._view({"timeout": timeout, "replica_read": replica_read, "priority": priority, **options})
+        view = self._view({"timeout": timeout, "replica_read": replica_read, "priority": priority, **options})
+        is_weaker = self._backend.config.isolation == "serializable" and view._backend.config.isolation == "SI"
+        if is_weaker and options.get("isolation") is None:
+            warn_caller(
+                "with_options(strict=False) also changes the isolation from serializable to SI, which allows write "
+                'skew: add isolation="serializable" to keep it, or isolation="SI" if you mean that'
+            )
+        return view
 
     def begin(self, pessimistic: bool = False, **options: Unpack[TransactionOptions]) -> AsyncTransaction:
         """Return a transaction.
@@ -155,7 +164,7 @@ class AsyncTransactionClient(AsyncAdministration):
         if not callable(fn):
             raise WrongType(f"run needs an async function, fn(txn, *args), not {type(fn).__name__}")
         if options or pessimistic or attempts is not NOT_GIVEN:
-            refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
+            check_keywords(fn, args, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
         wanted = self._txn_options(pessimistic, options)
         return await self._run(fn, args, self._attempts(attempts), lambda: wanted)

@@ -35,8 +35,8 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import (
     NOT_GIVEN,
     backend_of,
+    check_keywords,
     core_of,
-    refuse_fields_as_options,
     run_with_options,
     runtime_of,
 )
@@ -123,7 +123,7 @@ class Adaptive:
         `keys`: the keys that it will write and that others may write at the same time. Leave out those that it only
         reads. Any bytes will do if all transactions use the same for a row.
         """
-        refuse_fields_as_options(fn, (), keys=keys or NOT_GIVEN)
+        check_keywords(fn, args, (), keys=keys or NOT_GIVEN)
         if isinstance(self._db, AsyncTransactionClient):
             return cast("T", self._run_async(fn, args, keys))
         with self._work(keys) as work:

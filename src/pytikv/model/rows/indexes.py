@@ -185,7 +185,7 @@ def _not_built(table: str, index: str) -> SchemaError:
         f"the unique index {index!r} of table {table!r} is not built, so it cannot check this write, and nothing was "
         "written: run pytikv table apply. Over a new field or a property, or with a condition, the index stays built "
         "only when the old release has stopped. If apply finds duplicates, correct them with "
-        "db.with_options(strict=False)"
+        'db.with_options(strict=False, isolation="serializable")'
     )
 
 

@@ -22,7 +22,7 @@ from pytikv.client.txn.blocking.snapshot import Snapshot
 from pytikv.client.txn.blocking.transaction import Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.retries.arguments import NOT_GIVEN, refuse_fields_as_options, shows_none
+from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.blocks import BlockLoop
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -93,7 +93,8 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
         batch_concurrency, sync, isolation, strict, disk_full.
 
-        `service_class` is an alternative to `timeout`. Raises ConfigError.
+        `service_class` is an alternative to `timeout`. `strict=False` warns if it also ends serializable isolation, so
+        pass `isolation` with it. Raises ConfigError.
         """
         return type(self)(
             self._core.with_options(timeout=timeout, replica_read=replica_read, priority=priority, **options), self._rt
@@ -131,7 +132,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
         if not callable(fn):
             raise WrongType(f"run needs a function, fn(txn, *args), not {type(fn).__name__}")
         if options or pessimistic or attempts is not NOT_GIVEN:
-            refuse_fields_as_options(fn, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
+            check_keywords(fn, args, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
         wanted = self._core._txn_options(pessimistic, options)
         return self._run(fn, args, self._core._attempts(attempts), lambda: wanted)

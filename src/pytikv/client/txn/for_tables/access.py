@@ -23,7 +23,7 @@ from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN as NOT_GIVEN
 from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
-from pytikv.client.txn.retries.arguments import refuse_fields_as_options as refuse_fields_as_options
+from pytikv.client.txn.retries.arguments import check_keywords as check_keywords
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.serializable.conflicts import OWNER_FINDERS as OWNER_FINDERS

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
-from inspect import CO_VARKEYWORDS, signature
-from types import MethodType
+import dataclasses
+import functools
+import sys
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from inspect import CO_VARKEYWORDS, Signature, signature
+from types import FunctionType, MethodType
 from typing import Final, TypeVar, cast
 
+from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import WrongType
+from pytikv.settings.strictness import warn_caller
 
 F = TypeVar("F", bound=Callable[..., object])
 
 NOT_GIVEN: Final = cast("None", ...)
 """The default of `attempts` in `run`. It means None, but a None in the call may be meant for a field."""
+
+_OPTIONS: Final = frozenset(option.name for option in dataclasses.fields(TxnOptions))
 
 
 class TakesFields:
@@ -31,7 +38,60 @@ def shows_none(run: F) -> F:
     return run
 
 
-def refuse_fields_as_options(fn: object, options: Iterable[str], **named: object) -> None:
+def check_keywords(
+    fn: Callable[..., object], args: Sequence[object], options: Collection[str], **named: object
+) -> None:
+    """Warn of keywords of `run` that may be meant for its function. For fields of a table, raise WrongType.
+
+    `options` are the names of the given `TxnOptions`, and `named` are the other keywords that this `run` has.
+    """
+    _refuse_fields_as_options(fn, options, named)
+    # An unknown option is left out here, because it raises an error later.
+    given = [name for name in options if name in _OPTIONS]
+    given += [name for name, value in named.items() if value is not NOT_GIVEN]
+    for name in _left_at_default(fn, args, given):
+        title = getattr(fn, "__name__", "the function")
+        warn_caller(
+            f"run takes {name}= as its own option, so {title} gets the default of its parameter {name!r}. Pass the "
+            f"function's value by position, or with functools.partial(function, {name}=...)"
+        )
+
+
+def _left_at_default(fn: Callable[..., object], args: Sequence[object], names: Sequence[str]) -> list[str]:
+    """Return those of `names` that are parameters of `fn`, and keep their default in the call `fn(txn, *args)`."""
+    if not names or _lacks_parameters(fn, names):
+        return []
+    try:
+        declared = _signature(fn)
+        passed = set(declared.bind(None, *args).arguments)
+    except (TypeError, ValueError):
+        # The call will fail by itself, or the function is built in and has no signature.
+        return []
+    if isinstance(fn, functools.partial):
+        passed.update(fn.keywords)
+    optional = [one.name for one in declared.parameters.values() if one.default is not one.empty]
+    return [name for name in names if name in optional and name not in passed]
+
+
+def _lacks_parameters(fn: object, names: Sequence[str]) -> bool:
+    """Rule out the usual function quickly, because `signature` is slow."""
+    plain = fn.__func__ if isinstance(fn, MethodType) else fn
+    # A decorator leaves attributes that give the function another signature.
+    if not isinstance(plain, FunctionType) or vars(plain):
+        return False
+    return set(names).isdisjoint(plain.__code__.co_varnames)
+
+
+def _signature(fn: Callable[..., object]) -> Signature:
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        # The annotations may have names that only type checkers import.
+        return signature(fn, annotation_format=Format.FORWARDREF)
+    return signature(fn)
+
+
+def _refuse_fields_as_options(fn: object, options: Iterable[str], named: Mapping[str, object]) -> None:
     """Raise WrongType if a keyword of `run` may be meant for a table's method, as in `run(jobs.update, 1, attempts=3)`.
 
     `run` would take it as its own option, and the call would change nothing. None in `named` is the default, so it

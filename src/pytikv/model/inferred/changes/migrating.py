@@ -73,7 +73,8 @@ def _conversion_refused(table: str) -> InvalidArgument:
     return InvalidArgument(
         f"table {table!r} was not migrated: a strict client refuses convert, which can miss rows or convert them twice "
         "while programs write. Add a field, and fill it with table.select().allow_scan().backfill(db, function). To "
-        "finish a conversion that has begun, call migrate once more with db.with_options(strict=False)"
+        "finish a conversion that has begun, call migrate once more with "
+        'db.with_options(strict=False, isolation="serializable")'
     )
 
 

@@ -114,7 +114,7 @@ class Plan:
 async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> Plan:
     """Return the steps of a table. With the `pace` of `apply`, proofs may read all rows and not only the sample."""
     # The sample must be read also with a class that a strict client refuses.
-    plain = db.with_options(strict=False) if is_strict(db) else db
+    plain = db.with_options(strict=False, isolation="SI") if is_strict(db) else db
     review = await table.rows.catalog.inferred.admission.review(backend_of(db))
     is_used_strictly = is_strict(db) or bool(review.releases.known)
     if pace is not None and review.doubt is not None and is_used_strictly:

@@ -61,7 +61,7 @@ class TableUpdates(Generic[R]):
             by: The fields or columns of a unique index that finds the row. Default: the key.
             update: The changes for a row that exists. A dict has values or formulas, as for `update`. A list names
                 fields that take the record's values. An empty one leaves the row as it is. Default: all fields except
-                the key, `revision` and `updated`.
+                the key, `revision` and `updated`. With `by`, the call then warns if a default replaces a stored value.
 
         Raises:
             RowError: The record or a change does not fit, or the index of `by` would have no entry for the record.
@@ -84,7 +84,7 @@ class TableUpdates(Generic[R]):
             names = None if update is None else listed("update", update)
             new = Assignments(rows.records, values_of(rows, record, names), strict=True)
             rows.writer.check_changes(new.given)
-        run = Upsert(rows, self.queries.types, record, fields, new).run
+        run = Upsert(rows, self.queries.types, record, fields, new, warns=by is not None and update is None).run
         # With the key among the fields, even an insert without changes makes the put of another task stale.
         computed = (*new.formulas, *rows.schema.key_fields)
         return writing(rows.schema, "upsert", txn, run, fields=new.given, computed=computed)

@@ -18,6 +18,7 @@ from pytikv.model.errors import RowExists, UniqueViolation, shown
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.unique import built_index, unique_indexes, unique_keys
+from pytikv.model.queries.writing.reset_fields import warn_of_resets
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import INSERT, PROGRAM, UPDATE, RowChange, Write
 from pytikv.model.rows.pending import Pending
@@ -52,10 +53,13 @@ def values_of(rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[str
 
 
 class Upsert(Generic[R]):
-    """One call, which finds its row by the fields `by`. It may run several times. Raises RowError."""
+    """One call, which finds its row by the fields `by`. It may run several times. Raises RowError.
+
+    With `warns`, the call warns before a default of the record replaces another stored value.
+    """
 
     def __init__(
-        self, rows: Rows[R], types: FieldTypes[R], record: R, by: Sequence[str], changes: Assignments[R]
+        self, rows: Rows[R], types: FieldTypes[R], record: R, by: Sequence[str], changes: Assignments[R], *, warns: bool
     ) -> None:
         if not all(isinstance(name, str) for name in by):
             raise WrongType(f"by takes the names of the fields of a unique index, not {shown(list(by))}")
@@ -63,6 +67,7 @@ class Upsert(Generic[R]):
         self._types = types
         self._record = record
         self._changes = changes
+        self._warns = warns
         self._indexes = [] if set(by) == set(rows.schema.key_fields) else self._indexes_over(by)
 
     def _indexes_over(self, by: Sequence[str]) -> list[IndexSchema]:
@@ -180,7 +185,14 @@ class Upsert(Generic[R]):
         update.seen, update.if_expired = insert.seen, False
         if not changes.given and not changes.formulas:
             update.compute = lambda record: None
+        elif self._warns:
+            update.compute = self._warn_of_resets
         return update
+
+    def _warn_of_resets(self, stored: R) -> Mapping[str, Any]:
+        """Look at the stored row in place of the formulas, of which a call without `update` has none."""
+        warn_of_resets(self._rows.records, self._record, stored, self._changes.given)
+        return {}
 
     async def _updated(self, txn: AsyncTransaction, update: Write[R]) -> R | None:
         """Run an update. Return the record of its row, changed or not, or None if there is no such row."""
