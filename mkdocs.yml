@@ -94,6 +94,7 @@ nav:
   - Reference:
       - Clients: reference/api.md
       - Tables: reference/tables.md
+      - Migration files: reference/migrations.md
       - Transactions: reference/transactions.md
       - Queries: reference/queries.md
       - Earlier forms: reference/earlier-queries.md

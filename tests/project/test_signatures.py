@@ -22,7 +22,7 @@ from tests.tools.cli.test_cli_help import COMMANDS
 RELEASED = Path(__file__).with_name("released_signatures.json")
 MODULES = """pytikv pytikv.backup pytikv.backup.errors pytikv.cluster pytikv.errors pytikv.k8s pytikv.logging
     pytikv.metrics pytikv.model pytikv.model.bulk pytikv.model.export pytikv.model.patterns pytikv.model.regions
-    pytikv.testing pytikv.tracing pytikv.types"""
+    pytikv.model.migrations pytikv.testing pytikv.tracing pytikv.types"""
 COMMAND = "$ pytikv"
 
 

@@ -67,7 +67,7 @@ def check_schema(schema: Schema) -> None:
 
 def _faults_of_names(schema: Schema) -> Iterator[str]:
     for rule, path in schema.uses():
-        if (path[0] not in schema.fields) or (len(path) > 1 and resolved(schema.record, path) != path):
+        if resolved(schema.record, path) != path:
             yield f"{rule} needs the field {'.'.join(path)!r}"
 
 

@@ -69,7 +69,10 @@ def resolved(record: Record, path: Path) -> Path | None:
 
     Unlike that of a step, the path of a column has the keys of dicts, and no names of records.
     """
-    return _resolved(record.type, path, {})
+    field = record.find(path[0])
+    if field is None or (rest := _resolved(field.type, path[1:], {})) is None:
+        return None
+    return field.name, *rest
 
 
 def _resolved(type_: Type, path: Path, scope: Scope) -> Path | None:
