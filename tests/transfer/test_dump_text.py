@@ -14,6 +14,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
+from pytikv.transfer.dialects import DUMP
 from pytikv.transfer.dump_text import csv_lines, read_dump
 from pytikv.transfer.opening import open_source
 from pytikv.transfer.readers import BadRow, RowSource, read_rows
@@ -139,3 +140,25 @@ def test_null_cells_of_a_dump_are_null_in_json_and_refused_elsewhere(tmp_path: P
     null, text = rows(RowSource(key="id", value="{city}!"))
     assert null == BadRow(2, "column 'city' is null")
     assert text.value == b"\\N!"
+
+
+def converted_rows(text, dialect=DUMP, **options):
+    return records("".join(csv_lines(io.StringIO(text, newline=""), dialect, **options)))
+
+
+@given(st.lists(st.text("a\r", max_size=3), min_size=1, max_size=25))
+@example(["\r", "a\r"])
+def test_mysql_keeps_a_carriage_return_at_the_end_of_a_row(texts):
+    rows, text = [["1", one] for one in texts], "".join(f"1\t{one}\n" for one in texts)
+    assert converted_rows("id\tname\n" + text, DUMP._replace(null="NULL"))[1:] == rows
+    assert converted_rows("0\tx\n" + text, has_header=False)[1:] == rows
+
+
+@pytest.mark.parametrize("header", ["id\tname\n", "id\tname\r\n"])
+def test_rows_that_all_end_in_crlf_have_no_carriage_return(header):
+    assert converted_rows(header + "1\ta\r\n2\tb\r\n") == [["id", "name"], ["1", "a"], ["2", "b"]]
+
+
+def test_a_line_feed_is_text_where_rows_end_in_crlf():
+    text = "1\ta\nb\tc\r\n2\td\\\r\n\te\n\r\n"
+    assert converted_rows(text, has_header=False) == [["1", "a\nb", "c"], ["2", "d\r\n", "e\n"]]

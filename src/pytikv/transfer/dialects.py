@@ -189,7 +189,8 @@ def doubt_about(files: Sequence[Signs], given: Given, *, is_stream: bool = False
         return None
     if place := _first(files, lambda file: _unquoted_doubt(file, given)):
         advice = _advice_for_dump(files, given)
-        return f"{place} is read as CSV, without unescaping: if this is the text dump of a database, {advice}"
+        doubt = f"{place} is read as CSV, without unescaping"
+        return f"{doubt}: if this is the text dump of a database, {advice}; {_AS_IT_IS}"
     if _fit_outfile(files) and (place := _first(files, lambda file: file.escape)):
         return f"{place} is read without unescaping: if INTO OUTFILE wrote it, pass escapes='backslash'; {_AS_IT_IS}"
     if has_null and given.null is None and (place := _first(files, lambda file: file.empty)):

@@ -57,7 +57,7 @@ def converted(source: Source, dialect: Dialect | None, given: Given) -> Source:
     again = None if reopen is None else lambda: converted(reopen(), dialect, given)
     plain = dataclasses.replace(source, again=again, may_escape_quotes=False)
     if dialect is not None:
-        plain.convert = lambda lines: csv_lines(lines, dialect)
+        plain.convert = lambda lines: csv_lines(lines, dialect, has_header=given.has_header)
         plain.delimiter, plain.null = dialect.delimiter, dialect.null
         plain.is_null_assumed = dialect.is_null_assumed
     return plain
@@ -78,24 +78,40 @@ def _watched(lines: Iterator[str], given: Given, note: Note) -> Iterator[str]:
     yield from rest
 
 
-def csv_lines(lines: Iterable[str], dialect: Dialect = DUMP) -> Iterator[str]:
+def csv_lines(lines: Iterable[str], dialect: Dialect = DUMP, *, has_header: bool = True) -> Iterator[str]:
     """Convert the lines of a dump to CSV. A record over several lines follows empty lines in their place."""
     rest = iter(lines)
     sample = first_lines(rest, SAMPLE_LINES)
-    converter = _Converter(dialect, _line_ends(sample, dialect))
+    converter = _Converter(dialect, _line_ends(sample, dialect, has_header))
     yield from map(converter.take, itertools.chain(sample, rest))
     if last := converter.unfinished():
         yield last
 
 
-def _line_ends(sample: Sequence[str], dialect: Dialect) -> tuple[str, ...]:
+def _line_ends(sample: Sequence[str], dialect: Dialect, has_header: bool) -> tuple[str, ...]:
     """Return the texts that end a record. MySQL does not escape a carriage return, so that may be part of a cell."""
     ended = [line for line in sample if line.endswith("\n")]
     if dialect.has_quotes or not ended:
         return "\r\n", "\n", "\r"
-    # Another program may have added the header.
-    rows = [line for line in ended[1:] or ended if not line.endswith("\\\n")]
-    return ("\r\n", "\n") if 2 * sum(line.endswith("\r\n") for line in rows) > len(rows) else ("\n",)
+    if dialect.null == "NULL" and has_header and not ended[0].endswith("\r\n"):
+        # `mysql -B` ends its header like its rows.
+        return ("\n",)
+    filled = [line for line in sample if line != "\n"]
+    if not _is_rectangular(filled, "\n", dialect) and _is_rectangular(filled, "\r\n", dialect):
+        # With `LINES TERMINATED BY '\r\n'`, a line feed within a text has no escape.
+        return ("\r\n",)
+    # Another program may have added the header, or empty lines.
+    rows = [line for line in ended[has_header:] or ended if line != "\n" and not line.endswith("\\\n")]
+    follows_null = any(line.endswith(f"{dialect.delimiter}{NULL}\r\n") for line in rows)
+    is_crlf = follows_null or (bool(rows) and all(line.endswith("\r\n") for line in rows))
+    return ("\r\n", "\n") if is_crlf else ("\n",)
+
+
+def _is_rectangular(sample: Sequence[str], end: str, dialect: Dialect) -> bool:
+    """Tell whether a line end gives several records, and all have the same number of cells."""
+    text = "".join(sample)
+    records = (_PAIR.sub("_", text) if dialect.has_escapes else text).split(end)[:-1]
+    return len(records) > 1 and len({record.count(dialect.delimiter) for record in records}) == 1
 
 
 class _Converter:
@@ -146,7 +162,7 @@ class _Converter:
         if self._is_in_quotes:
             return True
         if body == line:
-            return line.endswith("\r")
+            return line.endswith(("\r", "\n"))
         backslashes = len(body) - len(body.rstrip("\\"))
         return self._dialect.has_escapes and backslashes % 2 == 1
 
