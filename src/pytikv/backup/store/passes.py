@@ -32,6 +32,8 @@ _THREAD_TURN_S: Final = 0.25
 """With a rate, shorter turns would begin one after the other, and only one thread would work."""
 _TURNS_FOR_A_FILE: Final = 5
 """A worker that writes from files gets a turn this many times as long, so that it rarely has to hand a file on."""
+_MOST_TURNS_FOR_A_FILE: Final = 60
+"""The same at a low rate. Progress and a changed rate wait for the end of a turn, so it cannot be of any length."""
 
 
 class Opened(Protocol):
@@ -140,14 +142,21 @@ def run_pass(
     `job` counts each step, after `on_result` has got its result. `opened` lists what `steps` has open.
     """
     first = ledger or MemoryLedger(Label("backup", "backup", unit="bytes"))
-    turn_s = engine.TURN_S
-    if job.executor is None:
-        turn_s = _THREAD_TURN_S
-    elif writes and opened:
-        turn_s *= _TURNS_FOR_A_FILE
+    turn_s = _turn_s(job, writes_files=writes and bool(opened))
     for number, wave in enumerate(waves(pieces)):
         work = _Work(steps, opened, stores, pauses=job.executor is None)
         _run_wave(job, stores, work, wave, on_result, _LaterWave(first) if number else first, writes, turn_s)
+
+
+def _turn_s(job: Job, *, writes_files: bool) -> float:
+    if job.executor is None:
+        return _THREAD_TURN_S
+    if not writes_files:
+        return engine.TURN_S
+    usual_s = engine.TURN_S * _TURNS_FOR_A_FILE
+    if not job.rate or shares_memory(job.executor):
+        return usual_s
+    return max(usual_s, min(2 * PART_BYTES / job.rate, engine.TURN_S * _MOST_TURNS_FOR_A_FILE))
 
 
 def _run_wave(
