@@ -27,6 +27,7 @@ FAILURES = {
     "same email": lambda txn: users.insert(txn, User(3, "a")),
     "changed to the same email": lambda txn: users.update(txn, 2, email="a"),
     "wrong type": lambda txn: users.put(txn, User(3, "c", "nobody")),
+    "iterator without an index": lambda txn: users.select(boss=1).iter(txn),
     "several rows": lambda txn: users.select().one(txn),
 }
 WAYS = {

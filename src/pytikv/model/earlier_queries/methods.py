@@ -384,4 +384,4 @@ class EarlierQueries(Generic[R]):
         batch, on_progress = keywords.get("batch", BATCH), keywords.get("on_progress")
         if on_progress is not None and not callable(on_progress):
             raise WrongType(f"on_progress must be a function, not {type(on_progress).__name__}")
-        return on_whole_table(self.rows.schema, name, db, change.run, batch, on_progress)
+        return on_whole_table(self.rows.schema, name, db, change.run, batch, on_progress, checks_restores=True)

@@ -22,7 +22,14 @@ from pytikv.model.queries.running.preparing import with_subqueries
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import with_subqueries_read
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.dispatch import iterate_async, iterate_blocking, reader_of, reading, recorded
+from pytikv.model.storage.dispatch import (
+    iterate_async,
+    iterate_blocking,
+    reader_of,
+    reading,
+    recorded,
+    recording_errors,
+)
 
 if TYPE_CHECKING:
     from pytikv.model.queries.cursors import Cursors
@@ -76,7 +83,9 @@ class Queries(Generic[R]):
 
     def iterate(self, txn: object, query: Query, finish: Finish = as_they_are) -> object:
         """Return an iterator or an asynchronous iterator over the results."""
-        plan, reader = self.plan(query), reader_of(txn)
+        reader = reader_of(txn)
+        with recording_errors(self.rows.schema, "query", core_of(reader)):
+            plan = self.plan(query)
         if query.is_distinct:
             source = self._as_one_page(core_of(reader), query, finish)
         else:

@@ -17,6 +17,7 @@ The functions that take a table and the name of an operation also record it for 
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -279,14 +280,42 @@ def recorded(
     return record_call(txn, METHOD_PREFIX + operation, {"table": table.name}, work, txn, *args)
 
 
+@contextlib.contextmanager
+def recording_errors(table: TableSchema, operation: str, txn: AsyncReader) -> Iterator[None]:
+    """Record an operation only if the block raises. This is for an iterator, whose pages have their own records."""
+    try:
+        yield
+    except Exception as error:
+        if is_observed(txn):
+            # The coroutine waits for nothing, so it needs no runtime.
+            recorded(table, operation, txn, _raise, error).send(None)
+        raise
+
+
+async def _raise(_: AsyncReader, error: Exception) -> None:
+    try:
+        raise error
+    finally:
+        # The error refers to this frame, so the name would form a reference cycle.
+        del error
+
+
 def on_whole_table(
-    table: TableSchema, operation: str, db: object, work: Work[T], *args: object, writes: bool = True
+    table: TableSchema,
+    operation: str,
+    db: object,
+    work: Work[T],
+    *args: object,
+    writes: bool = True,
+    checks_restores: bool = False,
 ) -> Any:
-    """Like `in_client`, as an operation of a table. One that `writes` raises RestoreUnfinished."""
+    """Like `in_client`, as an operation of a table.
+
+    One that `writes` raises RestoreUnfinished on a half-restored table, unless `work` itself `checks_restores`.
+    """
     if writes and isinstance(db, _CLIENTS):
         check_write(backend_of(core_of(db)), operation, table.name)
-    # A sweep has a stricter guard, and its callers expect that guard's error. The others read the fence themselves.
-    if writes and operation not in ("sweep", "backfill", "delete_in_steps", "update_where", "delete_where"):
+    if writes and not checks_restores:
         work = functools.partial(_unless_half_restored, table, work)
     return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args)))
 

@@ -270,7 +270,13 @@ class TableUpkeep(Generic[R]):
 
         pace = Pace(batch)
         expiry_index(self.rows)  # raises at the call, since a sweep in a task of its own may never be awaited
-        return self._run_job("sweep", db, lambda core: Sweep(core, self.rows, pace, on_progress).run(full))
+        return on_whole_table(
+            self.rows.schema,
+            "sweep",
+            db,
+            lambda core: Sweep(core, self.rows, pace, on_progress).run(full),
+            checks_restores=True,
+        )
 
     @overload  # generated
     def drop_index(

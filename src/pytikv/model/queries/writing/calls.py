@@ -136,7 +136,7 @@ class Writes:
                 "term, or call allow_scan() to read the whole table"
             )
         change = StepwiseChange(self._rows, self._planner.plan(candidates(self._query)), self._query, function)
-        return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job, once)
+        return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job, once, checks_restores=True)
 
     def _check_subqueries(self, name: str, *, deletes: bool) -> None:
         """Raise InvalidArgument unless each step of a job can judge its own rows by the subqueries."""
