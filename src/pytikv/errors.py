@@ -355,6 +355,8 @@ class CommitUndetermined(TransactionError):
     """
 
     outcome = Outcome.UNDETERMINED
+    _primary: bytes | None = None
+    """The wire key at which the store can tell the outcome later."""
 
 
 # --- watches ----------------------------------------------------------------------------------------------------------

@@ -32,7 +32,6 @@ from pytikv.client.connections import rpcs
 from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.codec import api
-from pytikv.jobs.slots import RECEIPTS
 from pytikv.model import Select, Table, bulk
 from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence
 from pytikv.model.storage import registry
@@ -475,9 +474,6 @@ def run(name: str, write: Write, fault: Fault) -> Run:
             after = await state_of(server, client, network, with_locks=with_locks)
         items = result.errors if isinstance(result, BatchResult) else getattr(error, "failed", {})
         changed = {key for key in before | after if before.get(key) != after.get(key)}
-        if error is None:
-            # A backfill succeeds even if it cannot delete the receipts of its steps.
-            changed = {key for key in changed if not isinstance(key, bytes) or RECEIPTS.head not in key}
         return Run(network.names, error, items, changed)
 
     with faulty_network() as network, World(1) as world:

@@ -9,14 +9,13 @@ from pytikv.backup import backup, restore
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, snapshot_at
 from pytikv.jobs import JobCancelled, WorkerFailed, fence, worker
-from pytikv.jobs.parts import Part
-from pytikv.jobs.slots import RECEIPTS, RESERVED, Slot
+from pytikv.jobs.slots import RESERVED
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Index
 from pytikv.model.bulk import load
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.export import export
-from pytikv.model.storage import walk
+from tests.backup.running import command
 from tests.jobs.counting import call, stored_jobs
 from tests.jobs.orders import ROWS, Order, orders, raise_by_one
 from tests.jobs.test_engine import Inline
@@ -27,26 +26,6 @@ __all__ = ["filled", "place", "served"]
 
 def backfill(db, function=raise_by_one, **options):
     return orders().select().allow_scan().backfill(db, function, batch=30, **options)
-
-
-def test_a_step_whose_commit_seemed_lost_is_not_done_again(filled, monkeypatch):
-    async def twice(run):
-        await run()
-        return await run()
-
-    monkeypatch.setattr(walk, "until_determined", twice)
-    assert (backfill(filled).changed, raised(filled)) == (ROWS, [1] * ROWS)
-    assert list(filled.snapshot().scan_prefix(RESERVED.head)) == []
-
-
-def test_a_backfill_removes_old_receipts_and_does_not_pass_over_recent_runs(filled):
-    old, recent = (Slot("", run, 0, RECEIPTS).key for run in (1, filled.current_timestamp()))
-    filled.run(lambda txn: txn.batch_put(dict.fromkeys([old, recent], RECEIPTS.encode_part(Part(0)))))
-    backfill(filled)
-    assert [key for key, _ in filled.snapshot().scan_prefix(RESERVED.head)] == [recent]
-    filled.run(lambda txn: txn.delete(recent))
-    assert orders().select(id=1).backfill(filled, raise_by_one).changed == 1
-    assert list(filled.snapshot().scan_prefix(RESERVED.head)) == []
 
 
 class Losing(Inline):
@@ -196,6 +175,8 @@ def test_a_rate_does_not_send_the_files_of_a_restore_through_the_caller(served, 
     monkeypatch.setattr("pytikv.backup.format.parts.BLOCK_PAIRS", 10)
     monkeypatch.setattr("pytikv.backup.format.parts.STEP_PAIRS", 10)
     monkeypatch.setattr("pytikv.jobs.engine.TURN_S", 60)
+    # At this rate, a turn of the usual length would end within the file.
+    monkeypatch.setattr("pytikv.backup.store.passes._TURNS_FOR_A_FILE", 0.001)
     carried = []
     backup(served, tmp_path / "saved")
     with new_place("served v2").connect() as target:
@@ -238,6 +219,7 @@ def test_an_export_is_listed_and_can_be_cancelled(filled, tmp_path, monkeypatch)
     monkeypatch.setattr("pytikv.model.queries.running.index_scan.FIRST_PAGE", 4)
     with pytest.raises(JobCancelled):
         export(filled, orders(), tmp_path / "out.jsonl", rate=1, on_progress=cancel)
+    assert list(filled.snapshot().scan_prefix(RESERVED.head)) == []
     assert (export(filled, orders(), tmp_path / "out.jsonl").rows, stored_jobs(filled)) == (ROWS, [])
 
 
@@ -247,3 +229,19 @@ def test_an_export_needs_no_right_to_write(filled, tmp_path, monkeypatch):
 
     monkeypatch.setattr("pytikv.jobs.slots.run_own", refuse)
     assert export(filled, orders(), tmp_path / "out.jsonl").rows == ROWS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("by", ["command", "later export"])
+def test_the_record_of_an_abandoned_export_is_deleted(served, place, tmp_path, monkeypatch, by):
+    with pytest.raises(ZeroDivisionError):
+        export(served, orders(), tmp_path / "monday.jsonl", on_progress=lambda _: 1 // 0)
+    export(served, orders(), tmp_path / "tuesday.jsonl")
+    (job,) = stored_jobs(served)
+    if by == "command":
+        for verb in ("cancel", "forget"):
+            command("jobs", verb, job.label.name, "--yes", "--url", place.url)
+    else:
+        monkeypatch.setattr("pytikv.jobs.stored.ABANDONED_S", 0)
+        export(served, orders(), tmp_path / "wednesday.jsonl")
+    assert list(served.snapshot().scan_prefix(RESERVED.head)) == []

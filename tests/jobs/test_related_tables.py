@@ -1,5 +1,7 @@
 """A job that relies on the rows of other tables."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 import pytikv
@@ -7,6 +9,8 @@ from pytikv.backup import backup, restore
 from pytikv.backup.format import parts
 from pytikv.jobs import RestoreUnfinished
 from pytikv.model import Has, Ref, Table
+from pytikv.model.bulk import load
+from pytikv.model.loading.loader import Loader
 from tests.jobs.orders import ROWS, Customer, Order, orders, some_orders, with_reference
 from tests.jobs.test_table_jobs import elsewhere
 
@@ -79,3 +83,43 @@ def test_a_delete_does_without_an_index_of_the_related_table_that_is_not_built(e
     lines = Table("line", Order, key="id", index=["raised"], refs={"raised": Ref(parents)})
     lines.put_many(embedded, [Order(at, 0, [], raised=at) for at in range(14)])
     assert lines.select(Has(parents.select(customer=3))).allow_scan().delete_in_steps(embedded).changed == 2
+
+
+@pytest.mark.parametrize("way", ["plain", "checkpoint", "executor"])
+@pytest.mark.parametrize("is_during_wave", [False, True])
+def test_a_load_skips_no_row_whose_parent_is_being_restored(shop, tmp_path, monkeypatch, way, is_during_wave):
+    def flush_after_restore(loader):
+        monkeypatch.setattr(Loader, "_flush", flush)
+        elsewhere(shop.half_restore, "customer")
+        return flush(loader)
+
+    source, flush = tmp_path / "new.jsonl", Loader._flush
+    source.write_text("".join(f'{{"id": {ROWS + at}, "customer": {at}, "tags": []}}\n' for at in range(7)))
+    if is_during_wave:
+        monkeypatch.setattr(Loader, "_flush", flush_after_restore)
+    else:
+        shop.half_restore("customer")
+    with ThreadPoolExecutor(1) as pool:
+        options = {"plain": {}, "checkpoint": {"checkpoint": tmp_path / "progress"}, "executor": {"executor": pool}}[
+            way
+        ]
+        with pytest.raises(pytikv.TikvError, match="table 'customer' is incomplete"):
+            load(shop.db, shop.orders, source, max_errors=7, **options)
+        shop.counts_after_restore("customer")
+        load(shop.db, shop.orders, source, **options)
+    assert shop.orders.select().allow_scan().count(shop.db) == ROWS + 7
+
+
+@pytest.mark.parametrize("slow_step_s", [0, 3600])
+def test_a_step_does_not_commit_into_a_restore_that_began_during_its_function(shop, monkeypatch, slow_step_s):
+    def change(order):
+        if order.id == 0:
+            elsewhere(shop.half_restore, "order")
+        return {"raised": 1}
+
+    monkeypatch.setattr("pytikv.model.storage.passes._SLOW_STEP_S", slow_step_s)
+    everything = shop.orders.select().allow_scan()
+    with pytest.raises(RestoreUnfinished):
+        everything.backfill(shop.db, change)
+    assert shop.counts_after_restore("order") == [7, ROWS]
+    assert set(everything.values("raised").all(shop.db)) == {0}

@@ -9,8 +9,9 @@ A check allows commits for `LEASE_S`, as measured by PD's timestamps, so a suspe
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, conditions_of, snapshot_at
@@ -58,14 +59,18 @@ class Fence(NamedTuple):
         if self.scope is None:
             return self
         table, keys, has_files, related = self.scope
-        snapshot = snapshot_at(backend, ts)
-        unfinished, restored = await restore_state(snapshot, [keys], [one.keys for one in related])
+        snapshot, note = await snapshot_at(backend, ts), TableNote()
+        restores = restore_state(snapshot, [keys], [one.keys for one in related])
+        if has_files or self.call:
+            both: list[Any] = await gather_parts(backend.rt, restores, read_note(snapshot, table))
+            (unfinished, restored), note = both
+        else:
+            unfinished, restored = await restores
         if unfinished:
             # The error should name the table that is incomplete.
             for one in related:
                 await Fence(one).check(backend, snapshot.ts)
             raise RestoreUnfinished(f"table {table!r} is incomplete, because of {unfinished}: finish that first")
-        note = await read_note(snapshot, table) if has_files or self.call else TableNote()
         if self.call in note.revoked:
             raise JobCancelled("the call that started this task has ended")
         life = (self.life or Life())._replace(restored=restored, emptied=note.emptied if has_files else 0)
@@ -112,10 +117,10 @@ class FenceLease:
         self._fence = fence
         self._until = 0
 
-    async def check(self) -> None:
-        """Check the fence now. Raises JobCancelled, RestoreUnfinished."""
+    async def check(self, ts: int | None = None) -> None:
+        """Check the fence at a timestamp (None: now). Raises JobCancelled, RestoreUnfinished."""
         if self._fence.scope is not None:
-            snapshot = await snapshot_at(self._backend, None)
+            snapshot = await snapshot_at(self._backend, ts)
             assert snapshot.ts is not None
             self._fence = await self._fence.check(self._backend, snapshot.ts)
             self._until = max(self._until, snapshot.ts + Timestamp.compose(int(LEASE_S * 1000)))

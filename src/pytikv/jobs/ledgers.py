@@ -119,6 +119,12 @@ class MemoryLedger:
         """See `Ledger.abandon`."""
 
 
+class UnrepeatableLedger(MemoryLedger):
+    """Keeps nothing, for a call without workers whose steps must commit exactly once."""
+
+    is_repeatable = False
+
+
 class FileLedger(MemoryLedger):
     """Keeps a job in a local file of JSON lines: the record, and then a line for each change of a part.
 

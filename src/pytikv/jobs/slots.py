@@ -128,8 +128,6 @@ class Directory(NamedTuple):
 # These keys sort after the markers and records of restores, so catalog changes and leases do not scan over them.
 RESERVED: Final = Directory(RESERVED_PREFIX + b"running/")
 """The directory of all other jobs. Backups and copies leave it out."""
-RECEIPTS: Final = Directory(RESERVED.head + b"receipt/")
-"""It has no records, and a part only after a step that must not be repeated; see `ReceiptLedger`."""
 
 
 def _with_keys(part: Part, convert: Callable[[bytes], bytes]) -> Part:
@@ -166,19 +164,6 @@ class Slot(NamedTuple):
             return self.directory.decode_part(self.key, value)
         await self._read_record(snapshot_at(backend_of(txn), None))
         raise JobCancelled(f"job {self.name!r} has lost a part: cancel it with `pytikv jobs cancel`, and start again")
-
-    @property
-    def is_receipt(self) -> bool:
-        """Whether only the steps that change something must write the part."""
-        return self.directory == RECEIPTS
-
-    async def newest(self, txn: AsyncTransaction, known: Part) -> Part:
-        """Like `read`, also for a receipt, which may be missing or older than the part that the caller knows."""
-        if not self.is_receipt:
-            return await self.read(txn)
-        value = await (txn.get_for_update(self.key) if txn.is_pessimistic else txn.get(self.key))
-        stored = known if value is None else self.directory.decode_part(self.key, value)
-        return max(known, stored, key=lambda part: part.position or b"")
 
     async def write(self, txn: AsyncTransaction, part: Part) -> None:
         """Write the part in a transaction, with the transaction's start as its `updated_ts`."""

@@ -31,6 +31,7 @@ from pytikv.jobs.table_notes import noted_directories
 MOVED: Final = "moved to its table"
 """The identity of the record that stays behind when a job gets `once`. It refuses each call that would start the job
 again: that of an earlier release, and one after the restore of an earlier backup."""
+ABANDONED_S: Final = 24 * 3600
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -195,6 +196,17 @@ async def forget_jobs(db: AsyncTransactionClient, is_void: Callable[[Label], boo
             await forget_job(db, record.label.name, record.run)
 
 
+async def forget_abandoned(db: AsyncTransactionClient, kind: str) -> None:
+    """Delete the jobs of a kind that have been idle for a day. No later call may need their records."""
+    now_ts = await db.current_timestamp()
+    snapshot = snapshot_at(backend_of(db), now_ts)
+    for record in await RESERVED.read_records(snapshot):
+        if record.label.kind != kind:
+            continue
+        if status_of(record, await RESERVED.read_parts(snapshot, record.run), now_ts).idle >= ABANDONED_S:
+            await forget_job(db, record.label.name, record.run)
+
+
 async def cancel_jobs(
     db: AsyncTransactionClient, directory: Directory, is_void: Callable[[Label], bool], reason: str
 ) -> None:
@@ -280,7 +292,7 @@ async def cancel_job(db: AsyncTransactionClient, name: str, directory: Directory
 
 
 async def free_name(db: AsyncTransactionClient, name: str, directory: Directory) -> None:
-    """Delete the record of a job with `once` that has ended. Raises InvalidArgument if the job is unfinished."""
+    """Delete the record of a job that has ended. Raises InvalidArgument if the job is unfinished."""
 
     async def delete(txn: AsyncTransaction) -> None:
         left = await RESERVED.lock_record(txn, name)

@@ -18,7 +18,7 @@ from pytikv.jobs.detached import TIMEOUT_S
 from pytikv.jobs.ledgers import MemoryLedger, State
 from pytikv.jobs.parts import Label, Part, Record
 from pytikv.jobs.slots import RESERVED, Slot
-from pytikv.jobs.stored import StoreLedger, forget_job
+from pytikv.jobs.stored import StoreLedger, forget_abandoned, forget_job
 
 
 class Summary:
@@ -65,6 +65,11 @@ class Summary:
         if self._run is not None:
             await _attempt(run_own(self._db, update, isolation="SI"))
         return RESERVED.still_running(record, name, record.run)
+
+    async def forget_abandoned(self) -> None:
+        """Delete the old summaries of this kind. If such a job is continued after all, it lists itself again."""
+        if self._run is not None:
+            await _attempt(forget_abandoned(self._db, self._label.kind))
 
     async def withdraw(self) -> None:
         """Delete this call's own summary."""

@@ -70,7 +70,6 @@ from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order, store
 from pytikv.model.loading.parallel_survey import surveyed_by_workers
 from pytikv.model.loading.part_stream import KeptStream, PartSource, PartStream
 from pytikv.model.storage.dispatch import in_client, listed
-from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import ReflectedTable, Table
 
 __all__ = ["LoadReport", "Refused", "load"]
@@ -257,7 +256,7 @@ def _load(db: Any, table: Table[Any], rows: Any, reading: Reading, options: Load
 
 async def _read_terms(shared: Load, reading: Reading) -> LoadTerms:
     ts = int(await shared.db.current_timestamp())
-    fence = await read_fence(shared.db, scope_of(shared.table.schema.place, has_files=True), ts)
+    fence = await read_fence(shared.db, shared.scope, ts)
     return LoadTerms.of(shared, reading, fence, ts)
 
 

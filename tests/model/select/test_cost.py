@@ -87,6 +87,7 @@ def test_the_trips_of_pages_counts_and_writes():
             "delete by key": (lambda: posts.select(id=8, views=0).delete(db), 1),
             "update by an index": (lambda: posts.select(author=9).update(db, views=c.views + 1), 10),
             "backfill of keys": (lambda: changed(posts.select(c.id.in_(range(100, 200))).backfill(db, viewed)), 100),
+            "backfill in steps": (lambda: changed(posts.select(c.id >= 1900).backfill(db, viewed, batch=30)), 100),
         }
         await opened.exists(db)
         await follows.select().exists(db)
@@ -105,8 +106,9 @@ def test_the_trips_of_pages_counts_and_writes():
     assert trips == {name: 2 if "count" in name else 3 for name in trips} | {
         "feed": 5,
         "update by an index": 4,
-        # Of these, three look for a restore, and three keep a lost commit from changing rows twice.
-        "backfill of keys": 11,
+        "backfill of keys": 5,
+        # Each further step has a timestamp, a read and a commit.
+        "backfill in steps": 5 + 3 * 3,
     }
 
 

@@ -24,7 +24,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
 from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
 from pytikv.jobs.continuing import Restart
-from pytikv.jobs.errors import RestoreUnfinished
+from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
 from pytikv.jobs.fence import Fence, read_fence
 from pytikv.jobs.ledgers import FileLedger, State
 from pytikv.jobs.parts import Label, Part, Record, totals
@@ -178,7 +178,12 @@ class ExportLedger(FileLedger):
 
     async def poll(self, record: Record) -> Record:
         """See `Ledger.poll`."""
-        return await self._summary.poll(record)
+        try:
+            return await self._summary.poll(record)
+        except JobCancelled:
+            # The cancelled record was only a message to this call.
+            await self._summary.withdraw()
+            raise
 
     async def release(self, record: Record) -> None:
         """Delete the summary and the GC barrier of a job that no call will continue. Otherwise the barrier expires."""
@@ -190,6 +195,7 @@ class ExportLedger(FileLedger):
         """See `Ledger.close`."""
         self.discard()
         await self._summary.withdraw()
+        await self._summary.forget_abandoned()
 
     def discard(self) -> None:
         """Delete the working directory."""

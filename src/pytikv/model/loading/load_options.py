@@ -8,10 +8,12 @@ from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
+from pytikv.jobs.fence import Scope
 from pytikv.model.files.releases import Allowed, Release
 from pytikv.model.loading.deferred_fields import DeferredFields
 from pytikv.model.loading.load_report import Ending, LoadReport
 from pytikv.model.loading.losses import Losses
+from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import Table
 
 
@@ -46,6 +48,13 @@ class Load:
         self.release.note_undroppable()
         self.losses = Losses(self.db, rows, self.release, keep_last=options.keep_last)
         self.ending = Ending(self.table.name, self.report, self.losses, self.deferred, strict)
+
+    @property
+    def scope(self) -> Scope:
+        """The table, with the parents that its rows need. A half-restored parent would make good rows look bad."""
+        links = self.table.rows.catalog.declaration.parents
+        parents = {link.target.place for link in links if set(link.fields).isdisjoint(self.options.defer_fields)}
+        return scope_of(self.table.schema.place, has_files=True)._replace(related=tuple(map(scope_of, sorted(parents))))
 
     def row_key(self, unsharded_key: bytes) -> bytes:
         """Return the key in the store for a key that the load has kept."""

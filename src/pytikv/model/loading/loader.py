@@ -15,6 +15,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
 from pytikv.jobs.fence import Fence, FenceLease
 from pytikv.model.batch import AsyncBatchWriter
+from pytikv.model.errors import ReferenceViolation
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.cycles import Form, Wave, unique_conflicts, waves_of
 from pytikv.model.loading.deferred_fields import advice_on_parent
@@ -30,7 +31,6 @@ from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
 from pytikv.model.loading.waiting_rows import WaitingRows
 from pytikv.model.loading.wave_rows import Given, Taken, WaveRows
 from pytikv.model.storage.dispatch import recorded_in_client
-from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.transfer.duplicates import duplicates_note
 from pytikv.transfer.readers import BadRow
 
@@ -127,7 +127,7 @@ class Loader:
         self._writer = _Writer(
             self._db, max_items=None, max_bytes=1 << 62, concurrency=load.options.concurrency, expect_new=True
         )
-        fence = fence or Fence(scope_of(self._table.schema.place, has_files=True))
+        fence = fence or Fence(load.scope)
         self._writer.lease = self._lease = FenceLease(backend_of(self._db), fence)
         self._bad_lines: list[int] = []
         """The skipped rows that are not acknowledged yet."""
@@ -542,10 +542,20 @@ class Loader:
                 for at in resets:
                     del errors[at], failed[self._added.operations[at].item]
             elif not failed or not all(map(_is_refusal, errors.values())):
-                return errors
+                return await self._blaming_restore(errors)
             for at, operation in enumerate(self._added.operations):
                 if operation.item in failed and _is_refusal(failed[operation.item]) and at not in errors:
                     self._latest[self._writer.add_encoded(operation)] = at
+
+    async def _blaming_restore(self, errors: dict[int, TikvError]) -> dict[int, TikvError]:
+        """If the restore of a parent has begun during the wave, the rows without a parent are not bad."""
+        orphans = [at for at, error in errors.items() if isinstance(error, ReferenceViolation)]
+        if orphans:
+            try:
+                await self._lease.check()
+            except TikvError as failure:
+                return errors | dict.fromkeys(orphans, failure)
+        return errors
 
     async def _add_as_own(self, positions: list[int]) -> bool:
         """Add rows of the wave again, if an earlier attempt may have written them; see `own_rows`."""

@@ -164,6 +164,7 @@ class ParallelLoad:
         identity = digest((shaping, [(part.name, _without_bookmark(part)) for part in self._parts]))
         restart = await self._restart()
         ledger = await stored_ledger(self._db, schema.place, self._label, identity, restart)
+        ledger.fence = ledger.fence.relying_on(self._load.scope.related)
         ledger.options = self._terms.options
         return ledger
 

@@ -9,11 +9,11 @@ from typing import Final
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.jobs.continuing import Restart
 from pytikv.jobs.fence import Fence, Scope, begin_new_life, read_fence
-from pytikv.jobs.ledgers import Ledger
+from pytikv.jobs.ledgers import Ledger, UnrepeatableLedger
 from pytikv.jobs.parts import Label
 from pytikv.jobs.slots import RESERVED, Directory
 from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
-from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger, ReceiptLedger
+from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger
 from pytikv.jobs.table_notes import note_directory
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
@@ -100,4 +100,4 @@ def call_ledger(
     label = label_of(place, operation, f".{int(ts):x}", f"table {place.name}")._replace(kind=UNNAMED)
     if has_workers:
         return CallLedger(db, label, "", fence=fence)
-    return ReceiptLedger(db, label, fence, int(ts))
+    return UnrepeatableLedger(label, fence=fence)

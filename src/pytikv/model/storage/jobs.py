@@ -148,10 +148,10 @@ class Walk:
 
         if self._calls_program:
             passes = [one._replace(calls_program=True) for one in passes]
-        work = Stepping(self._db, self._pace, passes, self._read, self._small).work
+        work = Stepping(self._db, self._pace, passes, self._read, self._small, is_repeatable=ledger.is_repeatable).work
         job = self._job(ledger, work, functools.partial(self._plan, passes, after), [one.spans for one in passes])
         job.extend, job.finish = functools.partial(_with_later_passes, passes), end
-        # Each step checks the fence last, so only `finish` or a stored end needs another check.
+        # Each step checks the fence, so only `finish` or a stored end needs another check.
         job.checks_at_end = finish is not None or ledger.is_repeatable
         if self._on_progress is not None:
             job.on_progress = report

@@ -30,6 +30,8 @@ T = TypeVar("T")
 
 _LOOP_TURNS: Final = 4
 """Enough turns of the event loop for a request to reach its socket."""
+_SLOW_STEP_S: Final = 0.5
+"""A step that has worked this long checks its fence again, because a restore may have begun meanwhile."""
 
 Look = Callable[[AsyncTransactionClient, AsyncSnapshot, list[Found]], Awaitable[Any]]
 """Gets some pairs with the snapshot that they were read from, and returns a result for the caller."""
@@ -154,53 +156,58 @@ class Stepping(_Work):
     """The work function of a job that writes. It runs each step in its own transaction."""
 
     def __init__(
-        self, db: AsyncTransactionClient, pace: Pace, passes: Sequence[Pass], read: ReadStep, small: bytes | None
+        self,
+        db: AsyncTransactionClient,
+        pace: Pace,
+        passes: Sequence[Pass],
+        read: ReadStep,
+        small: bytes | None,
+        *,
+        is_repeatable: bool = True,
     ) -> None:
         super().__init__(db, pace)
+        self._is_repeatable = is_repeatable
         self._passes = passes
         self._read = read
         self._small = small
         self._steps: Steps | None = None
-        self._attempted: dict[int, bytes | None] = {}
-        """The position of the latest attempt, by the number of its part."""
-        self._repeated: set[int] = set()
-        """The parts of which a step was attempted twice, so that a commit may have been applied unnoticed."""
 
     async def work(self, turn: Turn) -> None:
         """See `Work`."""
         # The steps remember how many rows fit into a transaction.
-        steps = self._steps = self._steps or Steps(turn.db, self._pace.batch, small=self._small)
+        steps = self._steps = self._steps or self._new_steps(turn)
         size = self._size(turn)
         while not turn.is_over:
             turn.advance(*await steps.run(functools.partial(self._attempt, turn), size, self._pace.isolation))
 
+    def _new_steps(self, turn: Turn) -> Steps:
+        # A stored part tells a repeated step that its rows are done.
+        if self._is_repeatable or turn.slot is not None:
+            return Steps(turn.db, self._pace.batch, small=self._small)
+        # As with `update_where`, the program sees one call, whose commits need no second timestamp.
+        return Steps(turn.db, self._pace.batch, causal=True, small=self._small, may_repeat=False)
+
     async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
         own, lease = self._passes[turn.part.stage], FenceLease(backend_of(txn), turn.fence)
         # On a half-restored table, the step itself could fail, or store a description.
-        check = turn.fence.check(backend_of(txn), txn.start_ts)
+        check, rt = lease.check(txn.start_ts), backend_of(txn).rt
+        began_at = rt.now()
         if txn.is_pessimistic:
             await check
             # A lane that has locks must not wait for another.
             async with _gated(turn, own, takes_locks=True):
                 done = await self._step(turn, txn, await self._next_batch(turn, txn, size))
         else:
-            batch = await read_during(backend_of(txn).rt, check, self._next_batch(turn, txn, size))
+            batch = await read_during(rt, check, self._next_batch(turn, txn, size))
             async with _gated(turn, own, takes_locks=False):
                 done = await self._step(turn, txn, batch)
+        if rt.now() - began_at >= _SLOW_STEP_S:
+            await lease.check()
         await lease.cover(txn)
         return done
 
-    async def _newest_part(self, turn: Turn, txn: AsyncTransaction) -> Part:
-        part, slot = turn.part, turn.slot
-        if (part.number, part.position) in self._attempted.items():
-            self._repeated.add(part.number)
-        self._attempted[part.number] = part.position
-        if slot is None or (slot.is_receipt and part.number not in self._repeated):
-            return part
-        return await slot.newest(txn, part)
-
     async def _next_batch(self, turn: Turn, txn: AsyncTransaction, size: int) -> _Batch:
-        part = await self._newest_part(turn, txn)
+        part = turn.part if turn.slot is None else await turn.slot.read(txn)
         if part.is_done:
             return _Batch(part, [], None)
         found, position = await self._read(txn, Within(self._passes[part.stage].spans, *part.rest), size)
@@ -215,7 +222,7 @@ class Stepping(_Work):
         changed = await own.step(txn, found, position)
         counted = len(found) if own.is_counted else 0
         part = _advanced(part, found, position, counted=counted, changed=changed if own.is_reported else 0)
-        if turn.slot is not None and (changed or not turn.slot.is_receipt):
+        if turn.slot is not None:
             await turn.slot.write(txn, part)
         return part, len(found)
 
@@ -236,8 +243,9 @@ class Looking(_Work):
         size = self._size(turn)
         while not turn.is_over:
             snapshot = await turn.db.snapshot()
-            await turn.fence.check(backend_of(turn.db), snapshot.ts)
-            found = await read_batch(snapshot, Within(own.spans, *turn.part.rest), None, size)
+            check = turn.fence.check(backend_of(turn.db), snapshot.ts)
+            read = read_batch(snapshot, Within(own.spans, *turn.part.rest), None, size)
+            found = await read_during(backend_of(turn.db).rt, check, read)
             await self._wait_for_others()
             async with _gated(turn, own, takes_locks=False):
                 result = await own.look(turn.db, snapshot, found)

@@ -1,7 +1,7 @@
 """The steps of a walk over the rows of a table: their pace, their size and their transactions. `jobs` runs them.
 
-If a commit is undetermined, the step is repeated, so repeating it must do no harm. A step that only looks at rows calls
-`lock_keys`, so that it conflicts with concurrent changes of these rows.
+If a commit is undetermined, the step is repeated, unless it must run `exactly_once`. A step that only looks at rows
+calls `lock_keys`, so that it conflicts with concurrent changes of these rows.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pytikv._pickles import ClassOrBase
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, scan_all
+from pytikv.client.txn.for_tables.access import Reader, scan_all, was_committed
 from pytikv.client.txn.options import TxnIsolation
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -123,12 +123,20 @@ class Steps:
 
     A step that has conflicts is retried with half as many rows, so that one busy row does not hold up the others. A
     single row gets a pessimistic transaction, in which the step must lock it and use its newest value. Such a step
-    succeeds however busy the row is. `causal` is passed to the transactions, and `small` to `check_step`.
+    succeeds however busy the row is. `causal` is passed to the transactions, and `small` to `check_step`. Without
+    `may_repeat`, each step commits `exactly_once`.
     """
 
     def __init__(
-        self, db: AsyncTransactionClient, batch: int, *, causal: bool = False, small: bytes | None = None
+        self,
+        db: AsyncTransactionClient,
+        batch: int,
+        *,
+        causal: bool = False,
+        small: bytes | None = None,
+        may_repeat: bool = True,
     ) -> None:
+        self._commit = repeatable if may_repeat else exactly_once
         self._causal = causal
         self._small = small
         self._db = db
@@ -147,7 +155,7 @@ class Steps:
         while True:
             options = {"attempts": _ATTEMPTS, "pessimistic": True} if size == 1 else {"attempts": 2}
             try:
-                return await repeatable(
+                return await self._commit(
                     self._db, self._attempt, work, size, causal=self._causal, isolation=isolation, **options
                 )
             except StepTooLarge as error:
@@ -191,6 +199,34 @@ async def repeatable(
     # A step locks what it relies on. A check of its scan would make it conflict with the traffic on its table.
     options.setdefault("isolation", "SI")
     return await until_determined(lambda: db.run(work, *args, **options))
+
+
+async def exactly_once(
+    db: AsyncTransactionClient, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts, **options: Any
+) -> T:
+    """Like `db.run`, but ask the store about an undetermined commit, and retry only if it was not applied."""
+    committing: list[tuple[AsyncTransaction, T]] = []
+
+    async def attempt(txn: AsyncTransaction) -> T:
+        committing.clear()
+        result = await work(txn, *args)
+        committing.append((txn, result))
+        return result
+
+    for _ in range(_LOST_COMMITS):
+        try:
+            return await db.run(attempt, **options)
+        except CommitUndetermined as lost:
+            if not committing:
+                # The error is that of another transaction within `work`.
+                continue
+            txn, result = committing.pop()
+            is_applied = await was_committed(txn, lost)
+            if is_applied is None:
+                raise
+            if is_applied:
+                return result
+    return await db.run(attempt, **options)
 
 
 async def until_determined(run: Callable[[], Awaitable[T]]) -> T:

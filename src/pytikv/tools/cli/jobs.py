@@ -62,7 +62,9 @@ class _StoreJobs:
         found = []
         for directory in self._all_directories():
             for job in self._call(jobs_in, [directory]):
-                if self._table in (None, job.label.table) and (job.once or not _has_ended(job)):
+                # An export's name comes from its target, so no later job may ever replace a cancelled record.
+                can_be_forgotten = job.once or job.label.kind == "export"
+                if self._table in (None, job.label.table) and (can_be_forgotten or not _has_ended(job)):
                     self._directories[job.label.name, _has_ended(job)] = directory
                     found.append(job)
         return sorted(found, key=lambda job: job.label)
@@ -119,7 +121,7 @@ def ls(url: UrlOption = DEFAULT_URL, folder: FolderOption = None, as_json: JsonO
     If the last step of a job was minutes ago, no program runs it. The call or command that began it continues it.
     """
     with _opened(url, folder) as place:
-        found = place.statuses()
+        found = [job for job in place.statuses() if job.once or not _has_ended(job)]
     output.listing(map(_record, found), _COLUMNS, list(map(_row, found)), as_json=as_json)
 
 
@@ -180,7 +182,8 @@ def forget(
 ) -> None:
     """Free the name of a finished or cancelled job with once=True.
 
-    The next call with that name is a new job, which changes all matching rows again.
+    The next call with that name is a new job, which changes all matching rows again. This also deletes the record of
+    an export that was cancelled while no program ran it.
     """
     with transaction_client(url, reads=True) as db:
         place = _StoreJobs(db, table)

@@ -19,6 +19,7 @@ from pytikv.client.txn.blocking.client import Snapshot, Transaction, Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.factories import PLAIN
 from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as ParallelReads
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN as NOT_GIVEN
@@ -38,6 +39,8 @@ from pytikv.client.txn.state.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.state.sharing.callers import count_call
 from pytikv.client.txn.state.sharing.tracker import READS, Intent, TableCall, table_call
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.txn.writes.cleanup import end_transaction
+from pytikv.errors import CommitUndetermined, Outcome, TikvError
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import MAX_TIMESTAMP
@@ -332,6 +335,23 @@ def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], n
     If that needs a request, as in a pessimistic or pipelined transaction, write nothing and return False.
     """
     return txn._write_at_once(writes, new)
+
+
+async def was_committed(txn: AsyncTransaction, lost: CommitUndetermined) -> bool | None:
+    """End a transaction whose commit has raised `lost`, and ask the store for its outcome. None: it cannot tell."""
+    if txn.outcome is not Outcome.UNDETERMINED:
+        return txn.outcome is Outcome.APPLIED
+    if lost._primary is None:
+        return None
+    backend, call = txn._backend, txn._backend.call()
+    try:
+        if await end_transaction(backend, lost._primary, txn.start_ts, call):
+            return True
+        # Garbage collection may have removed the record of the commit.
+        await Visibility.of(backend).ensure(txn.start_ts, call.backoffer.deadline)
+    except TikvError:
+        return None
+    return False
 
 
 def write_all(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> Coroutine[Any, Any, None]:

@@ -93,12 +93,14 @@ _NOT_APPLIED: Final = Outcome.NOT_APPLIED
 logger: Final = logging.getLogger("pytikv")
 
 
-def undetermined(start_ts: int, error: TikvError) -> CommitUndetermined:
+def undetermined(start_ts: int, error: TikvError, primary: bytes | None = None) -> CommitUndetermined:
     """Return the error for a commit that failed with `error` and may have been applied."""
-    return CommitUndetermined(
+    lost = CommitUndetermined(
         f"the answer to the commit of transaction {start_ts} was lost, so it may have been applied: "
         f"read the data before you repeat it. Cause: {error}"
     )
+    lost._primary = primary
+    return lost
 
 
 def _too_old(age_s: float) -> TransactionAborted:
@@ -170,7 +172,7 @@ class Committer:
                 logger.info("transaction %d is committed, but a later step failed: %s", self.terms.start_ts, error)
                 return
             if self.outcome is Outcome.UNDETERMINED:
-                raise undetermined(self.terms.start_ts, error) from error
+                raise undetermined(self.terms.start_ts, error, self.terms.primary) from error
             error.outcome = _NOT_APPLIED
             raise
         except BaseException:
