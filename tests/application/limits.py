@@ -106,7 +106,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         _COUNT,
     )
     | {"MANY": (9,)},
-    "model.rows": {"_MAX_KEYS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
+    "model.rows": {"_MAX_KEYS": _COUNT, "_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
     "model.storage": {"_FEW_ROWS": _COUNT, "_MANY_ROWS": (2, 3)},
     "model.upkeep": dict.fromkeys(["_NOTES", "_KNOWN_ENTRIES", "_BUCKETS"], _COUNT) | {"_LIST_BYTES": _BYTES},
 }

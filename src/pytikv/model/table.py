@@ -77,6 +77,7 @@ from pytikv.model.storage.dispatch import (
     writing,
     writing_many,
 )
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, table_schema, warn_of_tuple
@@ -86,6 +87,7 @@ from pytikv.model.upkeep.whole_table import TableUpkeep
 
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection
+    from pytikv.model.schemas.schema import Schema
 
 __all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 
@@ -199,9 +201,10 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         self._options.update(codec=codec, compress=compress, secret=secret, ids=ids, revision=revision, updated=updated)
         self._options["refs"] = {} if refs is None else checked_refs(refs, self.rows)
         self.references = Relations(self, self._options["refs"])
-        self.rows.writer.add(References(self.references))
+        self.rows.writer.add(References(catalog, self.references.children, _indexed_rows))
         keep_code(self.schema, records, self._options["upgrade"])
-        self.rows.origin = _Origin(self.references, {"cls": cls, "version": version, **self._options}).reduce
+        origin = _Origin(self.references, {"cls": cls, "version": version, **self._options})
+        self.rows.origin, self.rows.bind = origin.reduce, origin.bound
 
     def __getstate__(self) -> dict[str, Any]:
         forget_decoders(self.cls)
@@ -490,6 +493,19 @@ class _Origin(NamedTuple):
         family = self.relations.family()
         own = [table for table in family if table.rows is self.relations.rows]
         return _rows_of, (family, own[0] if own else self.arguments)
+
+    def bound(self, schema: Schema) -> Rows[Any]:
+        """Return the table's rows under a stored schema. Raises SchemaError."""
+        # The import is here because many programs have no managed table.
+        from pytikv.model.managed.binding import bound
+
+        return bound(self.relations, self.arguments, schema)
+
+
+async def _indexed_rows(txn: AsyncReader, place: Place) -> Rows[Any]:
+    from pytikv.model.managed.binding import indexed_rows
+
+    return await indexed_rows(txn, place)
 
 
 def _rows_of(family: list[Table[Any]], own: Table[Any] | dict[str, Any]) -> Rows[Any]:

@@ -48,6 +48,8 @@ class BatchPages:
         self._format = format
         self._check = check
         self._limit = query.limit
+        self._rows = format.rows
+        self._decoder = format.json_pages
         self._pages = RowPages(txn, format.rows, plan, query._replace(fields=format.columns.read_fields))
         self.next_batch = page_source(self._pages, "arrow", self._next_batch)
         """Returns the next batch, which is never empty, or None at the end."""
@@ -58,14 +60,16 @@ class BatchPages:
         return self._pages.last_key
 
     async def _next_batch(self) -> Any:
-        decoder, pages = self._format.json_pages, self._pages
+        if (bound := await self._rows.on(self._txn)) is not self._rows:
+            self._rows, self._decoder = bound, json_pages(bound, self._format.columns)
+        decoder, pages = self._decoder, self._pages
         if decoder is None or not pages.is_direct:
             return self._of_rows(await pages.next_page())
         while True:
             stored, values = await self._gathered()
             if not values:
                 return None
-            now = None if self._format.rows.schema.expires is None else await time_of(self._txn)
+            now = None if self._rows.schema.expires is None else await time_of(self._txn)
             batch = decoder.batch(values, now)
             if batch is None:
                 rows = await pages.decoded([pair for page in stored for pair in page])

@@ -119,7 +119,7 @@ def json_pages(rows: Rows[Any], columns: Columns) -> JsonPages | None:
     """Return the decoder of some columns, or None if the codec must decode all pages."""
     records, schema = rows.records, rows.schema
     is_whole = columns.read_fields is None
-    if rows.codec.head[:1] not in _JSON_HEADS or rows.codec.renamed:
+    if rows.codec.head[:1] not in _JSON_HEADS or rows.codec.renamed or rows.codec.is_translated:
         return None
     if not rows.has_exact_fields or _may_refuse(records, is_whole):
         return None

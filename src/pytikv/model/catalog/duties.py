@@ -84,6 +84,8 @@ class Duty(NamedTuple):
     """The tables that may refer to this one. `referrers` has their links."""
     is_copy: bool
     """Whether the table was restored under another name."""
+    schema: str = ""
+    """The digest of the stored schema, if the table is managed."""
     borrowed: Mapping[str, Borrowed] = {}
     """The indexes that a strict writer computes from stored values. They are not in `layout`."""
     first: tuple[Any, ...] = ()
@@ -107,7 +109,8 @@ class Duty(NamedTuple):
         """Tell whether writes that were made for this duty also fulfil a later one."""
         mine, wanted = self.indexes, later.indexes
         return (
-            not later.blocked
+            later.schema == self.schema
+            and not later.blocked
             and not later.moved
             and later.other_groups <= self.other_groups
             and self.leaves_notes >= later.leaves_notes
@@ -120,6 +123,9 @@ class Duty(NamedTuple):
 
 class Declaration:
     """The forms of one declared table. Only its relatives change, when the program declares further tables."""
+
+    digest = ""
+    """The digest of the stored schema that it is bound to; see `rows.bindings`."""
 
     def __init__(self, layout: Layout, records: Records[Any], codec: RowCodec[Any], upgrades_to: int) -> None:
         self.layout = layout
@@ -304,6 +310,7 @@ class Declaration:
             links=(*self.declared_links(row), *(self._other_links(row) if row.links else ())),
             children=self.children_in(row),
             is_copy=bool(row.original),
+            schema=row.schema,
         )
 
 

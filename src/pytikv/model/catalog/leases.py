@@ -78,7 +78,8 @@ class Leases:
 
     def __init__(self, key: bytes) -> None:
         self._key = key
-        self._view = View(None, CatalogRow({}, {}), 0, 0)  # it never holds
+        self.latest = View(None, CatalogRow({}, {}), 0, 0)
+        """The view that was read last. This first one never holds."""
         self._read_at_s = -math.inf
         self._waited: tuple[Hashable, int] | None = None
         self.last_value: bytes | None = None
@@ -103,6 +104,8 @@ class Leases:
         """The unique indexes that were logged as not built."""
         self.linked: set[Hashable] = set()
         """The links and children for which writes were prepared."""
+        self.bindings: Any = None
+        """The rows of a managed table for those who have no class; see `managed.binding`."""
 
     @staticmethod
     def of(backend: TxnBackend, key: bytes) -> Leases:
@@ -116,7 +119,7 @@ class Leases:
 
     def cached(self, moment: int) -> View | None:
         """Return the view if it holds at a timestamp."""
-        view = self._view
+        view = self.latest
         return view if moment < view.until and view.generation == self.generation else None
 
     def recent(self, backend: TxnBackend) -> View | None:
@@ -140,7 +143,7 @@ class Leases:
         if value is None:
             self.admitted.clear()  # another release may create the table
             self.allowed.clear()
-        self._view = view = View(value, CatalogRow.decode(value), ts + lease(), generation)
+        self.latest = view = View(value, CatalogRow.decode(value), ts + lease(), generation)
         self._read_at_s = began_s
         return view
 

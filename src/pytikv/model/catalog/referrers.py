@@ -40,6 +40,8 @@ class Referrer:
     """None is the key."""
     descending: tuple[bool, ...]
     shards: int
+    is_managed: bool = False
+    """Whether the child has a stored schema. A delete then follows the stored link, whatever the program declares."""
 
     @staticmethod
     def of(link: Link, index: str | None, form: Form, rows: Form, *, is_declared: bool) -> Referrer:
@@ -75,6 +77,9 @@ def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: b
 
     `is_copy`: the parent was restored under another name.
     """
+    if row.schema:
+        # A managed child needs no declaration, and the one that the program has counts for nothing.
+        return {link: True for link in row.links_of(child) if link.target.place == parent.schema.place}
     declaration = parent.child_at(child)
     declared = [] if declaration is None else declaration.declared_links(row)
     if child not in parent.children:
@@ -125,7 +130,7 @@ class _NoOtherLinks(LeasedCondition):
         row, declared = view.row, self._declared
         paths = row.paths(link)
         if not paths:
-            return await self._without_index(link, is_declared)
+            return await self._without_index(link, is_declared, is_managed=bool(row.schema))
         usable = [name for name, since in paths.items() if since <= self._start_ts]
         if not usable and await self._has_rows(self._start_ts):
             raise self._too_old()
@@ -135,14 +140,15 @@ class _NoOtherLinks(LeasedCondition):
             raise self._too_old()
         own = {None, *(declared.forms if declared else ())}
         index = min(usable or paths, key=lambda name: name not in own)
-        return Referrer.of(link, index, row.form_of(index), row.rows, is_declared=is_declared)
+        found = Referrer.of(link, index, row.form_of(index), row.rows, is_declared=is_declared)
+        return dataclasses.replace(found, is_managed=True) if row.schema else found
 
-    async def _without_index(self, link: Link, is_declared: bool) -> Referrer | None:
+    async def _without_index(self, link: Link, is_declared: bool, *, is_managed: bool) -> Referrer | None:
         if not is_declared and is_registered(self._child):
             return None  # this release has taken the index out of use, and with it the link, as after a rollback
         if await self._has_rows(self._start_ts):
             raise link_refusals.no_index(link)
-        if not is_declared or (declared := self._declared) is None:
+        if is_managed or not is_declared or (declared := self._declared) is None:
             return None
         forms = [(None, declared.rows), *declared.forms.items()]
         index, form = next(pair for pair in forms if link.is_served_by(pair[1]))

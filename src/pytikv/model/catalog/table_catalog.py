@@ -174,7 +174,7 @@ class Catalog:
         if view is None or self._rules is None or self.identity not in leases.introduced:
             return None
         duty = self._rules.known_duty(backend, leases, view, self.duty_of(view))
-        if duty is None:
+        if duty is None or duty.schema != self.declaration.digest:
             return None
         conditions[self] = _Guard(self, backend, leases, view, duty)
         return duty
@@ -189,6 +189,8 @@ class Catalog:
         backend = backend_of(txn)
         view = await self._view(backend, txn.start_ts)
         view, duty = await self.rules.prepare_writes(backend, view, self.duty_of(view), is_upkeep=is_upkeep)
+        if duty.schema != self.declaration.digest:
+            raise _changed("schema", self._schema.name)
         conditions_of(txn)[self] = _Guard(self, backend, Leases.of(backend, self.key), view, duty)
         return duty
 
@@ -235,6 +237,9 @@ class Catalog:
         view = leases.recent(backend) if reads_newest(txn) else None
         if view is None:
             view = await leases.view(backend, await read_ts(txn))
+        if view.row.schema and self._options:
+            # The table was adopted during this read, which changes no row. The next read is bound to its schema.
+            return
         if await self.rules.fits(backend, view):
             self._readable = (weakref.ref(backend), leases, view.until, view.generation)
         else:
@@ -343,9 +348,14 @@ class _Guard(LeasedCondition):
 
     def check(self, duty: Duty) -> None:
         """Raise TransactionAborted if the writes do not fulfil a later duty."""
+        table = self._catalog.declaration.schema.name
+        if duty.schema != self.duty.schema:
+            raise _changed("schema", table)
         if not self.duty.covers(duty):
-            what = "indexes or references" if duty.links or duty.children else "indexes"
-            raise TransactionAborted(
-                f"the {what} of table {self._catalog.declaration.schema.name!r} changed while the transaction ran, so "
-                "it was rolled back: retry it"
-            )
+            raise _changed("indexes or references" if duty.links or duty.children else "indexes", table)
+
+
+def _changed(what: str, table: str) -> TransactionAborted:
+    return TransactionAborted(
+        f"the {what} of table {table!r} changed while the transaction ran, so it was rolled back: retry it"
+    )

@@ -122,7 +122,7 @@ class BulkChange(Generic[R]):
         pages = RowPages(txn, rows, self._plan, self._query, after=after)
         # Services call this for a few rows too, so the check must not take a round trip of its own.
         pairs, _, position = await read_during(backend_of(txn).rt, self._check_fence(txn), pages.take(size))
-        plan = pages.plan
+        rows, plan = await rows.on(txn), pages.plan
         keys = [key for key in keys_of_rows(plan, pairs) if key not in self._moved]
         if txn.is_pessimistic:
             keys = list(await Judge(rows, plan, self._query, txn).accepted(txn, keys))

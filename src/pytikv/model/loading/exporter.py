@@ -26,6 +26,7 @@ from pytikv.model.loading.export_steps import ExportSteps, FileForm, rest_of
 from pytikv.model.loading.load_ledger import digest
 from pytikv.model.loading.pace import Pace
 from pytikv.model.regions import TablePart, table_parts
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import Table
 from pytikv.transfer.dumper import check_target, exported_file, standard_output, sync_directory
@@ -109,7 +110,7 @@ class FileExport:
         store = f"{db.cluster_id}/{db.config.keyspace or ''}"
         identity = Identity(store, self._files.identity, self._table.name, self._table.schema.fingerprint)
         ledger = ExportLedger(db, self._folder, identity, fence, ts, self._refuse_surplus)
-        ledger.options = {"the class": _class_digest(self._table)}
+        ledger.options = {"the class": _class_digest(await self._table.rows.on(db.snapshot()))}
         job = self._job(db, ledger, ts, concurrency, executor)
         try:
             await job.run()
@@ -203,9 +204,9 @@ class FileExport:
             self._files.join([piece for files, rows in written for piece in files.pieces(rows)], out)
 
 
-def _class_digest(table: Table[Any]) -> str:
+def _class_digest(rows: Rows[Any]) -> str:
     """Return a text that changes with the fields of a table's class, their types and their order."""
-    return digest((list(table.rows.records.fields), table.rows.catalog.rules.digest()))[:12]
+    return digest((list(rows.records.fields), rows.catalog.rules.digest()))[:12]
 
 
 def _is_moved(file: Path, target: Path) -> bool:

@@ -41,7 +41,8 @@ async def with_stored_values(load: Load, taken: Sequence[Taken], began_ts: int) 
 
 async def _written_since(load: Load, row_keys: list[bytes], ts: int) -> dict[bytes, Any]:
     """Return the records of the rows that may have been written since a timestamp."""
-    stored, snapshot = load.table.rows.stored, snapshot_at(backend_of(load.db), None)
+    snapshot = snapshot_at(backend_of(load.db), None)
+    stored = (await load.table.rows.on(snapshot)).stored
     before: dict[bytes, bytes] = {}
     if ts:
         with contextlib.suppress(SnapshotTooOld):

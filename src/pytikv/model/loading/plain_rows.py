@@ -44,6 +44,9 @@ class PlainRows:
 
     def __init__(self, rows: Rows[Any], prepare: Callable[[Operation, Given], None]) -> None:
         self._rows = rows
+        self._bound = rows
+        """The rows that have served the latest wave; see `rows.bindings`."""
+        self._duty: Duty | None = None
         self._prepare = prepare
         self._is_regular = is_regular(rows.layout)
         self._fields = key_fields(rows.layout)
@@ -56,12 +59,18 @@ class PlainRows:
     @property
     def are_possible(self) -> bool:
         """Whether the latest write of the table could have had plain rows."""
-        return self._is_regular and self._suffice_for(self._rows.writer.way.steps.duty)
+        return self._is_regular and self._suffice_for(self._bound, self._duty or self._rows.writer.way.steps.duty)
 
-    def _suffice_for(self, duty: Duty) -> bool:
-        if duty.layout is not self._rows.layout or duty.leaves_notes or duty.links:
+    def _suffice_for(self, rows: Rows[Any], duty: Duty) -> bool:
+        if rows is not self._rows and not self._has_same_form(rows):
             return False
-        return all(one.allows_plain_rows for one in self._rows.writer.way.participants_for(duty))
+        if duty.layout is not rows.layout or duty.leaves_notes or duty.links:
+            return False
+        return all(one.allows_plain_rows for one in rows.writer.way.participants_for(duty))
+
+    def _has_same_form(self, rows: Rows[Any]) -> bool:
+        is_equivalent = rows.writer.way.equivalent_encoder is self._rows.writer.encoder
+        return is_equivalent and rows.schema.expires == self._rows.schema.expires
 
     def collect(self, line: int, record: Any, given: Given) -> Collected:
         """Check and encode a record, which the source may change afterwards. Raises RowError."""
@@ -127,12 +136,14 @@ class PlainRows:
         self, txn: AsyncTransaction, rows: Sequence[PlainRow]
     ) -> tuple[Mapping[bytes, bytes], Collection[bytes]]:
         """Implements `RowWriter`."""
-        duty = await self._rows.catalog.duty(txn)
+        bound = self._bound = await self._rows.on(txn)
+        duty = await bound.catalog.duty(txn)
+        self._duty = None if bound is self._rows else duty
         columns = list(zip(*rows, strict=True))
         keys, values = columns[_FIRST_KEY::2], columns[_VALUE::2]
         pairs = dict(zip(itertools.chain(*keys), itertools.chain(*values), strict=True))
         has_shared_value = len(pairs) < len(rows) * len(keys)
-        if has_shared_value or not self._suffice_for(duty) or self._has_late(columns[_PICKED], txn.start_ts):
+        if has_shared_value or not self._suffice_for(bound, duty) or self._has_late(columns[_PICKED], txn.start_ts):
             return await self._rows.writer.insertions(txn, self._new_rows(rows))
         return pairs, [key for key, value in pairs.items() if value is not BARE_ENTRY]
 

@@ -45,7 +45,8 @@ def put_version(txn: Any, table: Table[R], record: R, *, field: str = "version")
 
 
 async def _put_version(txn: AsyncTransaction, table: Table[R], record: R, field: str) -> R:
-    rows, writer = table.rows, table.rows.writer
+    rows = await table.rows.on(txn)
+    writer = rows.writer
     if writer.revisions is not None and (field == writer.revisions.field or field not in rows.records.fields):
         return await writer.put_one(txn, record)
     rows.records.check_fields([field])

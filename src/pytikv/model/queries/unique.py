@@ -25,6 +25,7 @@ async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mappi
     if fields.keys() == set(rows.schema.key_fields):
         return await rows.get(txn, _key(rows, fields))
 
+    rows = rows.bindings.known(txn) or await rows.on(txn)
     index = await _unique_index(txn, rows, fields)
     entry_keys = unique_keys(rows, types, index, fields)
     if len(entry_keys) > 1 and not reads_newest(txn):
@@ -51,6 +52,7 @@ async def row_by_for_update(
     if fields.keys() == set(rows.schema.key_fields):
         return (await rows.get_for_update(txn, [_key(rows, fields)]))[0]
 
+    rows = rows.bindings.known(txn) or await rows.on(txn)
     index = await _unique_index(txn, rows, fields)
     # Every writer of a value locks its entry, so this lock also keeps the value free.
     entries = await txn.batch_get_for_update(unique_keys(rows, types, index, fields))

@@ -43,6 +43,9 @@ class RowCodec(Framing[R]):
     does not fit the class, and ConfigError if a library is missing. `body` is for rows that have no class.
     """
 
+    is_translated = False
+    """Whether stored bodies must pass `body` to mean what the class reads; see `managed.codec`."""
+
     def __init__(
         self,
         records: Records[R],
@@ -403,6 +406,11 @@ class RowCodec(Framing[R]):
             return self.body.stored_part(body, self.renamed, names)
         except REFUSALS:
             return None
+
+    def missing_value(self, name: str) -> Any:
+        """Return the value of a field in a row that lacks it, or None if there is none."""
+        default = self._records.fields[name].default
+        return None if default is None else default()
 
     def with_defaults(self, found: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
         """Add the defaults of the named fields that are missing. Raises RowError if one has none."""

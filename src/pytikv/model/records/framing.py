@@ -59,6 +59,7 @@ class Framing(Generic[R]):
             raise SchemaError(f"table {records.table!r}: version must be 0 to {_MAX_VERSION}, not {version!r}")
         self._records = records
         self._compress = _zstd().compress if compress else None
+        self.compresses = bool(compress)
         self.is_plain = plain
         self.name = codec
         self.version = version

@@ -10,10 +10,11 @@ An expired child is deleted whatever `on_delete` says. If it stayed, an older tr
 from __future__ import annotations
 
 import collections
-from collections.abc import Mapping, Sequence
+import dataclasses
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.for_tables.access import has_written, note_presence
+from pytikv.client.txn.for_tables.access import Reader, has_written, note_presence
 from pytikv.client.txn.retries.escalation import ask_for_locks
 from pytikv.errors import TransactionTooLarge
 from pytikv.model.catalog.links import CASCADE, RESTRICT
@@ -39,12 +40,16 @@ _PAGE: Final = 1024
 _FIRST_PAGE_TO_REFUSE: Final = 8
 """One live child is enough for a refusal, and a pessimistic transaction locks the rows that it looks at."""
 
+ManagedRows = Callable[[Reader, Place], Awaitable[Rows[Any]]]
+"""Returns rows of a managed table that need no class."""
+
 
 class ParentTable(NamedTuple):
     """A table whose rows may have children, and the child tables that this program declares."""
 
     catalog: Catalog
     children: Mapping[Place, Relations]
+    managed_rows: ManagedRows
 
 
 class _Search(NamedTuple):
@@ -95,14 +100,20 @@ class Cascade:
             return []
         await self._guard(table.catalog.declaration.schema.place, rows)
         keys = [row.key for row in rows]
-        searches = []
-        for referrer in found:
-            place = referrer.link.child
-            child = (table.children.get(place) or declared_at(place)) if referrer.is_declared else None
-            if child is not None:
-                await self._require_index(child.rows, referrer.index)
-            searches.append(_Search(referrer, None if child is None else child.rows, keys))
-        return searches
+        return [await self._search(table, referrer, keys) for referrer in found]
+
+    async def _search(self, table: ParentTable, referrer: Referrer, keys: Sequence[tuple[Any, ...]]) -> _Search:
+        place = referrer.link.child
+        if referrer.is_managed:
+            rows = await table.managed_rows(self._txn, place)
+            # The fields may have been renamed since the link was stored.
+            link = referrer.link.among((await rows.catalog.duty(self._txn)).links) or referrer.link
+            return _Search(dataclasses.replace(referrer, link=link), rows, keys)
+        child = (table.children.get(place) or declared_at(place)) if referrer.is_declared else None
+        if child is None:
+            return _Search(referrer, None, keys)
+        await self._require_index(child.rows, referrer.index)
+        return _Search(referrer, child.rows, keys)
 
     async def _require_index(self, rows: Rows[Any], index: str | None) -> None:
         """Raise SchemaError if an upgrade changes the index. Its entries then do not tell which parent a row has."""

@@ -13,8 +13,9 @@ from typing import Any
 
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.links import Link
+from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation
-from pytikv.model.references.cascade import Cascade, ParentTable
+from pytikv.model.references.cascade import Cascade, ManagedRows, ParentTable
 from pytikv.model.references.guards import mark_key
 from pytikv.model.references.parents import Parent, hold_parents, keys_to_read, missing, parent_at
 from pytikv.model.references.relations import Relations
@@ -23,6 +24,7 @@ from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.place import Place
 
 _Paths = Collection[str | None]
 """The names of the indexes that begin with the fields of a reference, and None if the key does."""
@@ -55,10 +57,9 @@ class References(Participant):
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def __init__(self, relations: Relations) -> None:
-        # The rows hold this object, so it must not hold them.
-        self._table = ParentTable(relations.rows.catalog, relations.children)
-        self._place = relations.rows.schema.place
+    def __init__(self, catalog: Catalog, children: Mapping[Place, Relations], managed_rows: ManagedRows) -> None:
+        self._table = ParentTable(catalog, children, managed_rows)
+        self._place = catalog.declaration.schema.place
 
     def takes_part(self, duty: Duty) -> bool:
         """See `Participant`."""
@@ -76,7 +77,7 @@ class References(Participant):
         if write.kind == DELETE:
             return [mark_key(self._place, row.row_key) for row in write.rows] if write.duty.children else ()
         if write.kind == UPDATE:
-            given = write.given_changes()
+            given = list(map(write.encoder.in_entry_names, write.given_changes()))
             named = [self._parent_in(link, write, fields) for link in write.duty.links for fields in given]
             return keys_to_read(filter(None, named))
         return keys_to_read(self._new_parents(write))
@@ -121,7 +122,7 @@ class References(Participant):
         if all(fields.get(field) is not None for field in link.fields):
             # The check of the changed record reports a value that does not fit.
             with contextlib.suppress(ValueError, OverflowError):
-                convert = write.encoder.records.key_converter
+                convert = write.encoder.entry_rows.records.key_converter
                 return parent_at(link, tuple(convert(field)(fields[field]) for field in link.fields))
         return None
 
@@ -155,9 +156,11 @@ def _changed_references(write: Write[Any], link: Link) -> dict[RowChange[Any], t
 def _new_reference(write: Write[Any], link: Link, paths: _Paths, new: NewRow[Any]) -> tuple[Any, ...]:
     """Return the values of a new row's reference."""
     key = _stored_reference(link, paths, new.key, new.entries)
-    if key is None:
-        return write.encoder.records.key_picker(link.fields)(new.record)
-    return key
+    if key is not None:
+        return key
+    decoder = write.encoder.entry_rows
+    record = new.record if write.encoder.is_direct else decoder.codec.decode_one(new.puts[new.row_key])
+    return decoder.records.key_picker(link.fields)(record)
 
 
 def _stored_reference(

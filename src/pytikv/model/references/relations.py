@@ -50,7 +50,7 @@ class Relations:
             child._connect(reference, parent)
             if parent is self:
                 child._awaited.discard(table.schema.name)
-        self.rows.catalog.declaration.children_by_name = functools.partial(_children_of, table.schema.place)
+        self.rows.catalog.declaration.children_by_name = functools.partial(children_of, table.schema.place)
         _declared[next(_numbers)] = self
 
     @property
@@ -77,7 +77,7 @@ class Relations:
         found: list[Relations] = [self]
         for one in found:
             place = one.rows.schema.place
-            relatives = {link.target.place for link in one.rows.catalog.declaration.parents} | set(_children_of(place))
+            relatives = {link.target.place for link in one.rows.catalog.declaration.parents} | set(children_of(place))
             known = {other.rows.schema.place for other in found}
             found += filter(None, map(declared_at, sorted(relatives - known)))
         return [table for one in _all() if one in found and (table := one._table()) is not None]
@@ -120,7 +120,7 @@ def declared_at(place: Place) -> Relations | None:
     return None
 
 
-def _children_of(parent: Place) -> dict[Place, Declaration]:
+def children_of(parent: Place) -> dict[Place, Declaration]:
     """Return the tables whose latest declaration refers to a stored table."""
     latest = {one.rows.schema.place: one.rows.catalog.declaration for one in _all()}
     return {place: one for place, one in latest.items() if any(link.target.place == parent for link in one.parents)}

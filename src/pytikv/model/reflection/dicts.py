@@ -19,6 +19,8 @@ from pytikv.model.records.renames import resolved
 from pytikv.model.reflection.typed_values import TypedValues, hint_of
 
 Row = dict[str, Any]
+Translate = Callable[[Row], Row]
+"""Shows the stored members of a managed table's row as its schema says."""
 
 
 class DictRecords(Records[Row]):
@@ -68,13 +70,14 @@ class DictRecords(Records[Row]):
 class DictBody(Body[Row]):
     """Decodes the bodies of a description's codec."""
 
-    def __init__(self, description: Description, records: DictRecords) -> None:
+    def __init__(self, description: Description, records: DictRecords, translate: Translate | None) -> None:
         self._records = records
         self._codec = description.codec
         self._message: Any = description.descriptor and message_class(description.message, description.descriptor)
         values, fields = TypedValues(description.definitions), list(description.fields.values())
         self._filled, self._unfilled = (values.members(fields, fills=fills) for fills in (True, False))
         self._renamed = description.renames
+        self._translate = translate
 
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
         """Return nothing. Queries compute entries to compare their keys, and do not look at the covered fields."""
@@ -102,7 +105,7 @@ class DictBody(Body[Row]):
         merged: Row = {}
         for body in bodies:
             merged |= resolved(library.decode(body, type=Row), self._renamed)
-        return merged
+        return merged if self._translate is None else self._translate(merged)
 
     def _of_bytes(self, whole: bytes) -> Row:
         if not self._message:
@@ -132,8 +135,8 @@ def _of_value(value: Any) -> Any:
 class DictCodec(RowCodec[Row]):
     """Decodes the rows of a description."""
 
-    def __init__(self, description: Description, records: DictRecords) -> None:
-        self.dicts = DictBody(description, records)
+    def __init__(self, description: Description, records: DictRecords, translate: Translate | None = None) -> None:
+        self.dicts = DictBody(description, records, translate)
         codec, is_plain = description.codec, description.keys == "text"
         renamed = None if codec == "protobuf" else description.renamed
         super().__init__(records, codec, version=description.version, renamed=renamed, plain=is_plain, body=self.dicts)

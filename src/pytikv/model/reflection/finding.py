@@ -14,6 +14,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import WrongType
 from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.catalog.stored_description import read_stored
+from pytikv.model.catalog.stored_schema import read_schema
 from pytikv.model.description.field_types import NULL, Schema, union
 from pytikv.model.description.matching import TOP
 from pytikv.model.description.stored_form import parts_of
@@ -22,7 +23,9 @@ from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.framing import BODY, codec_of
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
+from pytikv.model.reflection.managed import description_of
 from pytikv.model.reflection.rows import Reflection, key_shape
+from pytikv.model.schemas.schema import Schema as StoredSchema
 from pytikv.model.storage.place import GROUPS, Place
 from pytikv.model.storage.table_schema import Part, check_name
 from pytikv.model.storage.tuples import Desc, decode, prefix_range
@@ -51,6 +54,10 @@ async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflecti
 async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
     value = await snapshot.get(place.catalog_key)
     catalog = CatalogRow.decode(value if is_catalog(value) else None)
+    if catalog.schema and (schema := await read_schema(snapshot, place)):
+        return Reflection(
+            dataclasses.replace(description_of(schema), refs=_present_refs(schema, catalog)), catalog, schema=schema
+        )
     stored = await read_stored(snapshot, place)
     head = place.rows_head
     if stored is not None and _is_current(stored.description, catalog):
@@ -70,6 +77,12 @@ def _refs(place: Place, catalog: CatalogRow) -> tuple[RefDescription, ...]:
     """Return the references that writers keep. A description may be that of an earlier version, or of the original."""
     links = catalog.links_of(place)
     return tuple(sorted(RefDescription(link.fields, link.target.place.name, link.on_delete) for link in links))
+
+
+def _present_refs(schema: StoredSchema, catalog: CatalogRow) -> tuple[RefDescription, ...]:
+    """Like `_refs`, with the names that the fields have in a schema."""
+    parents = {link.target.place.name for link in catalog.links_of(schema.place)}
+    return tuple(RefDescription(ref.fields, ref.parent, ref.on_delete) for ref in schema.refs if ref.parent in parents)
 
 
 def _remembers_others(description: Description, catalog: CatalogRow) -> bool:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
+import sys
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader
@@ -20,8 +21,10 @@ from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, read_only
 from pytikv.model.records.framing import VERSION
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
+from pytikv.model.reflection.managed import require_fit, translation_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import Encoder
+from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema
@@ -38,6 +41,12 @@ class Reflection(NamedTuple):
     """Without a description: the names of the classes that the values of each field have in the first rows."""
     has_others: bool = False
     """Whether rows are known to have members that the description lacks."""
+    schema: Schema | None = None
+    """The stored schema of a managed table, from which the description was made."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Earlier versions can load a reflection that has no schema.
+        return Reflection, tuple(self) if self.schema else tuple(self)[:-1]
 
 
 def key_shape(rows: Form) -> tuple[list[bool], int]:
@@ -47,7 +56,36 @@ def key_shape(rows: Form) -> tuple[list[bool], int]:
 
 def reflected_rows(reflection: Reflection) -> Rows[Row]:
     """Return the rows of a table."""
-    description, catalog, missing, seen, has_others = reflection
+    rows = _described_rows(reflection) if reflection.schema is None else _managed_rows(reflection, reflection.schema)
+
+    def bind(schema: Schema) -> Rows[Row]:
+        require_fit(reflection.description, rows.schema, schema)
+        return rows
+
+    rows.bind = bind
+    return rows
+
+
+def _managed_rows(reflection: Reflection, stored_schema: Schema) -> Rows[Row]:
+    one, catalog = reflection.description, reflection.catalog
+    records = DictRecords(one, has_extras=one.has_extras)
+    codec = DictCodec(one, records, translation_of(stored_schema))
+    indexes = {name: index for name, index in stored_schema.indexes.items() if name in catalog.live()}
+    schema = dataclasses.replace(_without_indexes(one, catalog, one.expires), indexes=indexes)
+    layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
+    stored = _StoredDicts(layout, records, codec, range(sys.maxsize))
+    own = _Catalog(_ManagedDeclaration(layout, records, codec, 0), stored, _Rules(schema, reflection))
+    return Rows(Encoder(records, codec, layout, stored), own)
+
+
+class _ManagedDeclaration(Declaration):
+    def change(self, row: CatalogRow, name: str) -> str:
+        # The form of an index keeps the names that its fields had when it was built.
+        return ""
+
+
+def _described_rows(reflection: Reflection) -> Rows[Row]:
+    description, catalog, missing, seen, has_others, _ = reflection
     waits_below = max(catalog.memory.upgrades.union(description.upgrades), default=-1) + 1
     may_wait = waits_below > catalog.oldest_version(max(catalog.since.values(), default=0))
     records = DictRecords(description, has_extras=description.has_extras or may_wait or has_others or bool(missing))
@@ -64,13 +102,16 @@ def _is_of_one_kind(classes: Sequence[str]) -> bool:
     return len(kinds) <= 1 or kinds == {"int", "float"}
 
 
-def _schema(reflection: Reflection, records: DictRecords) -> TableSchema:
-    one, catalog, missing = reflection.description, reflection.catalog, reflection.missing
+def _without_indexes(one: Description, catalog: CatalogRow, expires: str | None) -> TableSchema:
     # A later release may have added groups, which its first write has noted in the catalog row.
     groups = dict.fromkeys(catalog.rows.get("groups", ()), ()) | dict(one.groups)
     main = tuple(name for name in one.fields if one.group_of(name) is None)
-    expires = _expiry(one, catalog)
-    schema = TableSchema(one.name, one.key, {}, groups, main, one.shards, one.keys == "text", one.prefix, expires)
+    return TableSchema(one.name, one.key, {}, groups, main, one.shards, one.keys == "text", one.prefix, expires)
+
+
+def _schema(reflection: Reflection, records: DictRecords) -> TableSchema:
+    one, catalog, missing = reflection.description, reflection.catalog, reflection.missing
+    schema = _without_indexes(one, catalog, _expiry(one, catalog))
     if schema.is_text and missing:
         return schema  # the text of an entry depends on the type of its field
     # The forms tell what the entries are, whichever release has built them.
@@ -118,7 +159,7 @@ class _StoredDicts(StoredRows[Row]):
         self.inexact_fields = None
 
     def record(self, row_key: bytes, values: Sequence[bytes]) -> Row:
-        codec, names = self._codec, self._schema.key_fields
+        codec, names = self.codec, self._schema.key_fields
         try:
             if codec.is_plain or (version := codec.version_of(values[0])) in self._current:
                 row = codec.decode(values)

@@ -16,6 +16,7 @@ from pytikv.client.txn.for_tables.access import Part, Reader, backend_of, existe
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
+from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.expiry import Expiry, is_expired, rely_on, time_of
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
 from pytikv.model.rows.ids import Ids
@@ -38,7 +39,22 @@ R = TypeVar("R")
 class Rows(Generic[R]):
     """The rows of one table. Reads skip the expired ones. `ids` and `revision` are the arguments of its `Table`."""
 
-    def __init__(self, encoder: Encoder[R], catalog: Catalog, ids: object = None, revision: str | None = None) -> None:
+    omits_expiry = False
+    """Whether the rows expire by a field that the class lacks."""
+
+    def __init__(
+        self,
+        encoder: Encoder[R],
+        catalog: Catalog,
+        ids: object = None,
+        revision: str | None = None,
+        bindings: Bindings[Rows[R]] | None = None,
+    ) -> None:
+        self.bindings: Bindings[Rows[R]] = bindings or Bindings(encoder.schema.place, self._bound)
+        self.on = self.bindings.on
+        """Returns the rows that serve a transaction or snapshot. The methods that take keys ask it themselves."""
+        self.bind: Callable[[Any], Rows[R]] | None = None
+        """Returns the rows of the class under a stored schema. A declared table sets it."""
         self.schema = schema = encoder.schema
         self.records = records = encoder.records
         self.codec = codec = encoder.codec
@@ -55,7 +71,7 @@ class Rows(Generic[R]):
         """How the values of this version begin. With text keys, values have no version."""
         has_former_keys = not self._is_reflected and may_have_former_keys(schema, records)
         self._former_keys = FormerKeys(layout, records) if has_former_keys else None
-        self._expiry = None if schema.expires is None else Expiry(schema.expires, stored, self._delete_expired)
+        self._expiry = None if schema.expires is None else self._new_expiry(encoder, schema.expires)
         numbering = [name for name in numbering_fields(schema, records) if ids is None or name != schema.key[-1].field]
 
         # Each rule relies on those above it: first where the rows are, then what they hold, then their entries.
@@ -70,7 +86,9 @@ class Rows(Generic[R]):
             UniqueValues(),
             UncheckedValues(),
         )
-        self.writer: Writer[R] = Writer(encoder, self.catalog, self.other_versions, tuple(filter(None, participants)))
+        self.writer: Writer[R] = Writer(
+            encoder, self.catalog, self.other_versions, tuple(filter(None, participants)), self.bindings
+        )
         self.origin: Callable[[], tuple[Any, ...]] | None = None
         """Implements `__reduce__`. A declared table sets it, so that jobs can send this object to their workers."""
         self.relatives: Sequence[object] = ()
@@ -80,6 +98,12 @@ class Rows(Generic[R]):
         if self.origin is None:
             raise TypeError(f"table {self.schema.name!r} is reflected, and workers need its declaration")
         return self.origin()
+
+    def _bound(self, schema: object) -> Rows[R]:
+        return self if schema is None or self.bind is None else self.bind(schema)
+
+    def _new_expiry(self, encoder: Encoder[R], field: str) -> Expiry:
+        return Expiry(field, encoder.stored, self._delete_expired)
 
     async def _delete_expired(self, txn: AsyncTransaction, row_keys: Sequence[bytes], within: Pending) -> set[bytes]:
         return await self.writer.delete_expired(txn, row_keys, within=within)
@@ -102,18 +126,26 @@ class Rows(Generic[R]):
 
     async def get(self, txn: Reader, key: Any) -> R | None:
         """Return the row, or None."""
+        bindings = self.bindings
+        if bindings.has_schemas and (rows := bindings.known(txn) or await bindings.on(txn)) is not self:
+            return await rows.get(txn, key)
         encoded = self.layout.encoded(key) if self._former_keys is None else (await self._encoded(txn, [key]))[0]
         if self.schema.groups or self._is_reflected:
             return (await self.load(txn, [encoded]))[0]
         row_key = self.layout.row_key(encoded)
         value = await txn.get(row_key)
         if not self.catalog.may_read(txn):
+            # Asking this only now costs the reads of a table without migrations nothing.
+            if (rows := await self.on(txn)) is not self:
+                return await rows.get(txn, key)
             await self.catalog.require_table(txn)
         if value is None:
             return None
         if self._expiry is not None:
             record = self._if_alive(txn, row_key, (value,), self._expiry, await time_of(txn))
-            return self._relied_on(txn, (encoded,), [record])[0]
+            if is_serializable(txn):
+                await self._rely_on(txn, (encoded,), (record,), self._expiry)
+            return record
         if value.startswith(self._head) and self.catalog.record_checks is None:
             try:
                 return self.codec.decode_one(value)
@@ -146,13 +178,13 @@ class Rows(Generic[R]):
             raise
         return None if is_expired(self.records.get(record, expiry.field), now) else record
 
-    def _relied_on(self, txn: Reader, encoded_keys: Sequence[bytes], records: list[R | None]) -> list[R | None]:
-        """Return records that the program has asked for by their keys; see `rely_on`."""
-        if self._expiry is not None and is_serializable(txn):
-            for key, record in zip(encoded_keys, records, strict=True):
-                if record is not None:
-                    rely_on(txn, self.layout.row_key(key), self.records.get(record, self._expiry.field))
-        return records
+    async def _rely_on(
+        self, txn: Reader, encoded_keys: Sequence[bytes], records: Sequence[R | None], expiry: Expiry
+    ) -> None:
+        """Note the records that a serializable transaction has asked for by their keys; see `rely_on`."""
+        for key, record in zip(encoded_keys, records, strict=True):
+            if record is not None:
+                rely_on(txn, self.layout.row_key(key), self.records.get(record, expiry.field))
 
     def records_of(self, txn: Reader, found: Sequence[tuple[bytes, bytes]]) -> list[R]:
         """Like `record`, for a page of stored keys and values of a table without groups."""
@@ -171,10 +203,12 @@ class Rows(Generic[R]):
         """Return the rows of encoded keys, None if missing. A query passes its own `read`."""
         if not encoded_keys:
             return []
+        if (rows := self.bindings.known(txn) or await self.on(txn)) is not self:
+            return await rows.load(txn, encoded_keys, read)
         records = await self._load(txn, read or txn.batch_get, encoded_keys)
-        if self._expiry is None or read is not None:
-            return records
-        return self._relied_on(txn, encoded_keys, records)
+        if self._expiry is not None and read is None and is_serializable(txn):
+            await self._rely_on(txn, encoded_keys, records, self._expiry)
+        return records
 
     async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
         await self.catalog.require_table(txn)
@@ -213,13 +247,19 @@ class Rows(Generic[R]):
             rows = await self.load(txn, encoded)
             await txn.lock_keys([self.layout.row_key(key) for key in encoded], wait=wait)
             return rows
+        if (bound := self.bindings.known(txn) or await self.on(txn)) is not self:
+            return await bound.get_for_update(txn, keys, wait)
         rows = await self._load(txn, functools.partial(txn.batch_get_for_update, wait=wait), encoded)
-        return self._relied_on(txn, encoded, rows)
+        if self._expiry is not None and is_serializable(txn):
+            await self._rely_on(txn, encoded, rows, self._expiry)
+        return rows
 
     async def get_fields(self, txn: Reader, keys: Sequence[Any], fields: Sequence[str]) -> list[dict[str, Any] | None]:
         """Return some fields of rows, and read only the values that contain them."""
         self.records.check_fields(fields)
         encoded = await self._encoded(txn, keys)
+        if (rows := self.bindings.known(txn) or await self.on(txn)) is not self:
+            return await rows.get_fields(txn, keys, fields)
         if self.has_exact_fields:
             if self._expiry is not None and is_serializable(txn):
                 return await self._fields_relied_on(txn, encoded, fields, self._expiry.field)
@@ -230,7 +270,7 @@ class Rows(Generic[R]):
     async def _fields_relied_on(
         self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str], expires: str
     ) -> list[dict[str, Any] | None]:
-        """Like `_relied_on`, and load the fields."""
+        """Like `_rely_on`, and load the fields."""
         read = self._fields_reader(txn, fields)
         rows = await self.load_fields(txn, read, encoded, fields if expires in fields else (*fields, expires))
         for key, row in zip(encoded, rows, strict=True):
@@ -359,6 +399,8 @@ class Rows(Generic[R]):
     async def exists(self, txn: Reader, key: Any) -> bool:
         """Tell whether the row exists."""
         row_key = self.layout.row_key((await self._encoded(txn, [key]))[0])
+        if (bound := self.bindings.known(txn) or await self.on(txn)) is not self:
+            return await bound.exists(txn, key)
         read: Read = txn.batch_get
         if is_serializable(txn):
             read = part_reader(txn, existence if self._expiry is None else self.part_with(()))

@@ -83,7 +83,7 @@ class Write(Generic[R]):
     if_expired: bool | None = None
     """Limits an update or delete to the rows that are expired (True), or are not (False)."""
     reads_groups = False
-    """Whether a delete reads the whole rows, because its caller returns them."""
+    """Whether a delete or a put reads the whole old rows, because its caller needs them."""
     may_assume_new = False
     """Whether the commit may check that the keys of a row with a new id are free, in place of a read."""
     keeps_unknown = False
@@ -131,6 +131,7 @@ class Write(Generic[R]):
     def find_old_rows(self) -> None:
         """Give each row whose key was read its old form."""
         encoder, decodes = self.encoder, bool(self.duty.layout.schema.indexes)
+        decodes = decodes and (encoder.is_direct or self.kind == UPDATE)
         for row in self.rows:
             if self.seen.get(row.row_key) is None:
                 continue

@@ -22,6 +22,7 @@ from pytikv.client.txn.for_tables.access import Reader, has_written, is_serializ
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.rows.changes import Write
+from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.storage.layout import Entry, Layout
@@ -151,7 +152,7 @@ class Expiry(Participant):
         taken = {}
         for row, new in write.written():
             for entry in row.claims:
-                if (value := write.seen[entry.key]) is not None and not self._is_past(write, new.record):
+                if (value := write.seen[entry.key]) is not None and not self._is_past(write, new):
                     taken[entry.key] = write.owner(entry.index_name, entry.key, value)
         owners = set(taken.values()) - {b"", *(row.encoded_key for row in write.rows)}
         if await self._delete_expired(pending.txn, write.duty.layout.row_keys(sorted(owners)), within=pending):
@@ -163,11 +164,14 @@ class Expiry(Participant):
             until = None if row.old is None else self.until(row.old)
             if not isinstance(until, datetime.datetime) or until.tzinfo is None:
                 continue
-            if not is_expired(getattr(new.record, self.field), until):
+            if not is_expired(self._until_of_new(new), until):
                 _commit_before(txn, row.row_key, until)
 
-    def _is_past(self, write: Write[Any], record: Any) -> bool:
-        return is_expired(getattr(record, self.field), time_at(write.now_ts))
+    def _is_past(self, write: Write[Any], new: NewRow[Any]) -> bool:
+        return is_expired(self._until_of_new(new), time_at(write.now_ts))
+
+    def _until_of_new(self, new: NewRow[Any]) -> object:
+        return getattr(new.record, self.field)
 
     def decide(self, write: Write[Any]) -> None:
         # Without a read or a unique value, no time was needed.
@@ -182,8 +186,8 @@ class Expiry(Participant):
 
     def _give_way(self, write: Write[Any]) -> None:
         """Delete the rows that are written with a past time, if another row has or gets one of their unique values."""
-        now, field = time_at(write.now_ts), self.field
-        past = [(row, new) for row, new in write.written() if is_expired(getattr(new.record, field), now)]
+        now = time_at(write.now_ts)
+        past = [(row, new) for row, new in write.written() if is_expired(self._until_of_new(new), now)]
         if not past:
             return
         wanted = collections.Counter(one.key for _, new in write.written() for one in new.entries if one.is_exclusive)

@@ -102,7 +102,7 @@ def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[by
     """Like `_old_entries`, for those rows whose indexed fields keep their values. Their new entries are the answer."""
     duty, layout = write.duty, write.duty.layout
     # The program may have changed the record of a batch since its entries were computed.
-    if write.kind != UPDATE and not write.records:
+    if (write.kind != UPDATE and not write.records) or not write.encoder.is_direct:
         return {}
     if duty.borrowed or layout.sees_records or write.encoder.can_drift or len(duty.ready) < len(layout.schema.indexes):
         return {}
@@ -128,14 +128,15 @@ def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:
 def _probable_claims(write: Write[Any], fields: Mapping[str, Any]) -> Iterator[bytes]:
     """Yield the keys of the unique entries that the changes of an update alone determine."""
     encoder = write.encoder
-    for index in encoder.schema.indexes.values():
+    layout, fields = encoder.entry_layout, encoder.in_entry_names(fields)
+    for index in layout.schema.indexes.values():
         if not index.is_unique or index.each is not None or index.parts[0].field not in fields:
             continue
         if all(fields.get(name) is not None for name in index.fields):
             # The check of the changed record reports a value that does not fit.
             with contextlib.suppress(ValueError, OverflowError):
-                values = [encoder.records.key_converter(name)(fields[name]) for name in index.fields]
-                if len(key := encoder.layout.unique_key(index, values)) <= SURELY_STORABLE:
+                values = [encoder.entry_rows.records.key_converter(name)(fields[name]) for name in index.fields]
+                if len(key := layout.unique_key(index, values)) <= SURELY_STORABLE:
                     yield key
 
 
@@ -220,7 +221,7 @@ async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
 
     Such an entry remains if a program changes or deletes the row while the index is missing.
     """
-    layout, stored = write.duty.layout, write.encoder.stored
+    layout, stored = write.duty.layout, write.encoder.entry_rows
     if (borrowed := write.duty.borrowed.get(entry.index_name)) is not None:
         layout, stored = borrowed.layout, borrowed.stored
     owner = write.owner(entry.index_name, entry.key, write.seen[entry.key] or b"")

@@ -52,6 +52,8 @@ class NewRow(Generic[R]):
     """Whether its latest write has kept the stored time instead of the earlier one that it brings."""
     check_old: Callable[[R], None] | None = None
     """For a strict load: gets the record that this row replaces, in the transaction that writes, and may raise."""
+    entries_from: tuple[bytes, Layout] | None = None
+    """The main value and the layout of its entries, if these were not computed from the record."""
 
 
 class Encoder(Generic[R]):
@@ -63,6 +65,19 @@ class Encoder(Generic[R]):
         self.codec = codec
         self.layout = layout
         self.stored = stored
+        self.is_direct = True
+        """Whether index entries are computed from the records; see `managed.encoders`."""
+        self.entry_layout = layout
+        self.entry_rows: StoredRows[Any] = stored
+        """Decodes the objects from which entries are computed."""
+
+    def for_entries(self, row: StoredRow) -> StoredRow:
+        """Return a stored row as `entry_rows` takes it."""
+        return row
+
+    def in_entry_names(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return the changes of an update by the names that their fields have in `entry_layout`."""
+        return fields
 
     @functools.cached_property
     def can_drift(self) -> bool:

@@ -23,7 +23,7 @@ class OldEntries:
     def __init__(self, write: Write[Any], pending: Pending, borrowed: Borrowed | None = None) -> None:
         self._txn, self._read = pending.txn, pending.read
         self._pending = pending
-        self._rows, self._stored = write.encoder, write.encoder.stored
+        self._rows, self._stored = write.encoder, write.encoder.entry_rows
         self._duty, self._layout, self._owner = write.duty, write.duty.layout, write.owner
         self._can_drift = write.encoder.can_drift
         if borrowed is not None:
@@ -36,6 +36,8 @@ class OldEntries:
         can_drift = self._can_drift
         if can_drift:
             rows = await self._with_records(rows)
+        elif not self._rows.is_direct:
+            rows = list(map(self._rows.for_entries, rows))
         for row, held in zip(rows, await self._stored.held(self._read, self._layout, rows), strict=True):
             entries[row.row_key] = held.entries
             if held.is_guess:

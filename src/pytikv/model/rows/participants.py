@@ -95,7 +95,7 @@ class Steps:
     def first_keys(self, write: Write[Any]) -> list[bytes]:
         """Return the keys of the one read: those of the old rows, and those that the participants name."""
         encoder, keys = write.encoder, []
-        if write.kind != PUT or self.old_fields or self.duty.indexes:
+        if write.kind != PUT or self.old_fields or self.duty.indexes or write.reads_groups:
             keys = [row.row_key for row in write.rows]
             if encoder.schema.groups and self._reads_groups(write):
                 keys += [place for row in write.rows for place in encoder.stored.places(row.encoded_key)[1:]]

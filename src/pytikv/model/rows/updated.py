@@ -55,7 +55,7 @@ class Updated(Participant):
             return self._with_time(record, datetime.datetime.now(datetime.UTC))
         # The record of an update is made from the old row, so it has that row's time.
         earlier = self._records.get(record, self.field) if write.kind == UPDATE else None
-        return self._with_time(record, _later(write, earlier))
+        return self._with_time(record, time_of_write(write, earlier))
 
     def draft(self, record: Any) -> Any:
         time = _instant(self._records.get(record, self.field))
@@ -83,7 +83,7 @@ class Updated(Participant):
             elif write.source == LOAD and not self._is_unset(new.record):
                 time = self._time_of_loaded(write, row, new, earlier)
             else:
-                time = _later(write, earlier)
+                time = time_of_write(write, earlier)
             if time is not None and time != given:
                 row.new = write.encoder.again(new, self._with_time(new.record, time))
 
@@ -98,7 +98,7 @@ class Updated(Participant):
         if given is None or earlier is None or row.is_expired:
             return given
         if given == earlier and self._is_changed(write, row, new):
-            return _later(write, earlier)
+            return time_of_write(write, earlier)
         # An earlier write of the same row may have moved its time, and this one must not take that back.
         may_backdate = new.may_backdate and not new.may_repeat
         if given < earlier and not may_backdate and not self._is_changed(write, row, new):
@@ -129,7 +129,7 @@ class Updated(Participant):
         return self._records.with_field(record, self.field, message)
 
 
-def _later(write: Write[Any], earlier: object) -> datetime.datetime:
+def time_of_write(write: Write[Any], earlier: object) -> datetime.datetime:
     """Return the time of a write, or the value of the old row if that is later."""
     now = time_at(write.start_ts)
     return max(now, _instant(earlier) or now)

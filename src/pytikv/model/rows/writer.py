@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, cast
 
@@ -13,6 +14,7 @@ from pytikv.errors import TikvError
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, read_only, shown
+from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import Encoder, NewRow
@@ -32,10 +34,16 @@ class Writer(Generic[R]):
     """Writes the rows of one table. Each call is all or none. With `within`, it is a part of another call."""
 
     def __init__(
-        self, encoder: Encoder[R], catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]
+        self,
+        encoder: Encoder[R],
+        catalog: Catalog,
+        others: OtherVersions,
+        participants: tuple[Participant, ...],
+        bindings: Bindings[Any],
     ) -> None:
         self.encoder = encoder
-        self.way = Way(catalog, others, participants)
+        self.way = Way(catalog, others, participants, bindings)
+        self._bindings = bindings
         self.ids: Ids[R] | None = next((one for one in participants if isinstance(one, Ids)), None)
         self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)
         self.home = (encoder.schema.prefix, encoder.schema.name)
@@ -53,6 +61,38 @@ class Writer(Generic[R]):
         """Return a write without rows."""
         steps = self.way.steps
         return Write(kind, source, self.encoder, steps.duty, steps.stamp, records)
+
+    def take_over(self, write: Write[R]) -> None:
+        """Adapt a write of the same class that was requested before its store was known; see `bindings`."""
+        source, stamps, steps = write.encoder, write.stamps, self.way.steps
+        write.encoder, write.duty, write.stamps = self.encoder, steps.duty, steps.stamp
+        if write.records:
+            write.rows = []
+        elif write.kind == UPDATE and steps.stamp:
+            self._refuse_owned_changes(write)
+        elif write.kind in (PUT, INSERT) and source is not self.way.equivalent_encoder:
+            has_revision = any(isinstance(getattr(stamp, "__self__", None), Revisions) for stamp in stamps)
+            for row, new in write.written():
+                row.new = self._encoded_again(write, source, new, has_revision)
+        elif not self.encoder.is_direct:
+            # That encoder replaces the entries of a row, which the batch may have to write again.
+            for row, new in write.written():
+                row.new = dataclasses.replace(new, puts=dict(new.puts))
+
+    def _refuse_owned_changes(self, write: Write[R]) -> None:
+        """Keep an update from the fields that the table sets, although the class may not declare that."""
+        changing: list[Write[R] | RowChange[R]] = [write, *(row for row in write.rows if row.fields is not None)]
+        for one in changing:
+            self._refuse_owned(one.fields or {})
+            if one.compute is not None:
+                one.compute = self._checking(one.compute)
+
+    def _encoded_again(self, write: Write[R], source: Encoder[R], new: NewRow[R], has_revision: bool) -> NewRow[R]:
+        # The program may have changed the record since the batch has encoded it.
+        record = source.stored.record(new.row_key, [new.puts[one] for one in source.stored.places(new.encoded_key)])
+        if self.revisions is not None and not has_revision:
+            record = self.revisions.stamp(write, record)
+        return self.encoder.again(new, record)
 
     def _of_keys(self, kind: str, keys: Iterable[Any]) -> Write[R]:
         write, layout = self.request(kind), self._layout
@@ -97,9 +137,12 @@ class Writer(Generic[R]):
         records = self.encoder.records
         records.refuse_unknown(changes)
         records.refuse_sql(changes)
+        self._refuse_owned(changes)
+
+    def _refuse_owned(self, changes: Mapping[str, Any]) -> None:
         for one in self.way.participants:
             if one.owns is not None and one.owns[0] in changes:
-                raise records.error(one.owns[1], one.owns[0])
+                raise self.encoder.records.error(one.owns[1], one.owns[0])
 
     async def update(
         self, txn: AsyncTransaction, key: Any, changes: Mapping[str, Any], compute: Compute | None = None
@@ -155,8 +198,11 @@ class Writer(Generic[R]):
         # An expired row stays as it is, even if the change would extend its time.
         write.fields, write.if_expired = changes, False
         if compute is not None:
-            write.compute = lambda record: self._checked(compute(record))
+            write.compute = self._checking(compute)
         return write
+
+    def _checking(self, compute: Compute) -> Compute:
+        return lambda record: self._checked(compute(record))
 
     def _checked(self, changes: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
         if changes is not None:
@@ -329,19 +375,20 @@ class Writer(Generic[R]):
     async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
         """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
         write = self._of_rows(PUT, LOAD if rows and rows[0].is_loaded else PROGRAM, rows)
+        checks = {new.row_key: new.check_old for new in rows if new.check_old is not None}
+        write.reads_groups = bool(checks)
         await self.way.run(txn, write)
         if write.source == LOAD:
             kept = {row.row_key for row in write.rows if row.is_time_kept}
             for new in rows:
                 new.is_time_kept = new.row_key in kept
-        if checks := {new.row_key: new.check_old for new in rows if new.check_old is not None}:
+        if checks:
             self._check_old_rows(write, checks)
         return any(row.deletes for row in write.rows)
 
     def _check_old_rows(self, write: Write[R], checks: Mapping[bytes, Callable[[R], None]]) -> None:
         """Show the replaced records to their checks. An error rolls back the transaction, which is the batch's own."""
-        assert write.keeps_unknown  # so the whole rows were read
-        stored = self.encoder.stored
+        stored = write.encoder.stored
         for row in write.rows:
             if row.old is not None and not row.is_expired and row.row_key in checks:
                 values = [write.seen.get(place) for place in stored.places(row.encoded_key)]
@@ -352,5 +399,8 @@ class Writer(Generic[R]):
     ) -> tuple[dict[bytes, bytes], list[bytes]]:
         """Return the pairs that store some new rows, and those of their keys that must not exist yet."""
         write = self._of_rows(PUT, LOAD if rows[0].is_loaded else PROGRAM, rows)
-        pairs = cast("dict[bytes, bytes]", await self.way.unread(txn, write))
+        writer: Writer[R] = (await self._bindings.on(txn)).writer
+        if writer is not self:
+            writer.take_over(write)
+        pairs = cast("dict[bytes, bytes]", await writer.way.unread(txn, write))
         return pairs, [row.row_key for row in write.rows] + [entry.key for row in write.rows for entry in row.claims]

@@ -19,8 +19,9 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.rules import RecordChecks
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowExists, UniqueViolation
+from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import INSERT, PUT, UPDATE, Write, apply_updates, decide, follow_duty, revise
-from pytikv.model.rows.new_rows import NewRow
+from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant, Steps
 from pytikv.model.rows.pending import Pending, read_to_write
@@ -31,8 +32,13 @@ R = TypeVar("R")
 class Way:
     """The participants of one table, and the steps that its writes take with them. Threads and tasks may share it."""
 
-    def __init__(self, catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...]) -> None:
+    def __init__(
+        self, catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...], bindings: Bindings[Any]
+    ) -> None:
         self.participants = participants
+        self.equivalent_encoder: Encoder[Any] | None = None
+        """Another encoder whose rows can be written as they are."""
+        self._bindings = bindings
         self._catalog = catalog
         self._others = others
         self.steps = self._new_steps(catalog.declaration.duty(CatalogRow({}, {})))
@@ -61,8 +67,14 @@ class Way:
 
     async def run(self, txn: AsyncTransaction, write: Write[R], within: Pending | None = None) -> list[NewRow[R]]:
         """Make a write, and return its new rows. One `within` another call leaves the last step to that call."""
+        if not write.rows and not write.records:
+            return []
+        writer = (self._bindings.known(txn) or await self._bindings.on(txn)).writer
+        if writer.encoder is not write.encoder:
+            writer.take_over(write)
+        way: Way = writer.way
         pending = within or Pending(txn)
-        catalog, steps = self._catalog, self.steps
+        catalog, steps = way._catalog, way.steps
         write.start_ts, write.is_pessimistic = txn.start_ts, txn.is_pessimistic
         write.is_strict = backend_of(txn).config.strict
 
@@ -75,20 +87,20 @@ class Way:
             write.rows = write.rows or list(map(write.encoded, write.records))
         elif not replaces:
             # Taking a duty may change the catalog, so an update or delete first finds out if it has anything to write.
-            await self._read(write, steps, pending)
+            await way._read(write, steps, pending)
         if not write.rows:
             return []
 
         write.duty = catalog.known_duty(txn) or await catalog.duty(txn)
-        steps = self._steps_for(write.duty)
+        steps = way._steps_for(write.duty)
         if replaces:
             if not write.records:
                 _decode_records(write, steps.participants)
             # The read must have the unique entries of all indexes, declared or not.
             if write.duty.layout is not write.encoder.layout:
                 follow_duty(write)
-            if steps.reads or write.kind == INSERT:
-                await self._read(write, steps, pending)
+            if steps.reads or write.kind == INSERT or write.reads_groups:
+                await way._read(write, steps, pending)
 
         try:
             new_rows = revise(write, steps.revise)
@@ -181,7 +193,9 @@ def _are_keys_of_new_row(write: Write[Any], keys: Iterable[bytes]) -> bool:
 def _decode_records(write: Write[R], rules: Iterable[Participant]) -> None:
     """Decode the records of a batch from its values, since the program may have changed them after `put`."""
     encoder = write.encoder
-    is_needed = write.duty.layout is not encoder.layout or any(one.sees_records for one in rules)
+    is_needed = (write.duty.layout is not encoder.layout and encoder.is_direct) or any(
+        one.sees_records for one in rules
+    )
     if is_needed and not encoder.codec.is_deep:  # `settled` has decoded deep records
         for row, new in write.written():
             new.record = encoder.codec.decode([new.puts[place] for place in encoder.stored.places(row.encoded_key)])

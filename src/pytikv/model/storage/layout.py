@@ -26,7 +26,7 @@ import dataclasses
 import functools
 import operator
 import zlib
-from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, Final, NamedTuple
 
 from pytikv._interrupts import pass_interrupt
@@ -284,6 +284,14 @@ class Layout:
         """Return the ranges of everything that the table stores."""
         heads = [self._rows_head, self._groups_head, *self._index_heads.values()]
         return [prefix_range(head) for head in heads]
+
+    def store_indexes_as(self, names: Mapping[str, str]) -> None:
+        """Before the first use, give the entries of the indexes the keys of those with other names."""
+        self._index_heads = {name: self.schema.place.index_head(stored) for name, stored in names.items()}
+
+    def index_head(self, name: str) -> bytes:
+        """Return the first bytes of the keys of a declared index."""
+        return self._index_heads[name]
 
     def index_range(self, name: str) -> tuple[bytes, bytes]:
         """Return the range of all entries of an index, declared or not."""

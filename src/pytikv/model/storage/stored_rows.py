@@ -64,8 +64,8 @@ class StoredRows(Generic[R]):
         self.upgrades = upgrades
         self._layout = layout
         self._schema = layout.schema
-        self._records = records
-        self._codec = codec
+        self.records = records
+        self.codec = codec
         self.has_exact_fields = records.has_exact_fields
         """Whether some fields may be read without the whole record."""
         # Every row stores its key, so no default applies to it.
@@ -89,7 +89,7 @@ class StoredRows(Generic[R]):
         """Like `at` for many rows. They have their records, if all are whole, of one version and need no upgrade."""
         values = list(found.values())
         is_current = not self._schema.groups and (self.upgrades is None or not any(map(self.upgrades.is_due, values)))
-        decoded = self._codec.decode_page(values, self._codec.head_like(values[0])) if is_current and values else None
+        decoded = self.codec.decode_page(values, self.codec.head_like(values[0])) if is_current and values else None
         records: Sequence[Any] = [None] * len(values) if decoded is None else decoded
         row_keys = list(found)
         keys, encoded = self._layout.keys_of_rows(row_keys), map(self._layout.encoded_of_row, row_keys)
@@ -113,7 +113,7 @@ class StoredRows(Generic[R]):
         try:
             if self.upgrades is not None:
                 values = self.upgraded(values)
-            return self._codec.decode_one(values[0]) if len(values) == 1 else self._codec.decode(values)
+            return self.codec.decode_one(values[0]) if len(values) == 1 else self.codec.decode(values)
         except RowError as error:
             raise self.named(error, row_key) from error.__cause__
 
@@ -135,18 +135,17 @@ class StoredRows(Generic[R]):
         """
         if row.record is not None or not self.has_exact_fields:
             with contextlib.suppress(RowError):
-                return self._records.get(self.record_of(row), name)
+                return self.records.get(self.record_of(row), name)
         try:
-            found = self._codec.stored_fields(self.upgraded(row.values), (name,))
+            found = self.codec.stored_fields(self.upgraded(row.values), (name,))
         except RowError as error:
             raise self.named(error, row.row_key) from error.__cause__
-        default = self._records.fields[name].default
-        return found.get(name) if found or default is None else default()
+        return found[name] if found else self.codec.missing_value(name)
 
     def untyped(self, values: Sequence[bytes]) -> dict[str, Any]:
         """Return the stored fields without their declared types, or none for protobuf. Raises RowError."""
-        self._codec.stored_fields(values, ())
-        return plain_fields(self._codec, self._records, values, by_field=True)
+        self.codec.stored_fields(values, ())
+        return plain_fields(self.codec, self.records, values, by_field=True)
 
     def is_old(self, value: bytes) -> bool:
         """Tell whether a value needs an upgrade."""
@@ -179,14 +178,14 @@ class StoredRows(Generic[R]):
 
     def defaults_in(self, index: IndexSchema) -> list[str]:
         """Return the fields with a default that the entries of an index may depend on."""
-        fields, used = self._records.fields, index.read_fields
+        fields, used = self.records.fields, index.read_fields
         is_plain = not index.runs_code(fields)
         return [name for name, one in fields.items() if one.default is not None and (name in used or not is_plain)]
 
     def lacks_fields(self, row: StoredRow, names: Sequence[str]) -> bool:
         """Tell whether a row lacks one of some fields. Its default can differ from read to read."""
         try:
-            return bool(names) and len(self._codec.stored_fields(row.values, names)) < len(names)
+            return bool(names) and len(self.codec.stored_fields(row.values, names)) < len(names)
         except RowError:
             return False
 
@@ -207,7 +206,7 @@ class StoredRows(Generic[R]):
     ) -> list[Held]:
         """Return the entries of rows in some or all indexes of a layout. Groups are read only if needed."""
         # The code of a class may change an indexed field, and only runs on the whole record.
-        if self._schema.groups and self._records.runs_code and any(row.record is None for row in rows):
+        if self._schema.groups and self.records.runs_code and any(row.record is None for row in rows):
             rows = await self.whole(read, rows)
             return [self.entries_of(layout, row, names, is_whole=True) for row in rows]
         found = [self.entries_of(layout, row, names) for row in rows]
@@ -222,14 +221,14 @@ class StoredRows(Generic[R]):
     ) -> Held:
         """Return the entries of a row, as far as they can be computed from the given values."""
         is_whole = is_whole or len(row.values) > 1 or not self._schema.groups
-        if not is_whole and self._records.kind == "protobuf" and layout is not self._layout:
+        if not is_whole and self.records.kind == "protobuf" and layout is not self._layout:
             # A message has defaults for the fields of its groups, which an undeclared index may contain.
             return Held([], list(layout.schema.indexes if names is None else names), True)
         try:
             record = self._as_stored(row.values, is_whole) if row.record is None else row.record
             return Held(layout.entries(record, row.encoded_key, row.key, names))
         except _NO_ENTRIES:
-            loose = self._loose(row.values, self._records.fields if is_whole else self._schema.main_fields)
+            loose = self._loose(row.values, self.records.fields if is_whole else self._schema.main_fields)
         entries: list[Entry] = []
         unknown = []
         for name in layout.schema.indexes if names is None else names:
@@ -260,9 +259,9 @@ class StoredRows(Generic[R]):
 
     def _as_stored(self, values: Sequence[bytes], is_whole: bool) -> Any:
         """Return a record that is not upgraded, or an object with the main fields."""
-        if is_whole or self._records.kind == "protobuf":
-            return self._codec.decode_one(values[0]) if len(values) == 1 else self._codec.decode(values)
-        return types.SimpleNamespace(**self._codec.decode_fields(values, self._schema.main_fields))
+        if is_whole or self.records.kind == "protobuf":
+            return self.codec.decode_one(values[0]) if len(values) == 1 else self.codec.decode(values)
+        return types.SimpleNamespace(**self.codec.decode_fields(values, self._schema.main_fields))
 
     def _loose(self, values: Sequence[bytes], names: Iterable[str]) -> Loose:
         """Decode the fields one by one. See `_unfit` for a value that does not fit its type."""
@@ -270,19 +269,19 @@ class StoredRows(Generic[R]):
         unfit = []
         for name in names:
             try:
-                fields |= self._codec.decode_fields(values, (name,))
+                fields |= self.codec.decode_fields(values, (name,))
             except RowError:
                 unfit.append(name)
         if unfit:
             with contextlib.suppress(RowError):
-                plain = plain_fields(self._codec, self._records, values, by_field=True)
+                plain = plain_fields(self.codec, self.records, values, by_field=True)
                 fields |= {name: self._unfit(name, plain[name]) for name in unfit if name in plain}
-        return Loose(self._records.view, fields)
+        return Loose(self.records.view, fields)
 
     def _unfit(self, name: str, stored: Any) -> Any:
         """Return a value that does not fit its type. Its nested records become objects that an index can read."""
         # A covered value is encoded again, so it must keep its stored form.
         if not any(name in index.covering for index in self._schema.indexes.values()):
             with contextlib.suppress(ValueError):
-                return loosely(stored, self._records.fields[name].hint)
+                return loosely(stored, self.records.fields[name].hint)
         return stored

@@ -171,6 +171,7 @@ class Check(TableJob):
 
     async def _prepare(self, finds_orphans: bool) -> dict[str, int]:
         """Return the indexes to check, each with the timestamp from which on it is complete."""
+        await self._follow_schema(needs_all_fields=True)
         report, indexes = self._report, self._schema.indexes
         if indexes:
             catalog = (await self._catalog.load(self._backend)).row

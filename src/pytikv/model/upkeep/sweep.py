@@ -123,6 +123,11 @@ class Sweep(TableJob):
         """Delete the rows that are expired now. Raises SchemaError if the index is not built, and SweepRefused."""
         # Loading the catalog may write, so this comes first.
         await self._check()
+        await self._follow_schema()
+        if self._schema.expiry_index is None:
+            # The class declares an expiry that only `finish` will bring.
+            return self._report(None)
+        self._name = self._schema.expiry_index
         catalog, key = self._catalog, self._layout.sweep_key(self._name)
         built = (await catalog.load(self._backend)).row.since.get(self._name, 0)
         now = int(await self._db.current_timestamp())

@@ -46,7 +46,8 @@ class SweepGuard:
 
     async def other_expiry(self, reader: Reader) -> str:
         """Say how the stored description differs from the declaration in its expiry. Return "" if it does not."""
-        return await self._rows.catalog.rules.other_expiry(reader, allows_new=self._allows_new)
+        rows = await self._rows.on(reader)
+        return await rows.catalog.rules.other_expiry(reader, allows_new=self._allows_new)
 
     async def check(self, reader: Reader) -> None:
         """Raise SweepRefused unless the table may be swept."""

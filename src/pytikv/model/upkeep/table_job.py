@@ -55,6 +55,22 @@ class TableJob:
         self._catalog = rows.catalog
         self._declaration = rows.catalog.declaration
 
+    async def _follow_schema(self, *, needs_all_fields: bool = False) -> None:
+        """In a managed table, work with all indexes of the stored schema, whatever the class declares."""
+        if self._declaration.digest:
+            return
+        snapshot = self._db.snapshot()
+        bound: Any = await self._rows.on(snapshot)
+        if bound is self._rows:
+            return
+        # The import is here because many programs have no managed table.
+        from pytikv.model.managed.binding import indexed_rows, rows_of
+
+        self._rows = (
+            rows_of(bound.stored_schema) if needs_all_fields else await indexed_rows(snapshot, self._schema.place)
+        )
+        self._derive()
+
     def __getstate__(self) -> dict[str, Any]:
         left_out = (*_OF_CLIENT, *_DERIVED, *self._OF_CALLER)
         return {name: value for name, value in vars(self).items() if name not in left_out}

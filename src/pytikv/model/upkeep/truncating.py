@@ -21,7 +21,13 @@ class Truncation(TableJob):
 
     async def run(self) -> Progress:
         """Raises SchemaError, before any change, if rows refer to the table and cannot be released from it."""
-        links = await links_in_use(await self._db.snapshot(), self._declaration)
+        declared = self._declaration
+        await self._follow_schema()
+        links = await links_in_use(await self._db.snapshot(), declared)
+        if declared is not self._declaration:
+            # A migration may have renamed the fields of a link.
+            own = self._catalog.duty_of(await self._catalog.load(self._backend)).links
+            links = {link.among(own) or link: is_declared for link, is_declared in links.items()}
         for link, is_declared in links.items():
             if link.child != self._schema.place or not (self._nullable(link) or _cascades(link, is_declared)):
                 raise link_refusals.parent_in_use(link, "truncated")

@@ -307,7 +307,10 @@ class TableUpkeep(Generic[R]):
     def index_states(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, dict[str, str]]: ...
     def index_states(self, db: Any) -> Any:
         """Return the state of each index: "ready", "building", or "missing" until `build_index` runs."""
-        return self._run_job("index_states", db, lambda core: self.rows.catalog.states(backend_of(core)), writes=False)
+        return self._run_job("index_states", db, self._index_states, writes=False)
+
+    async def _index_states(self, db: AsyncTransactionClient) -> dict[str, str]:
+        return await (await self.rows.on(db.snapshot())).catalog.states(backend_of(db))
 
     @overload  # generated
     def index_report(self, db: TransactionClient) -> dict[str, IndexStatus]: ...
@@ -318,7 +321,10 @@ class TableUpkeep(Generic[R]):
 
         Raises SchemaError if the table has rows that were stored with another key or other shards.
         """
-        return self._run_job("index_report", db, lambda core: self.rows.catalog.report(backend_of(core)), writes=False)
+        return self._run_job("index_report", db, self._index_report, writes=False)
+
+    async def _index_report(self, db: AsyncTransactionClient) -> dict[str, IndexStatus]:
+        return await (await self.rows.on(db.snapshot())).catalog.report(backend_of(db))
 
     @overload  # generated
     def needs_migration(self, db: TransactionClient) -> bool: ...

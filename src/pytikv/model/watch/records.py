@@ -47,17 +47,20 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
     """For `__del__`, in case the options are refused."""
 
     def __init__(self, db: AsyncTransactionClient, rows: Rows[R], options: WatchOptions) -> None:
-        self._rows = rows
+        self._use(rows)
         self._backend = backend_of(db)
         # The groups come right after the rows.
         ranges = rows.layout.everything()[: 2 if rows.schema.groups else 1]
-        self._rows_head, self._groups_head = ranges[0][0], ranges[-1][0]
-        self._group_ends = [encode((group,)) for group in rows.schema.groups]
+        self._rows_head, self._groups_head = ranges[0][0], rows.layout.group_range()[0]
         self._empty_row = _empty_row(rows)
         self._checked_ts = 0
         """The declaration is known to fit the changes up to this timestamp."""
         plain = db.watch(start=self._rows_head, end=ranges[-1 if options.get("ordered", True) else 0][1], **options)
         super().__init__(*watch_parts(plain))
+
+    def _use(self, rows: Rows[R]) -> None:
+        self._rows = rows
+        self._group_ends = [encode((group,)) for group in rows.schema.groups]
 
     async def __aenter__(self) -> AsyncWatch[RecordChange[R]]:
         if self._started is None and not self._is_closed:
@@ -104,13 +107,16 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
 
     def _fits(self, commit_ts: int) -> bool:
         """Tell whether the declaration is known to fit the rows of a commit. Another release may change the table."""
-        if commit_ts > self._checked_ts and self._rows.catalog.may_read(snapshot_at(self._backend, commit_ts)):
-            self._checked_ts = commit_ts
+        if commit_ts > self._checked_ts:
+            rows, then = self._rows, snapshot_at(self._backend, commit_ts)
+            if rows.catalog.may_read(then) and (not rows.bindings.has_schemas or rows.bindings.known(then) is rows):
+                self._checked_ts = commit_ts
         return commit_ts <= self._checked_ts
 
     async def _require_table(self) -> None:
         """Raise SchemaError if the declaration would misread the changes that have arrived."""
         present = snapshot_at(self._backend, None)
+        self._use(await self._rows.on(present))
         await self._rows.catalog.require_table(present)
         self._checked_ts = await read_ts(present)
 

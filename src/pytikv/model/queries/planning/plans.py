@@ -118,6 +118,16 @@ class Plan:
         """Whether each range is a single key."""
         return sum(map(len, self.spans)) == len(self.points)
 
+    def in_layout(self, layout: Layout) -> Plan:
+        """Return the plan for a layout that may store its index under another name, as a managed table can."""
+        if layout is self.layout or self.index is None:
+            return self
+        old, new = self.layout.index_head(self.index.name), layout.index_head(self.index.name)
+        if old == new:
+            return self
+        spans = [[span._replace(head=new + span.head[len(old) :]) for span in group] for group in self.spans]
+        return dataclasses.replace(self, layout=layout, spans=spans, _ranges=None)
+
     def has_one_row(self) -> bool:
         """Tell whether the plan names its row by a whole key or a unique value, in one class or in several."""
         if not self.points:

@@ -259,7 +259,8 @@ class RowPages(Generic[R]):
 
     async def _begin(self, *, counts: bool = False) -> Step:
         """Settle on a plan, and make its steps."""
-        rows, query, after = self._rows, self._query, self._after
+        rows = self._rows = self._rows.bindings.known(self.txn) or await self._rows.on(self.txn)
+        query, after = self._query, self._after
         plan = self.plan = await prepared(self.txn, rows, self.plan, is_resumed=after is not None, reads=self.reads)
         tree = self._tree = plan.choices and await tree_of(self.txn, rows, plan)
         wanted = None if self._left is None else self._to_skip + self._left
@@ -378,5 +379,6 @@ class _StepBuilder(Generic[R]):
         return Sort(self._run(plan, reads, query, Demand(), None), self._rows.records, sorting)
 
     def _run(self, plan: Plan, reads: Reads, query: Query, demand: Demand, after: bytes | None) -> Step:
+        plan = plan.in_layout(self._rows.layout)
         self.runs.append(IndexScan(reads, self._rows, plan, query, demand, after, self._errors))
         return self.runs[-1]

@@ -34,7 +34,7 @@ R = TypeVar("R")
 
 
 class Grouping(Generic[R]):
-    """Runs the queries of one table whose results are computed from many rows."""
+    """Runs one query whose results are computed from many rows."""
 
     def __init__(self, rows: Rows[R], types: FieldTypes[R], optimizer: Optimizer[R]) -> None:
         self._rows = rows
@@ -43,7 +43,7 @@ class Grouping(Generic[R]):
 
     async def aggregate(self, txn: Reader, query: Query, totals: Totals) -> dict[str, Any]:
         """Return the aggregates of all rows."""
-        plan = await with_subqueries(txn, self._optimizer.plan(query))
+        plan = await self._begin(txn, query)
         planner = self._planner(plan, query, totals)
         ends = await self._prepared_ends(txn, planner, totals)
         if ends is None:
@@ -56,7 +56,7 @@ class Grouping(Generic[R]):
 
     async def groups(self, txn: Reader, query: Query, totals: Totals) -> list[dict[str, Any]]:
         """Return the fields and aggregates of each group."""
-        plan = await with_subqueries(txn, self._optimizer.plan(query))
+        plan = await self._begin(txn, query)
         return (await self._accumulated(txn, plan, self._planner(plan, query, totals), totals)).result()
 
     async def distinct(self, txn: Reader, query: Query) -> list[dict[str, Any]]:
@@ -93,10 +93,15 @@ class Grouping(Generic[R]):
             totals, each = totals._replace(keys_of=elements_of), field
         elif kind.classes is None:
             totals = totals._replace(keys_of=elements_or_values)
-        plan = await with_subqueries(txn, self._optimizer.plan(query))
+        plan = await self._begin(txn, query)
         return dict((await self._accumulated(txn, plan, self._planner(plan, query, totals, each), totals)).sizes)
 
     # --- reading ------------------------------------------------------------------------------------------------------
+
+    async def _begin(self, txn: Reader, query: Query) -> Plan:
+        plan = self._optimizer.plan(query)
+        self._rows = await self._rows.on(txn)
+        return await with_subqueries(txn, plan)
 
     def _planner(self, plan: Plan, query: Query, totals: Totals, each: str | None = None) -> AggregatePlanner[R]:
         return AggregatePlanner(self._rows, self._types, self._optimizer, plan, query, totals.fields(), each)

@@ -17,6 +17,7 @@ import types
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
+from pytikv._dates import datetime
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import Plan
@@ -153,16 +154,22 @@ class Loader(Generic[R]):
         if expires is None:
             return RowBatch(pairs, await self._decoded(pairs))
         now = await time_of(self._txn)
+        if self._rows.omits_expiry:
+            return await self._live_records(pairs, now)
         try:
             records = await self._decoded(pairs)
         except RowError:
             # The row that does not fit its class may be expired, and is then no error.
-            stored = [self._rows.stored.at(*pair) for pair in pairs]
-            gone = await self._rows.expired(self._read, stored, now)
-            pairs = [pair for pair in pairs if pair[0] not in gone]
-            records = await self._decoded(pairs)
+            return await self._live_records(pairs, now)
         get = self._rows.records.get
         return RowBatch(pairs, records).only([not is_expired(get(record, expires), now) for record in records])
+
+    async def _live_records(self, pairs: Sequence[Found], now: datetime.datetime) -> RowBatch:
+        """Like `_records`, and judge the rows by their stored values."""
+        stored = [self._rows.stored.at(*pair) for pair in pairs]
+        gone = await self._rows.expired(self._read, stored, now)
+        pairs = [pair for pair in pairs if pair[0] not in gone]
+        return RowBatch(pairs, await self._decoded(pairs))
 
     async def _decoded(self, pairs: Sequence[Found]) -> list[R]:
         txn, rows = self._txn, self._rows

@@ -38,7 +38,7 @@ async def prepared(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool, 
         plan = await _usable_plan(txn, rows, plan)
         if plan.pending is not None:
             plan = await with_subqueries(txn, plan, reads)
-    return plan
+    return plan.in_layout(rows.layout)
 
 
 async def _usable_plan(txn: Reader, rows: Rows[R], plan: Plan) -> Plan:

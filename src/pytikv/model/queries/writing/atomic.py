@@ -50,6 +50,7 @@ class AtomicChange(Generic[R]):
     async def _run(
         self, txn: AsyncTransaction, write: Callable[[AsyncTransaction, list[bytes]], Awaitable[T]], nothing: T
     ) -> T:
+        self._rows = await self._rows.on(txn)
         keys = await self._chosen(txn)
         if not keys:
             return nothing

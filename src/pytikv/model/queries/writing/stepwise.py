@@ -100,6 +100,8 @@ class StepwiseChange(Generic[R]):
         if self._function is None:
             db = for_deleting(db)
         place, snapshot = self._rows.schema.place, await db.snapshot()
+        self._rows = await self._rows.on(snapshot)
+        self._plan = self._walked = self._plan.in_layout(self._rows.layout)
         related = sorted(related_tables(self._rows.catalog.declaration, self._query)) if self._function is None else []
         fence = await fence_of(db, place, snapshot.ts, related)
         calls_program = self._function is not None or self._query.where is not None or self._rows.layout.sees_records
@@ -174,7 +176,8 @@ class StepwiseChange(Generic[R]):
         return StoredPages(Reads(txn), part, None, Paging(wanted, wanted=wanted), keys_only=False, along=None)
 
     async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], _: bytes | None) -> int:
-        rows = self._rows
+        # A migration may have run since the last step.
+        rows = self._rows = await self._rows.on(txn)
         # The index may have been dropped since the last step.
         await prepared(txn, rows, self._walked, is_resumed=True)
         if self._has_relations:

@@ -84,7 +84,10 @@ class TableUpdates(Generic[R]):
             names = None if update is None else listed("update", update)
             new = Assignments(rows.records, values_of(rows, record, names), strict=True)
             rows.writer.check_changes(new.given)
-        run = Upsert(rows, self.queries.types, record, fields, new, warns=by is not None and update is None).run
+        is_whole = update is None
+        run = Upsert(
+            rows, self.queries.types, record, fields, new, is_whole=is_whole, warns=is_whole and by is not None
+        ).run
         # With the key among the fields, even an insert without changes makes the put of another task stale.
         computed = (*new.formulas, *rows.schema.key_fields)
         return writing(rows.schema, "upsert", txn, run, fields=new.given, computed=computed)

@@ -59,7 +59,15 @@ class Upsert(Generic[R]):
     """
 
     def __init__(
-        self, rows: Rows[R], types: FieldTypes[R], record: R, by: Sequence[str], changes: Assignments[R], *, warns: bool
+        self,
+        rows: Rows[R],
+        types: FieldTypes[R],
+        record: R,
+        by: Sequence[str],
+        changes: Assignments[R],
+        *,
+        is_whole: bool,
+        warns: bool,
     ) -> None:
         if not all(isinstance(name, str) for name in by):
             raise WrongType(f"by takes the names of the fields of a unique index, not {shown(list(by))}")
@@ -68,6 +76,8 @@ class Upsert(Generic[R]):
         self._record = record
         self._changes = changes
         self._warns = warns
+        self._is_whole = is_whole
+        """Whether the changes are all fields of the record, which the caller has not named."""
         self._indexes = [] if set(by) == set(rows.schema.key_fields) else self._indexes_over(by)
 
     def _indexes_over(self, by: Sequence[str]) -> list[IndexSchema]:
@@ -88,7 +98,9 @@ class Upsert(Generic[R]):
 
     async def run(self, txn: AsyncTransaction) -> R:
         """Write the row, and return its record. Raises the errors of an insert and of an update."""
-        writer = self._rows.writer
+        if (rows := self._rows.bindings.known(txn) or await self._rows.on(txn)) is not self._rows:
+            self._use(rows)
+        writer = rows.writer
         insert = writer.request(INSERT, PROGRAM, (self._record,))
         insert.start_ts = txn.start_ts
         # An id is taken only when the insert runs, so such a record cannot be encoded yet.
@@ -106,6 +118,14 @@ class Upsert(Generic[R]):
         except (RowExists, UniqueViolation) as error:
             await self._refuse_late_row(txn, insert, error.key)
             raise
+
+    def _use(self, rows: Rows[R]) -> None:
+        """Continue under a stored schema, which may set fields that the class does not declare as such."""
+        self._rows = rows
+        if rows.writer.way.steps.stamp:
+            if self._is_whole:
+                self._changes = Assignments(rows.records, values_of(rows, self._record, None), strict=True)
+            rows.writer.check_changes({**self._changes.given, **dict.fromkeys(self._changes.formulas)})
 
     async def _by_key(self, txn: AsyncTransaction, insert: Write[R]) -> R | None:
         if not insert.rows:

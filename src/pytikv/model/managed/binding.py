@@ -1,0 +1,117 @@
+"""Bind a class to a stored schema, or make rows for a schema that has no class at hand."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, TypeVar
+
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import Reader, backend_of
+from pytikv.errors import TransactionAborted
+from pytikv.model.catalog.leases import Leases
+from pytikv.model.managed.catalog import link_of
+from pytikv.model.managed.constraints import Constraints
+from pytikv.model.managed.encoders import indexed_fields
+from pytikv.model.managed.rows import BoundRows
+from pytikv.model.managed.structs import struct_of
+from pytikv.model.references.participant import References
+from pytikv.model.references.relations import Relations, children_of
+from pytikv.model.rows.bindings import Bindings
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.schemas.declared import declared_schema
+from pytikv.model.schemas.fit import fit
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.stored_form import digest_of
+from pytikv.model.storage.place import Place
+
+__all__ = ["bound", "indexed_rows", "link_of", "rows_of"]
+
+R = TypeVar("R")
+
+
+def bound(relations: Relations, options: Mapping[str, Any], schema: Schema) -> Rows[Any]:
+    """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit."""
+    declared = relations.rows
+    view = fit(declared_schema(declared.schema, declared.records, options), schema)
+    rows = BoundRows(declared.records, declared.schema.indexes, schema, view, declared.bindings, options["ids"])
+    rows.catalog.ignored = declared.catalog.ignored
+    rows.catalog.declaration.children = declared.catalog.declaration.children
+    rows.origin = lambda: (_bound_again, (declared, schema))
+    if _encode_alike(rows, declared):
+        rows.writer.way.equivalent_encoder = declared.writer.encoder
+    return _with_references(rows, relations.children)
+
+
+def _bound_again(declared: Rows[R], schema: Schema) -> Rows[R]:
+    return declared.bindings.to(digest_of(schema), schema)
+
+
+def _encode_alike(rows: BoundRows[R], declared: Rows[R]) -> bool:
+    """Tell whether the rows that a batch has encoded without knowing the store can be written as they are."""
+    if rows.managed_codec.translated.translates_writes or declared.codec.renamed:
+        return False
+
+    def traits(one: Rows[R]) -> object:
+        revision = one.writer.revisions and one.writer.revisions.field
+        groups = {group: set(fields) for group, fields in one.schema.groups.items()}
+        return one.codec.version, one.codec.compresses, groups, revision
+
+    # An indirect encoder replaces all entries anyway.
+    encoder = rows.writer.encoder
+    has_same_entries = not encoder.is_direct or encoder.schema.indexes == declared.schema.indexes
+    return has_same_entries and traits(rows) == traits(declared)
+
+
+def _with_references(rows: BoundRows[R], children: Mapping[Place, Relations]) -> Rows[R]:
+    rows.catalog.declaration.children_by_name = functools.partial(children_of, rows.schema.place)
+    rows.writer.add(References(rows.catalog, children, indexed_rows))
+    return rows
+
+
+class _StructRows(BoundRows[Any]):
+    """The rows of a generated struct."""
+
+    @functools.cached_property
+    def _constraints(self) -> Constraints:
+        return Constraints(self.stored_schema, self.records.fields)
+
+    def check_record(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: Any) -> None:
+        # The struct accepts values that the schema does not, and a check of the table must report them.
+        self._constraints.check_stored(values)
+
+
+def rows_of(schema: Schema, fields: Collection[str] | None = None) -> Rows[Any]:
+    """Return rows with all indexes of a schema, whose records are generated structs; see `structs`.
+
+    They have all fields, or those of the key and the indexes and `fields`. Like those of any class, their reads and
+    writes follow the schema that the store has at that moment.
+    """
+    records, declared = struct_of(schema, schema.fields if fields is None else {*fields, *indexed_fields(schema)})
+
+    def bind(stored: Schema | None) -> Rows[Any]:
+        if stored is None:
+            raise schema.error("it is no longer managed, because it was dropped or restored meanwhile")
+        view = fit(declared, stored)._replace(indexes={name: name for name in schema.indexes})
+        rows = _StructRows(records, schema.indexes, stored, view, bindings)
+        rows.origin = lambda: (rows_of, (schema, fields))
+        return _with_references(rows, {})
+
+    bindings: Bindings[Rows[Any]] = Bindings(schema.place, bind)
+    return bindings.to(digest_of(schema), schema)
+
+
+async def indexed_rows(txn: Reader, place: Place) -> Rows[Any]:
+    """Return the rows of a managed table with only its indexed fields, for a cascade or a sweep."""
+
+    def bind(schema: Schema | None) -> Rows[Any]:
+        if schema is None:
+            raise TransactionAborted(
+                f"table {place.name!r} was dropped or restored while the transaction ran: retry it"
+            )
+        return rows_of(schema, ())
+
+    leases = Leases.of(backend_of(txn), place.catalog_key)
+    bindings: Bindings[Rows[Any]] = leases.bindings or Bindings(place, bind)
+    leases.bindings = bindings
+    return await bindings.on(txn)

@@ -1,0 +1,168 @@
+"""The codec of a class under a stored schema: the class's own `Body`, with a `translation` around it. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+
+from pytikv.model.managed import needs
+from pytikv.model.managed.translation import Context, Members, RecordTranslation, older_names
+from pytikv.model.records.bodies import Body, body_of
+from pytikv.model.records.classes import Records
+from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.extras import may_have_extras
+from pytikv.model.records.renames import resolved
+from pytikv.model.schemas.fit import Fit
+from pytikv.model.schemas.hints import tag_of
+from pytikv.model.schemas.schema import Schema
+
+R = TypeVar("R")
+_Names = tuple[str, ...]
+
+
+class TranslatedBody(Body[R]):
+    """Bodies with the stored names of a schema. The arguments `renamed` are always empty."""
+
+    def __init__(self, records: Records[R], schema: Schema, fit: Fit) -> None:
+        self.library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
+        self.split: Callable[[bytes], Members] = self.library.Decoder(dict[str, msgspec.Raw]).decode
+        self.join: Callable[[Members], bytes] = self.library.Encoder().encode
+        has_extras = may_have_extras(records.cls)
+        self._translation = RecordTranslation(
+            fit.record, Context(self.library, has_extras or records.runs_code, has_extras, {})
+        )
+        self._own = body_of(records, schema.codec)
+        self._records = records
+        self._tag = dict(schema.tag)
+        self._older = older_names(schema.record)
+        self._stored_names = {one.declared.name: one.stored.stored_name for one in fit.record.fields}
+        self._group_of = {field.stored_name: field.group for field in schema.fields.values()}
+        self._group_of |= {old: self._group_of[name] for old, name in self._older.items()}
+        self._groups = [None, *needs.groups_in_use(fit, schema)]
+        self.translates_reads = needs.translates_reads(records, fit)
+        self.translates_writes = needs.translates_writes(records, fit) or tag_of(records.cls) != self._tag
+        self.typed = self._typed if self.translates_reads else self._own.typed
+        if not self.translates_writes:
+            self.encode_whole = self._own.encode_whole
+
+    # --- reading ------------------------------------------------------------------------------------------------------
+
+    def members(self, bodies: Iterable[bytes | None]) -> Members:
+        """Return the undecoded members of a row's bodies by their stored names."""
+        merged: Members = {}
+        for body in filter(None, bodies):
+            merged |= resolved(self.split(body), self._older)
+        return merged
+
+    def _shown(self, bodies: Iterable[bytes], *, fills: bool = True) -> bytes:
+        return self.join(self._translation.shown(self.members(bodies), fills=fills))
+
+    def _typed(self, body: bytes) -> R:
+        return self._own.decode([self.join(self._translation.shown(self.split(body)))], {})
+
+    def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> R:
+        """See `Body`."""
+        return self._own.decode([self._shown(bodies)], {})
+
+    def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
+        """See `Body`."""
+        return self._own.decode_fields([self._shown(bodies, fills=False)], {}, names)
+
+    def missing_values(self, names: Iterable[str]) -> dict[str, Any]:
+        """Return the values that the schema gives some fields in a row that lacks them."""
+        return self._own.decode_fields([self._shown(())], {}, names)
+
+    def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
+        """See `Body`."""
+        if self.translates_reads:
+            # With groups, a field that one value lacks may be in another.
+            bodies = [self._shown((body,), fills=len(self._groups) == 1) for body in bodies]
+        return self._own.decode_parts(bodies, names, needed)
+
+    def stored_part(self, body: bytes, renamed: Mapping[str, str], names: _Names) -> bytes | None:
+        """See `Body`."""
+        return self._own.stored_part(self._shown((body,), fills=False), {}, names)
+
+    def present_name(self, stored: str) -> str:
+        """See `Body`. A dropped field gets a name that no field can have."""
+        stored = self._older.get(stored, stored)
+        return next((name for name, one in self._stored_names.items() if one == stored), f"~{stored}")
+
+    def unreadable_field(self, body: bytes) -> str:
+        """See `Body`."""
+        return self._own.unreadable_field(self._shown((body,)))
+
+    # --- writing ------------------------------------------------------------------------------------------------------
+
+    def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
+        """See `Body`. Only a whole record gets the fills of omitted fields."""
+        body = self._own.encode(record, names, is_group)
+        if not self.translates_writes:
+            return body
+        members = self._translation.written(self.split(body))
+        if names is None:
+            return self.join(self._tag | members)
+        unwanted = self._group_of.keys() - map(self._stored_names.get, names)
+        return self.join(
+            {name: members[name] for name in sorted(members) if self._older.get(name, name) not in unwanted}
+        )
+
+    def updated(
+        self,
+        stored: Sequence[bytes | None],
+        before: list[bytes],
+        after: list[bytes],
+        renamed: Mapping[str, str],
+        named: Iterable[str],
+    ) -> list[bytes]:
+        """See `Body`."""
+        # A further value has the changes that have made the row readable, but not what the class omits from them.
+        held, known, new = map(self.members, (stored[: len(self._groups)], before, after))
+        unnamed = known.keys() - {self._stored_names.get(name, name) for name in named}
+        unchanged = {name: held[name] for name in unnamed & held.keys() if known[name] == new.get(name)}
+        return self.kept(held, new | unchanged)
+
+    def kept(self, old: Members, new: Members) -> list[bytes]:
+        """Return the bodies of a row that has the `new` members, and those `old` ones that the class omits."""
+        return self._by_group(self._translation.kept(old, new, keeps_unknown=not self._records.has_extras))
+
+    def filled(self, new: Members) -> list[bytes]:
+        """Return the bodies of a new row with the fills of omitted fields."""
+        return self._by_group(self._translation.with_older_names(new | self._translation.fills))
+
+    def _by_group(self, members: Members) -> list[bytes]:
+        if len(self._groups) == 1:
+            return [self.join(self._tag | members)]
+        parts: dict[str | None, Members] = {group: {} for group in self._groups}
+        for name, value in members.items():
+            # An adopted row may have a field in its main value that belongs to a group by now.
+            parts.get(self._group_of.get(name), parts[None])[name] = value
+        return list(map(self.join, parts.values()))
+
+
+class ManagedCodec(RowCodec[R]):
+    """The codec of one class under one schema."""
+
+    def __init__(self, records: Records[R], schema: Schema, fit: Fit) -> None:
+        self.translated = body = TranslatedBody(records, schema, fit)
+        is_plain = schema.keys == "text"
+        super().__init__(
+            records, schema.codec, version=schema.version, compress=schema.compress, plain=is_plain, body=body
+        )
+        self.is_translated = body.translates_reads
+
+    def version_of(self, value: bytes) -> int:
+        """Return the version of the schema. The older versions that adopted rows may have mean nothing any more."""
+        return self.version
+
+    def missing_value(self, name: str) -> Any:
+        """See `RowCodec`."""
+        return self.translated.missing_values((name,)).get(name)
+
+    def with_defaults(self, found: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
+        """Like that of `RowCodec`, with the missing values of the schema before the defaults of the class."""
+        if len(found) < len(names):
+            found |= self.translated.missing_values([name for name in names if name not in found])
+        return super().with_defaults(found, names)

@@ -1,0 +1,128 @@
+"""Judge the stored values of a row by its schema: types, required fields and checks. No I/O.
+
+`schemas.values` decides what fits a type, but it is slow. So msgspec first tries a decoder that accepts no more than
+the types do, and only a row that it rejects is looked at again.
+"""
+
+from __future__ import annotations
+
+import typing
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from pytikv.model.description.field_types import LIMITS
+from pytikv.model.errors import RowError, explained, shown
+from pytikv.model.managed.codec import ManagedCodec
+from pytikv.model.managed.structs import hint_of, struct_of
+from pytikv.model.managed.translation import Members, older_names
+from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.rows.row_checks import RowChecks
+from pytikv.model.schemas.fields import Field
+from pytikv.model.schemas.fit import fit
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.types import ANY, Type
+from pytikv.model.schemas.values import fault_of
+
+_LIMITS_OF_MSGSPEC: Final = frozenset(("gt", "ge", "lt", "le", "min_length", "max_length", "pattern", "tz"))
+
+
+def _exact(arm: Type, hint: Any) -> Any:
+    """Return a hint with the choices and limits of an alternative. Raises TypeError if msgspec cannot check them."""
+    forms: Any = typing
+    limits = arm.get(LIMITS, {})
+    if "enum" in arm:
+        return forms.Literal[tuple(arm["enum"])]
+    # msgspec would drop the repeated elements of a set.
+    if arm.get("uniqueItems") or not _LIMITS_OF_MSGSPEC.issuperset(limits):
+        raise TypeError("msgspec cannot check the type")
+    return forms.Annotated[hint, msgspec.Meta(**limits)] if limits else hint
+
+
+def _may_be_lacking(field: Field) -> bool:
+    if field.missing:
+        return fault_of(field.written_type, field.missing[0]) is None
+    return field.may_be_absent
+
+
+class Constraints:
+    """The constraints of one schema. Only the types of the fields `names` are checked, by default those of all."""
+
+    def __init__(self, schema: Schema, names: Collection[str] | None = None) -> None:
+        chosen = [field for name, field in schema.fields.items() if names is None or name in names]
+        self._fields = [field for field in chosen if field.written_type != ANY or field.is_required]
+        self._table = schema.name
+        read = {field for check in schema.checks.values() for field in check.fields}
+        records, declared = struct_of(schema, read, is_lenient=True)
+        self._codec = ManagedCodec(records, schema, fit(declared, schema))
+        self._body = self._codec.translated
+        self._checks = RowChecks(schema.name, schema.checks) if schema.checks else None
+        self._has_older_names = bool(older_names(schema.record))
+        self._slow: list[Field] = []
+        """The fields that msgspec cannot check."""
+        self._check_quickly = self._body.library.Decoder(self._exact_struct()).decode
+
+    def _exact_struct(self) -> type:
+        members: list[Any] = []
+        for field in self._fields:
+            try:
+                hint = hint_of(field.written_type, _exact)
+            except (TypeError, ValueError):
+                self._slow.append(field)
+            else:
+                members.append((field.name, hint, None) if _may_be_lacking(field) else (field.name, hint))
+        stored_names = {field.name: field.stored_name for field in self._fields}
+        return msgspec.defstruct("Exact", members, kw_only=True, rename=stored_names)
+
+    def check_stored(self, values: Sequence[bytes]) -> None:
+        """Raise RowError or CheckViolation unless the row with these values, the main one first, meets the schema."""
+        codec = self._codec
+        if self._fields:
+            try:
+                self._check_types(values)
+            except RowError:
+                raise
+            except REFUSALS as error:
+                text = f"table {self._table!r} has a stored row that cannot be read: {explained(error)}"
+                raise RowError(text, table=self._table) from error
+        if self._checks is not None:
+            self._checks.enforce(codec.decode_one(values[0]) if len(values) == 1 else codec.decode(values))
+
+    def _check_types(self, values: Sequence[bytes]) -> None:
+        if len(values) == 1 and not self._has_older_names:
+            body = self._codec.opened(values[0])
+        else:
+            body = self._body.join(self._body.members(map(self._codec.opened, values)))
+        try:
+            self._check_quickly(body)
+            doubted = self._slow
+        except msgspec.ValidationError:
+            doubted = self._fields
+        if doubted:
+            self._check_slowly(doubted, self._body.split(body))
+
+    def _check_slowly(self, fields: Iterable[Field], members: Members) -> None:
+        for field in fields:
+            if field.stored_name in members:
+                self._check_value(field, self._body.library.decode(members[field.stored_name]))
+            elif field.missing:
+                self._check_value(field, field.missing[0])
+            elif field.is_required:
+                raise self._error(
+                    field, (), "is required, but the row has no value: write it with a class that has the field"
+                )
+
+    def _check_value(self, field: Field, value: Any) -> None:
+        fault = fault_of(field.written_type, value)
+        if fault is None:
+            return
+        text = f"{fault.reason}. The stored schema allows {type_text(field.written_type)}, not {shown(value)}"
+        if field.announced is not None and fault_of(field.announced, value) is None:
+            text += ". The value is allowed after pytikv schema finish, when no older release reads it"
+        raise self._error(field, fault.path, text)
+
+    def _error(self, field: Field, inner: Sequence[str], text: str) -> RowError:
+        path = ".".join((field.name, *inner))
+        return RowError(f"table {self._table!r}: the field {path!r} {text}", table=self._table, field=field.name)

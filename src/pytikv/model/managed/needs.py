@@ -1,0 +1,120 @@
+"""Decide which steps the rows of a class need under a schema. A class that matches its schema needs none. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from pytikv.model.description.field_types import LIMITS
+from pytikv.model.records.classes import Records
+from pytikv.model.records.extras import may_have_extras
+from pytikv.model.records.fields import view_of
+from pytikv.model.records.hints import class_of, reachable
+from pytikv.model.schemas.fields import Field
+from pytikv.model.schemas.fit import FieldFit, Fit, RecordFit
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.subtypes import includes
+from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, kind_of
+
+
+def _records_within(first: Iterable[RecordFit]) -> list[RecordFit]:
+    found = list(first)
+    for record in found:
+        found += [inner for field in record.fields for inner in field.records if inner not in found]
+    return found
+
+
+def _arms_within(type_: Type) -> list[Type]:
+    """Return the alternatives of a type and of its containers' elements."""
+    found = arms_of(type_)
+    for arm in found:
+        found += [one for inner in inner_types(arm) for one in arms_of(inner)]
+    return found
+
+
+def _has_other_name(field: FieldFit) -> bool:
+    return field.declared.stored_name != field.stored.stored_name or bool(field.stored.older_stored_names)
+
+
+def translates_reads(records: Records[Any], fit: Fit) -> bool:
+    """Tell whether the class itself could decode other values from a stored row than the schema says."""
+    sees_unknown = records.runs_code or may_have_extras(records.cls)
+    views = filter(None, map(view_of, reachable(records.cls)))
+    # A description gives the missing value None to each nullable field that has no constant of its type.
+    not_none = {one.name for view in views for one in view.fields if not one.constant or one.constant[0] is not None}
+    for record in _records_within([fit.record]):
+        if sees_unknown and (record.omitted or record.stored.dropped):
+            return True
+        for field in record.fields:
+            missing = field.stored.missing
+            if _has_other_name(field) or missing not in ((), field.declared.missing):
+                return True
+            if missing == (None,) and field.declared.name in not_none:
+                return True
+    return False
+
+
+def translates_writes(records: Records[Any], fit: Fit) -> bool:
+    """Tell whether the class itself would encode a new row with other members than the schema asks for."""
+    configs = [getattr(class_of(arm), "__struct_config__", None) for arm in reachable(records.cls)]
+    if any(config is not None and config.omit_defaults for config in configs):
+        return True
+    for record in _records_within([fit.record]):
+        if may_have_extras(records.cls) and (record.omitted or record.stored.dropped):
+            return True
+        if any(map(_has_other_name, record.fields)) or any(field.fill for field in record.omitted):
+            return True
+    return False
+
+
+def omits_fields(records: Records[Any], fit: Fit, schema: Schema) -> bool:
+    """Tell whether a put could remove values that the class does not show."""
+    if schema.has_extras and not records.has_extras:
+        return True
+    return any(record.omitted for record in _records_within([fit.record]))
+
+
+def unproven_fields(records: Records[Any], fit: Fit) -> list[str]:
+    """Return the fields of the schema that a row may break although the class has accepted its record."""
+    omitted = [field.name for field in fit.record.omitted if _may_break(field)]
+    return [*(field.stored.name for field in fit.record.fields if not _is_proven(records, field)), *omitted]
+
+
+def _may_break(omitted: Field) -> bool:
+    return omitted.writable is not None or (omitted.is_required and not omitted.fill)
+
+
+def _is_proven(records: Records[Any], field: FieldFit) -> bool:
+    nested = _records_within(field.records)
+    # A validator may return a value of any type.
+    if records.runs_code or field.stored.writable is not None:
+        return False
+    if any(_may_break(omitted) for record in nested for omitted in record.omitted):
+        return False
+    for own, stored, _ in [field, *(one for record in nested for one in record.fields)]:
+        if not includes(stored.type, own.type) or (own.may_be_absent and stored.is_required):
+            return False
+        # A dataclass or a struct may have annotations that only pydantic enforces.
+        if records.kind != "pydantic" and any(LIMITS in arm for arm in _arms_within(stored.type)):
+            return False
+    return True
+
+
+def has_stored_values(records: Records[Any], fit: Fit, fields: Iterable[str]) -> bool:
+    """Tell whether the records have some fields of the schema exactly as their rows store them."""
+    shown = {field.stored.name: field for field in fit.record.fields}
+    return not records.runs_code and all(name in shown and _is_exact(shown[name]) for name in fields)
+
+
+def _is_exact(field: FieldFit) -> bool:
+    own, stored, _ = field
+    if any(arm == ANY or kind_of(arm) == "record" for arm in _arms_within(stored.type)):
+        return False
+    return own.type == stored.type and not own.may_be_absent and not stored.may_be_absent
+
+
+def groups_in_use(fit: Fit, schema: Schema) -> list[str]:
+    """Return the groups that the class must read and write. It leaves the values of the others alone."""
+    used = {*fit.names.values(), *(path[0] for _, path in schema.uses())}
+    used.update(field.name for field in fit.record.omitted if field.fill or _may_break(field))
+    return [group for group, fields in schema.groups.items() if not used.isdisjoint(fields)]

@@ -1,0 +1,140 @@
+"""The rules of a schema that the ordinary participants of a write cannot keep, because they work on records."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from pytikv._dates import datetime
+from pytikv.model.errors import RowError
+from pytikv.model.managed.codec import ManagedCodec
+from pytikv.model.managed.constraints import Constraints
+from pytikv.model.managed.translation import Members
+from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.rows.changes import PUT, UPDATE, UPKEEP, Write
+from pytikv.model.rows.expiry import Expiry
+from pytikv.model.rows.new_rows import NewRow
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.updated import time_of_write
+from pytikv.model.schemas.fields import Field
+from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.stored_rows import StoredRow
+
+
+def _with_values(new: NewRow[Any], values: Iterable[tuple[bytes, bytes]]) -> NewRow[Any]:
+    # A batch may write its row again in another transaction, so that row must stay as it is.
+    return dataclasses.replace(new, puts=new.puts | dict(values))
+
+
+def _stored_members(codec: ManagedCodec[Any], values: Iterable[bytes | None]) -> Members | None:
+    """Return the members of an old row, or None if it is damaged. A put can replace such a row."""
+    try:
+        return codec.translated.members(map(codec.opened, filter(None, values)))
+    except (RowError, *REFUSALS):
+        return None
+
+
+class OmittedFields(Participant):
+    """Lets a put keep the fields that its class omits, as an update does. For that, it reads the old row."""
+
+    sees_records = False
+    allows_plain_rows = True
+    allows_plain_updates = True
+
+    def __init__(self, codec: ManagedCodec[Any]) -> None:
+        self._codec = codec
+
+    def keys(self, write: Write[Any]) -> Sequence[bytes]:
+        """See `Participant`."""
+        return write.places() if write.kind == PUT else ()
+
+    def revise(self, write: Write[Any]) -> None:
+        """See `Participant`."""
+        has_groups = bool(write.encoder.schema.groups)
+        for row in write.rows if write.kind != UPDATE else ():
+            # An expired row counts as deleted. A new row with a single value was encoded with its fills.
+            exists = row.old is not None and not row.is_expired
+            if row.new is not None and (exists or has_groups):
+                row.new = self._completed(write, row.new, exists)
+
+    def _completed(self, write: Write[Any], new: NewRow[Any], exists: bool) -> NewRow[Any]:
+        codec, body, places = self._codec, self._codec.translated, write.encoder.stored.places(new.encoded_key)
+        old = _stored_members(codec, map(write.seen.get, places)) if exists else None
+        members = body.members([codec.opened(new.puts[place]) for place in places])
+        bodies = body.filled(members) if old is None else body.kept(old, members)
+        return _with_values(new, zip(places, [codec.closed(one, codec.version) for one in bodies], strict=True))
+
+
+class OmittedStamps(Participant):
+    """Raises the revision and sets the time of the last write, if the class lacks these fields.
+
+    Such a put cannot be stale, because its record has no revision. But the records of other programs become stale.
+    """
+
+    sees_records = False
+
+    def __init__(self, codec: ManagedCodec[Any], revision: Field | None, updated: Field | None) -> None:
+        self._codec = codec
+        self._revision = revision
+        self._updated = updated
+
+    def revise(self, write: Write[Any]) -> None:
+        """See `Participant`."""
+        codec, body = self._codec, self._codec.translated
+        for row, new in write.written() if write.source != UPKEEP else ():
+            old = _stored_members(codec, () if row.old is None else row.old.values) or {}
+            members = body.split(codec.opened(new.puts[new.row_key]))
+            if field := self._revision:
+                revision = self._value(old, field, int)
+                if revision is None and old and field.missing:
+                    revision = field.missing[0]
+                members |= _under_all_names(field, (revision or 0) + 1)
+            if field := self._updated:
+                members |= _under_all_names(field, time_of_write(write, self._value(old, field, datetime.datetime)))
+            row.new = _with_values(new, [(new.row_key, codec.closed(body.join(members), codec.version))])
+
+    def _value(self, members: Members, field: Field, cls: type) -> Any:
+        try:
+            return self._codec.translated.library.decode(members[field.stored_name], type=cls)
+        except (KeyError, *REFUSALS):
+            return None
+
+
+def _under_all_names(field: Field, value: object) -> Members:
+    return dict.fromkeys((field.stored_name, *field.older_stored_names), value)
+
+
+class OmittedExpiry(Expiry):
+    """Judges rows by a field that the class lacks. Its `stored` rows are those of a generated struct."""
+
+    def until(self, row: StoredRow) -> object:
+        """See `Expiry`."""
+        return super().until(StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1]))
+
+    def _until_of_new(self, new: NewRow[Any]) -> object:
+        return self.until(StoredRow(new.key, new.encoded_key, new.row_key, (new.puts[new.row_key],)))
+
+
+class Validation(Participant):
+    """Refuses the rows that break the types or checks of the schema. It must be the last to revise them."""
+
+    sees_records = False
+
+    def __init__(self, constraints: Constraints) -> None:
+        self._check = constraints.check_stored
+
+    def revise(self, write: Write[Any]) -> None:
+        """See `Participant`."""
+        # Maintenance changes no value, and must get past the rows that are older than a rule.
+        if write.source == UPKEEP:
+            return
+        places = write.encoder.stored.places if write.encoder.schema.groups else None
+        for row in write.rows:
+            if (new := row.new) is None:
+                continue
+            try:
+                self._check([new.puts[one] for one in places(new.encoded_key)] if places else (new.puts[new.row_key],))
+            except RowError as error:
+                error.key = given_key(new.key)
+                raise

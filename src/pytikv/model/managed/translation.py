@@ -1,0 +1,254 @@
+"""Translate between the members that a class encodes and those that a managed table stores. No I/O.
+
+    shown     stored -> class   the class's names, the fixed values of missing fields, and nothing that was dropped
+    written   class -> stored   the stored names, all declared fields, and the fills of omitted ones
+    kept      old, new -> new   a written value with all that the class omits from the old one
+
+Nested records are translated alike. An element of a list keeps its omitted fields if it is unchanged, or if no other
+element has the same first field, such as an `id`. Its position says nothing: the element there may be a new one.
+"""
+
+from __future__ import annotations
+
+import collections
+import functools
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from pytikv.model.records.renames import resolved, with_old_names
+from pytikv.model.schemas.fields import Field, Record, definitions_in
+from pytikv.model.schemas.fit import FieldFit, RecordFit
+from pytikv.model.schemas.types import Type, arms_of, kind_of, record_name
+from pytikv.model.schemas.values import typed
+
+Members = dict[str, Any]
+"""The members of a record. Those of a row stay undecoded unless they contain records."""
+
+
+class Context(NamedTuple):
+    """What the translations of one class share."""
+
+    library: Any
+    """`msgspec.json` or `msgspec.msgpack`."""
+    shows_unknown: bool
+    """Whether the class may read members that the schema does not know, as extra fields or with a validator."""
+    has_extras: bool
+    """Whether it also writes them."""
+    translations: dict[RecordFit, RecordTranslation]
+
+    def of(self, fit: RecordFit) -> RecordTranslation:
+        """Return the translation of a nested record, which may contain itself."""
+        return self.translations.get(fit) or RecordTranslation(fit, self)
+
+    def decoded(self, value: Any) -> Any:
+        """Return a member without its type."""
+        return self.library.decode(value) if type(value) is msgspec.Raw else value
+
+    def in_codec(self, field: Field, value: Any) -> Any:
+        """Return a value of a schema, which is given as JSON, as the table's codec stores it."""
+        return self.library.decode(self.library.encode(typed(field.type, value, definitions_in(field.type))))
+
+
+def older_names(record: Record) -> dict[str, str]:
+    """Return the `renamed` of an adopted table, by stored names."""
+    return {old: field.stored_name for field in record.fields.values() for old in field.older_stored_names}
+
+
+class RecordTranslation:
+    """Translates one record. Immutable."""
+
+    def __init__(self, fit: RecordFit, context: Context) -> None:
+        context.translations[fit] = self
+        self.fit = fit
+        self._context = context
+        self._stored_names = {one.declared.stored_name: one.stored.stored_name for one in fit.fields}
+        self._older = older_names(fit.stored)
+        fields = {field.stored_name: field for field in fit.stored.fields.values()}
+        self._omitted = [field.stored_name for field in fit.omitted]
+        self._taken = {*fields, *self._older, *(one.stored_name for one in fit.stored.dropped)}
+        """The stored names that no extra field can have."""
+        self._missing = self._values(fields.values(), "missing")
+        self.fills = self._values(fit.omitted, "fill")
+        self._defaults = self._values([one.declared for one in fit.fields], "missing")
+        self._inner = {
+            one.stored.stored_name: _Nested(one.stored.type, one, context) for one in fit.fields if one.records
+        }
+        self.first = next((one.stored.stored_name for one in fit.fields if not _is_tag(one.stored)), "")
+        """The field that identifies the record within a list."""
+
+    def _values(self, fields: Iterable[Field], attribute: str) -> Members:
+        in_codec = self._context.in_codec
+        return {field.stored_name: in_codec(field, value) for field in fields for value in getattr(field, attribute)}
+
+    def shown(self, stored: Members, *, fills: bool = True) -> Members:
+        """Return stored members as the class decodes them. Without `fills`, the missing ones are left out."""
+        if self._older:
+            stored = resolved(dict(stored), self._older)
+        members = self._missing | stored if fills else dict(stored)
+        for name, inner in self._inner.items():
+            if name in members:
+                members[name] = inner.shown(self._context.decoded(members[name]))
+        own = {shown: members[name] for shown, name in self._stored_names.items() if name in members}
+        if self._context.shows_unknown:
+            own |= {name: one for name, one in self.unknown(stored).items() if name not in self._stored_names}
+        return own
+
+    def unknown(self, stored: Members) -> Members:
+        """Return the members that never were fields."""
+        return {name: value for name, value in stored.items() if name not in self._taken}
+
+    def written(self, own: Members) -> Members:
+        """Return the members of a class as they are stored. Raises ValueError for an extra field with a taken name."""
+        members = {}
+        for shown, value in own.items():
+            if shown not in self._stored_names and shown in self._taken:
+                raise ValueError(f"the extra field {shown!r} has the name of a present or former field of the schema")
+            members[self._stored_names.get(shown, shown)] = value
+        # A struct may leave out its defaults, which the next release may change.
+        if not own.keys() >= self._defaults.keys():
+            members |= {self._stored_names[shown]: one for shown, one in self._defaults.items() if shown not in own}
+        for name, inner in self._inner.items():
+            if name in members:
+                members[name] = inner.written(self._context.decoded(members[name]))
+        return self.with_older_names(members | self.fills)
+
+    def kept(self, old: Members, new: Members, *, keeps_unknown: bool) -> Members:
+        """Return written members with the omitted fields of the old ones, at any depth."""
+        if self._older:
+            old = resolved(dict(old), self._older)
+        members, decoded = resolved(dict(new), self._older), self._context.decoded
+        for name in self._omitted:
+            if name in old:
+                members[name] = old[name]
+            elif name in self._missing:
+                # The record has a value, which a fill must not replace.
+                members.pop(name, None)
+        for name, inner in self._inner.items():
+            if name in members:
+                members[name] = inner.kept(decoded(old.get(name, self._missing.get(name))), decoded(members[name]))
+        if keeps_unknown:
+            members |= {name: value for name, value in self.unknown(old).items() if name not in members}
+        return self.with_older_names(members)
+
+    def with_older_names(self, members: Members) -> Members:
+        """Add the names from an adopted table's `renamed`. Until `finish`, an earlier release may read only these."""
+        return with_old_names(members, self._older) if self._older else members
+
+
+def _is_tag(field: Field) -> bool:
+    return len(field.type.get("enum", ())) == 1
+
+
+def _likeness(record: Record, members: Members) -> tuple[int, int] | None:
+    """Tell how well some members match one record of a union. None: they cannot belong to it."""
+    for field in record.fields.values():
+        if field.stored_name not in members:
+            if field.is_required:
+                return None
+        elif "enum" in field.type and members[field.stored_name] not in field.type["enum"]:
+            return None
+    return sum(field.stored_name in members for field in record.fields.values()), -len(record.fields)
+
+
+class _Nested:
+    """Finds the records in the decoded values of one type, and translates them. All else stays as it is."""
+
+    def __init__(self, type_: Type, field: FieldFit, context: Context) -> None:
+        arms, inner = arms_of(type_), functools.partial(_Nested, field=field, context=context)
+        maps = [arm for arm in arms if kind_of(arm) in ("record", "dict")]
+        names = set(map(record_name, maps))
+        self._context = context
+        self._records = [context.of(fit) for fit in field.records if fit.stored.name in names]
+        self._is_ambiguous = len(maps) > 1
+        self._tuples = {
+            len(arm["prefixItems"]): list(map(inner, arm["prefixItems"])) for arm in arms if "prefixItems" in arm
+        }
+        items = [arm["items"] for arm in arms if kind_of(arm) == "list"]
+        values = [arm["additionalProperties"] for arm in arms if kind_of(arm) == "dict"]
+        self._items = inner(_any_of(items)) if items else None
+        self._values = inner(_any_of(values)) if values else None
+
+    def _record(self, value: Any, side: str) -> RecordTranslation | None:
+        """Return the translation of a record. `side` is the attribute of its fit whose names the value has."""
+        if type(value) is not dict or not self._records:
+            return None
+        if not self._is_ambiguous:
+            return self._records[0]
+        scores = {one: score for one in self._records if (score := _likeness(getattr(one.fit, side), value))}
+        return max(scores, key=scores.__getitem__, default=None)
+
+    def shown(self, value: Any) -> Any:
+        if record := self._record(value, "stored"):
+            return record.shown(value)
+        return self._each(value, _Nested.shown)
+
+    def written(self, value: Any) -> Any:
+        if record := self._record(value, "declared"):
+            return record.written(value)
+        return self._each(value, _Nested.written)
+
+    def _each(self, value: Any, translate: Callable[[_Nested, Any], Any]) -> Any:
+        if type(value) is dict and self._values:
+            return {key: translate(self._values, one) for key, one in value.items()}
+        if type(value) is list and len(value) in self._tuples:
+            return list(map(translate, self._tuples[len(value)], value))
+        if type(value) is list and self._items:
+            return [translate(self._items, one) for one in value]
+        return value
+
+    def kept(self, old: Any, new: Any) -> Any:
+        if type(old) is not type(new):
+            return new
+        if record := self._record(old, "stored"):
+            # The new value may lack required fields yet, so the class's side tells its record.
+            if self._is_ambiguous and self._record_of_written(new) is not record:
+                return new
+            return record.kept(old, new, keeps_unknown=not self._context.has_extras)
+        if type(new) is dict and self._values:
+            return {key: self._values.kept(old.get(key), one) for key, one in new.items()}
+        if type(new) is list and len(new) == len(old) and len(new) in self._tuples:
+            return list(map(_Nested.kept, self._tuples[len(new)], old, new))
+        if type(new) is list and self._items:
+            return list(map(self._items.kept, self._items.earlier_forms(old, new), new))
+        return new
+
+    def _record_of_written(self, value: Any) -> RecordTranslation | None:
+        if type(value) is not dict:
+            return None
+        if not self._is_ambiguous:
+            return self._record(value, "stored")
+        scores = {
+            one: score for one in self._records if (score := _likeness(one.fit.declared, one.shown(value, fills=False)))
+        }
+        return max(scores, key=scores.__getitem__, default=None)
+
+    def earlier_forms(self, old: Sequence[Any], new: Sequence[Any]) -> list[Any]:
+        """Return the old element that each new element of a list stands for, or None."""
+        unchanged: dict[str, collections.deque[Any]] = collections.defaultdict(collections.deque)
+        for element in old:
+            unchanged[self._content(element)].append(element)
+        found = [same.popleft() if (same := unchanged.get(self._content(element))) else None for element in new]
+        if None in found:
+            old_at, new_at = self._identified(old), self._identified(new)
+            for identity in old_at.keys() & new_at.keys():
+                found[new_at[identity]] = old[old_at[identity]]
+        return found
+
+    def _content(self, element: Any) -> str:
+        """Return a text that is equal for the elements that the class cannot tell apart."""
+        record = self._record_of_written(element)
+        return repr(record.shown(element) if record else self.shown(element))
+
+    def _identified(self, elements: Sequence[Any]) -> Mapping[object, int]:
+        """Return the positions of the records whose first field no other element has, by that field."""
+        positions = collections.defaultdict(list)
+        for at, element in enumerate(elements):
+            if (record := self._record_of_written(element)) and record.first in element:
+                positions[record, repr(element[record.first])].append(at)
+        return {identity: found[0] for identity, found in positions.items() if len(found) == 1}
+
+
+def _any_of(types: Iterable[Type]) -> Type:
+    return {"anyOf": [arm for one in types for arm in arms_of(one)]}

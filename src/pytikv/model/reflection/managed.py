@@ -1,0 +1,87 @@
+"""Reflect a managed table from its stored schema. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from pytikv.model.description.field_types import REFERENCE
+from pytikv.model.description.value import Description, FieldDescription, IndexDescription
+from pytikv.model.managed.structs import declaration_of
+from pytikv.model.managed.translation import Context, Members, RecordTranslation
+from pytikv.model.schemas.fields import Field, Record, by_name
+from pytikv.model.schemas.fit import fit
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.types import Type, is_record, map_records, record_name
+from pytikv.model.storage.table_schema import TableSchema
+
+_OPTIONS = (
+    *("name", "prefix", "keys", "key", "shards", "codec", "compress", "has_extras", "groups"),
+    *("expires", "version", "revision", "updated", "ids"),
+)
+
+
+def description_of(schema: Schema) -> Description:
+    """Describe the rows of a schema as `translation_of` shows them: nested fields have their present names."""
+    definitions: dict[str, Type] = {}
+    fields = {
+        name: FieldDescription(
+            name, one.stored_name, _described(one.type, definitions, {}), one.is_required, one.missing
+        )
+        for name, one in schema.fields.items()
+    }
+    indexes = {
+        name: IndexDescription(name, one.parts, one.is_unique, one.covering, one.each, one.where is not None)
+        for name, one in schema.indexes.items()
+    }
+    options = {name: getattr(schema, name) for name in _OPTIONS}
+    return Description(fields=fields, definitions=definitions, indexes=indexes, **options)
+
+
+def _described(type_: Type, definitions: dict[str, Type], around: dict[str, str]) -> Type:
+    """Return a type whose records are in `definitions`. `around` has the names of the enclosing ones in there."""
+
+    def reference(arm: Type) -> Type:
+        name = record_name(arm)
+        if not is_record(arm):
+            return {"$ref": REFERENCE + around[name]}
+        # Each place has its own record, which migrations may have changed in its own way.
+        while name in definitions:
+            name += "_"
+        definitions[name], within = {}, around | {record_name(arm): name}
+        fields = [
+            Field(one.name, one.name, _described(one.type, definitions, within), may_be_absent=not one.is_required)
+            for one in Record.of(arm).fields.values()
+        ]
+        definitions[name] = Record("", by_name(fields)).type
+        return {"$ref": REFERENCE + name}
+
+    return map_records(type_, reference)
+
+
+def translation_of(schema: Schema) -> Callable[[Members], Members]:
+    """Return a function that adds the missing values to the members of a row, and takes out the dropped ones."""
+    library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
+    context = Context(library, shows_unknown=True, has_extras=False, translations={})
+    translation = RecordTranslation(fit(declaration_of(schema, schema.fields), schema).record, context)
+    stored_names = {field.stored_name for field in schema.fields.values()}
+
+    def translated(members: Members) -> Members:
+        shown = translation.shown(members)
+        if schema.has_extras:
+            return shown
+        return {name: value for name, value in shown.items() if name in stored_names}
+
+    return translated
+
+
+def require_fit(description: Description, table: TableSchema, schema: Schema) -> None:
+    """Raise SchemaError if a migration has changed what a reflected table relies on."""
+    found = [(one, schema.record.find(name)) for name, one in description.fields.items()]
+    names = {one.name: field.name for one, field in found if field and field.stored_name == one.stored_name}
+    indexes = [(one, schema.indexes[name]) for name, one in table.indexes.items() if name in schema.indexes]
+    is_same = all((one.renamed(names).parts, one.is_unique) == (now.parts, now.is_unique) for one, now in indexes)
+    if len(names) < len(found) or not is_same or names.get(description.expires or "") != schema.expires:
+        raise schema.error("a migration has changed its fields, indexes or expiry: reflect it again")
