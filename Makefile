@@ -122,8 +122,9 @@ lint: $(HAS)-lint ## Check style, import rules and generated files
 	$(BIN)/python tools/generate.py --check
 	$(BIN)/python tools/gen_proto.py --check
 
-type: $(HAS)-test $(HAS)-type ## Run mypy --strict and pyright
-	$(BIN)/mypy
+type: $(HAS)-test $(HAS)-type ## Run mypy --strict and pyright, also on the examples in the docs
+	$(BIN)/python -m tools.extract_guides
+	$(BIN)/mypy src/pytikv examples tests/project/typing build/guides
 	$(BIN)/pyright
 	$(BIN)/pyright --project tests/project/typing
 

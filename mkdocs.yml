@@ -59,6 +59,7 @@ nav:
       - Ids and safe saves: howto/ids-and-revisions.md
       - Rows that expire: howto/table-expiry.md
       - Types of fields: howto/field-types.md
+      - Type checkers: howto/type-checkers.md
       - Counters, leases and busy rows: howto/patterns.md
       - Related rows: howto/related-rows.md
       - A job queue: howto/job-queue.md

@@ -22,6 +22,8 @@ ACCEPTED = (
     (r"^Addresses$", "Mapping[str, str] | Sequence[tuple[str, str]] | str"),
     (r"^tuple\[(\w+), \.\.\.\]$", r"\1 | Sequence[\1]"),
     (r"^(TLS|policies\.RetryPolicy) \| None$", r"\1 | Mapping[str, Any] | None"),
+    (r"^(policies\.BulkheadPolicy) \| None$", r"\1 | Mapping[str, Any] | bool | int | None"),
+    (r"^(policies\.RetryBudgetPolicy) \| None$", r"\1 | Mapping[str, Any] | bool | float | None"),
     (r"^(policies\.\w+Policy) \| None$", r"\1 | Mapping[str, Any] | bool | None"),
 )
 

@@ -13,7 +13,8 @@ from pydantic import BaseModel, Field, SecretStr, StringConstraints
 from pytikv.model import ReferenceViolation, UniqueViolation
 
 from .hashes import hash_password, hash_token, is_password
-from .tables import Customer, Login, customers, logins
+from .tables import Customer, Login
+from .typed import customers, logins
 from .web import Db
 
 LOGIN_TIME = timedelta(hours=12)

@@ -14,7 +14,8 @@ from pytikv.model.patterns import Adaptive
 
 from . import accounts, reports, sales, web
 from .jobs import confirming_orders
-from .tables import Product, logins, products
+from .tables import Product
+from .typed import logins, products
 
 SAMPLES = [Product(sku="desk", price_cents=24900, stock=5), Product(sku="lamp", price_cents=3900, stock=1000)]
 

@@ -9,7 +9,8 @@ import pytikv
 from pytikv import AsyncTransaction, AsyncTransactionClient, TikvError, UnsupportedByServer
 from pytikv.model.patterns import Lease
 
-from .tables import Order, orders
+from .tables import Order
+from .typed import orders
 
 LEASE_S = 10.0
 RETRY_S = 2.0

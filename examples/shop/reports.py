@@ -9,7 +9,7 @@ from pydantic import AwareDatetime, BaseModel
 from pytikv.model import Count, Max, Sum
 
 from .accounts import Bearer
-from .tables import orders
+from .typed import orders
 from .web import Db
 
 

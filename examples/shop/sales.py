@@ -12,7 +12,8 @@ from pytikv.model import Desc
 from pytikv.model.patterns import Adaptive
 
 from .accounts import CustomerId
-from .tables import Order, Product, orders, products
+from .tables import Order, Product
+from .typed import orders, products
 from .web import Db
 
 T = TypeVar("T")

@@ -70,9 +70,9 @@ class ConnectOptions(TypedDict, total=False):
     ttl: bool | None
     cas_delete: bool
     retry: policies.RetryPolicy | Mapping[str, Any] | None
-    retry_budget: policies.RetryBudgetPolicy | Mapping[str, Any] | bool | None
+    retry_budget: policies.RetryBudgetPolicy | Mapping[str, Any] | bool | float | None
     breaker: policies.BreakerPolicy | Mapping[str, Any] | bool | None
-    bulkhead: policies.BulkheadPolicy | Mapping[str, Any] | bool | None
+    bulkhead: policies.BulkheadPolicy | Mapping[str, Any] | bool | int | None
     adaptive_limit: policies.LimitPolicy | Mapping[str, Any] | bool | None
     hedge_after_ms: policies.HedgeAfter | None
     hedge_ratio: float

@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar, overload
 
 from pytikv.calls.iterators import take_all
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
@@ -80,7 +80,7 @@ from pytikv.model.storage.dispatch import (
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.stored_rows import StoredRows
-from pytikv.model.storage.table_schema import Index, KeySpec, TableSchema, table_schema, warn_of_tuple
+from pytikv.model.storage.table_schema import FieldSpec, Index, KeySpec, TableSchema, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.upkeep.whole_table import TableUpkeep
@@ -93,6 +93,8 @@ __all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 
 R = TypeVar("R")
 F = TypeVar("F")
+
+_IndexSpec: TypeAlias = KeySpec | Index | Column | tuple[FieldSpec | Column, ...]
 
 _DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_parser", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
@@ -152,8 +154,8 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         cls: type[R],
         *,
         key: KeySpec,
-        unique: Iterable[KeySpec | Index | Column] = (),
-        index: Iterable[KeySpec | Index | Column] = (),
+        unique: Iterable[_IndexSpec] = (),
+        index: Iterable[_IndexSpec] = (),
         codec: str | None = None,
         groups: Mapping[str, Sequence[str]] | None = None,
         shards: int = 0,

@@ -147,7 +147,7 @@ def install(stream: TextIO | None, level: int | str, service: str, *, root: bool
     """See `pytikv.logging.json`."""
     if calls not in ("none", "errors", "all"):
         raise ConfigError(f"calls must be 'none', 'errors' or 'all', not {calls!r}")
-    number = logging.getLevelName(level.upper()) if isinstance(level, str) else level
+    number = logging.getLevelNamesMapping().get(level.upper()) if isinstance(level, str) else level
     if not isinstance(number, int) or isinstance(number, bool):
         raise ConfigError(f"level must be DEBUG, INFO, WARNING, ERROR, CRITICAL or a number, not {level!r}")
     if stream is not None and not callable(getattr(stream, "write", None)):

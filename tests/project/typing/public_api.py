@@ -1,5 +1,9 @@
 """Calls of the public API for type checkers. `make type` checks this file without running it."""
 
+# The earlier calls keep their types.
+# mypy: disable-error-code="deprecated"
+# pyright: reportDeprecated=false
+
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, assert_type
 

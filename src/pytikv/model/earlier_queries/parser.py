@@ -7,7 +7,6 @@ keeps the meaning that it always had, and warns. A call that changes rows refuse
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 from typing import Final, Generic, NamedTuple, TypeVar, cast
 
 from pytikv.errors import InvalidArgument, WrongType
@@ -62,8 +61,6 @@ METHODS: Final = {
     "delete_where": _BULK,
     "update_where": _BULK._replace(options=_BULK.options | {"limit", "fields"}),
 }
-ONLY_OPTIONS: Final[Mapping[str, object]] = MappingProxyType({})
-"""As `where`, it says that the other keywords are options even if fields have their names."""
 _CLEAR: Final = (int, str)
 """The most common values of keywords, which need no further look unless their field lists its values."""
 _USER_FRAME: Final = 4
@@ -103,7 +100,7 @@ class Parser(Generic[R]):
             conditions.append(keyword)
             if finding := self._about_keyword(method, field, keyword):
                 self._report(name, finding, strict)
-        if self._like_options and keywords.get("where") is not ONLY_OPTIONS:
+        if self._like_options:
             for field, text in self._doubts(method, keywords, by_field, expressions):
                 self._report(name, _Finding(Hazard.UNCLEAR_KEYWORD, field, text, is_refused=True), strict)
 

@@ -1,8 +1,8 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
 """Run transactions that change the same rows as others: optimistic, pessimistic, or whichever is faster.
 
-    optimistic(db, fn, *args)      read, write, commit; retried if another transaction committed first
-    pessimistic(db, fn, *args)     lock rows when they are read; other transactions wait
+    db.run(fn, *args, pessimistic=False)       read, write, commit; retried if another transaction committed first
+    db.run(fn, *args, pessimistic=True)        lock rows when they are read; other transactions wait
     Adaptive(db).run(fn, *args, keys=[...])    optimistic, one after another for the same keys, or pessimistic
 
 `fn(txn, *args)` runs in a transaction, perhaps several times, and its result is returned. With an asynchronous client

@@ -238,7 +238,7 @@ class ValueType:
                 # Keys store a subclass of str as its text.
                 return value
         for arm in self._arms:
-            if type(value) is str and _is_text_of_pydantic(arm):
+            if type(value) is str and is_text_of_pydantic(arm):
                 with contextlib.suppress(ValueError):
                     return _parsed_by_pydantic(arm, value)
         raise self._misfit(value, classes)
@@ -292,7 +292,7 @@ def _equal_value(value: Any, classes: tuple[type, ...]) -> object:
     return None
 
 
-def _is_text_of_pydantic(arm: Any) -> bool:
+def is_text_of_pydantic(arm: Any) -> bool:
     """Tell whether this is a type of pydantic that is written as a text, such as a URL or an address."""
     cls = class_of(arm)
     return cls is not None and cls.__module__ == "pydantic.networks" and not is_record(cls)

@@ -102,8 +102,8 @@ class TableWorkload(Workload):
         if self.kind != "booking" or not isinstance(store, TxnStore):
             return None
         snapshot = store.snapshot()
-        flights = yield store.collect(self.flights.query(snapshot))
-        tickets = yield store.collect(self.tickets.query(snapshot))
+        flights = yield store.collect(self.flights.select().iter(snapshot))
+        tickets = yield store.collect(self.tickets.select().iter(snapshot))
         gone = sum(_SEATS - flight.seats for flight in flights)
         is_sound = gone == len(tickets)
         agree = "agree" if is_sound else "DO NOT AGREE"
@@ -145,7 +145,7 @@ class _TableWorker:
 
     def _range(self) -> Steps[Codes]:
         age = self._choose() % self._workload.ages
-        found = yield self._store.collect(self._workload.people.query(self._store.snapshot(), age=age))
+        found = yield self._store.collect(self._workload.people.select(age=age).iter(self._store.snapshot()))
         if not found:
             raise Missing
         return ()

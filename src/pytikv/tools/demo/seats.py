@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from pytikv import Snapshot, Transaction, TransactionClient
 from pytikv.errors import TikvError
-from pytikv.model.patterns import Adaptive, optimistic, pessimistic
+from pytikv.model.patterns import Adaptive
 from pytikv.tools.demo import tables
 from pytikv.tools.demo.latency import Latencies
 from pytikv.tools.demo.tables import Offer, Purse, Seat
@@ -195,8 +195,7 @@ def _runner(db: TransactionClient, sale: Sale) -> Callable[[Callable[[Transactio
         adaptive = Adaptive(db, attempts=sale.attempts)
         layout = tables.offers.rows.layout
         return lambda fn, flight: adaptive.run(fn, keys=[layout.row_key(layout.encoded(flight))])
-    strategy = {"optimistic": optimistic, "pessimistic": pessimistic}[sale.strategy]
-    return lambda fn, flight: strategy(db, fn, attempts=sale.attempts)
+    return lambda fn, flight: db.run(fn, attempts=sale.attempts, pessimistic=sale.strategy == "pessimistic")
 
 
 def audit(snapshot: Snapshot, sale: Sale) -> list[str]:

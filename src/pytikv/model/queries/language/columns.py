@@ -13,7 +13,7 @@ from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.field_comparisons import FieldComparison, check_comparable
-from pytikv.model.queries.language.formulas import Operand, refuse_hidden, refuse_method
+from pytikv.model.queries.language.formulas import Formula, Operand, refuse_hidden, refuse_method
 from pytikv.model.queries.language.hidden_names import marked
 from pytikv.model.queries.language.leaves import (
     SIMPLE,
@@ -39,6 +39,9 @@ R = TypeVar("R")
 
 # The defaults keep `Column` and `Column[int]` valid. Python's own TypeVar takes none before 3.13.
 if TYPE_CHECKING:
+    from datetime import date, timedelta
+    from decimal import Decimal
+
     import typing_extensions
 
     V_co = typing_extensions.TypeVar("V_co", covariant=True, default=Any)
@@ -73,13 +76,13 @@ class _NoSuchField(RowError, AttributeError):
     """`hasattr`, `copy` and `pickle` expect an AttributeError."""
 
 
-class _UnlessNested:
+class _UnlessNested(Generic[R]):
     """A method of `Column` that gives way to a nested field of its name, as in `c.box.length`."""
 
-    def __init__(self, method: Callable[[Any], Column]) -> None:
+    def __init__(self, method: Callable[[Any], R]) -> None:
         self._method = method
 
-    def __get__(self, column: Column | None, owner: type | None = None) -> _MethodOrColumn:
+    def __get__(self, column: Column | None, owner: type | None = None) -> _MethodOrColumn[R]:
         name = self._method.__name__
         found: Any
         if column is None:
@@ -88,7 +91,7 @@ class _UnlessNested:
             found = MethodType(self._method, column)
         else:
             found = column.__getattr__(name)
-        return cast("_MethodOrColumn", found)
+        return cast("_MethodOrColumn[R]", found)
 
 
 class Column(Operand, Generic[V_co, A_contra]):
@@ -107,7 +110,11 @@ class Column(Operand, Generic[V_co, A_contra]):
 
     __slots__ = ("_element", "_is_listed", "_path", "_type")
 
-    if not TYPE_CHECKING:
+    if TYPE_CHECKING:
+        # These are narrower than those of a formula, whose type is unknown.
+        def __add__(self, other: A_contra | _Summand) -> Formula: ...  # type: ignore[override]
+        def __sub__(self, other: A_contra | _Summand) -> Formula: ...  # type: ignore[override]
+    else:
         # `Generic` would insist on both arguments.
         __class_getitem__ = classmethod(GenericAlias)
 
@@ -276,17 +283,17 @@ class Column(Operand, Generic[V_co, A_contra]):
             raise self._type.subject.error(f"{text}: call contains for each value, and join them with & or |")
 
     @_UnlessNested
-    def lower(self) -> Column:
+    def lower(self) -> Column[str | None]:
         """Return the text in lower case, by Unicode 14.0 in every Python. Any other value gives None."""
         return self._called("lower")
 
     @_UnlessNested
-    def casefold(self) -> Column:
+    def casefold(self) -> Column[str | None]:
         """Like `lower`, but as `str.casefold` does it, which also turns "ß" into "ss"."""
         return self._called("casefold")
 
     @_UnlessNested
-    def length(self) -> Column:
+    def length(self) -> Column[int | None]:
         """Return the `len` of a str, bytes, a list, a set or a dict. Any other value gives None."""
         return self._called("length")
 
@@ -353,9 +360,11 @@ _TextColumn: TypeAlias = Column[str | bytes | None, Any] | Column[Any, str] | Co
 """A column that has texts, perhaps among other values."""
 
 if TYPE_CHECKING:
+    _Summand: TypeAlias = Operand | float | Decimal | date | timedelta
+    """What can be added to a value of another type."""
 
-    class _MethodOrColumn(Column):
-        def __call__(self) -> Column: ...
+    class _MethodOrColumn(Column, Generic[R]):
+        def __call__(self) -> R: ...
 
 
 def _has_hash(value: object) -> bool:

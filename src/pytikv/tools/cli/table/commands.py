@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterable, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, cast
 
 import typer
 
@@ -18,10 +18,12 @@ from pytikv.tools.cli.table.listing import ls, show
 from pytikv.tools.cli.table.modules import NameArgument, ReadFlags
 from pytikv.tools.cli.table.plan import accept, apply, plan
 from pytikv.tools.cli.table.split import split
+from pytikv.tools.cli.table.typed_module import types
 from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrate, sweep
 
 if TYPE_CHECKING:
     from pytikv.model import Explanation, Table
+    from pytikv.model.queries.language.query import Query
 
 
 FieldsOption = Annotated[
@@ -95,38 +97,37 @@ def query(
     Quote a condition that has < or >. To search for several values of a field, repeat its condition with =. `or` joins
     the two conditions beside it, and `not` negates the next one.
     """
-    from pytikv.model import Desc, QueryWarning
-    from pytikv.model.earlier_queries.parser import ONLY_OPTIONS
-    from pytikv.tools.cli.table.conditions import conditions_of
+    from pytikv.model import QueryWarning
+    from pytikv.model.storage.dispatch import reading_long
+    from pytikv.tools.cli.table.conditions import for_client, query_of
 
     table = flags.table(name)
     _check_chosen(table, field)
-    texts = texts_of(table)
-    wanted = conditions_of(table, conditions or [])
-    options: dict[str, Any] = {"reverse": reverse, "scan": scan, "index": index, "where": ONLY_OPTIONS}
-    if order_by:
-        columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc")) for word in order_by]
-        options["order_by"] = [Desc(column) if is_descending else column for column, is_descending in columns]
+    texts, queries = texts_of(table), table.queries
+    wanted = query_of(table, conditions or [], order_by or [])._replace(named=index, reverse=reverse, scan=scan)
     # The warnings give advice for Python programs.
     with warnings.catch_warnings(action="ignore", category=QueryWarning):
         if explain:
-            _show_explanation(table.explain(*wanted, **options), as_json=flags.as_json)
+            _show_explanation(table, None, wanted, as_json=flags.as_json)
             return
         with flags.connect() as db:
+            wanted = for_client(db, table, wanted)
             if analyze:
-                _show_explanation(table.explain(db, *wanted, limit=limit or None, **options), as_json=flags.as_json)
+                _show_explanation(table, db, wanted._replace(limit=limit or None), as_json=flags.as_json)
             elif count:
-                output.line(str(table.count(db, *wanted, **options)))
+                output.line(str(reading_long(table.schema, "count", db, queries.count, wanted.in_any_order())))
             else:
                 # One more row shows whether the output is complete.
-                found = iter(table.query(db, *wanted, limit=limit + 1 if limit else None, **options))
+                wanted = wanted._replace(limit=limit + 1 if limit else None)
+                found = iter(cast("Iterable[object]", queries.iterate(db, wanted)))
                 rows = (_chosen(texts.to_builtins(row), field) for row in islice(found, limit or None))
                 _show_rows(table, rows, field, as_json=flags.as_json)
                 if limit and next(found, None) is not None:
                     output.note(f"stopped after {output.amount(limit, 'row')}; --limit 0 shows all")
 
 
-def _show_explanation(found: Explanation, *, as_json: bool) -> None:
+def _show_explanation(table: Table[Any], db: object, wanted: Query, *, as_json: bool) -> None:
+    found = cast("Explanation", table.queries.explain(db, wanted))
     counts = {"rows_read": found.rows_read, "rows_returned": found.rows_returned}
     record = {"table": found.table, "index": found.index_name, "plan": str(found), **counts}
     output.result(record, found, as_json=as_json)
@@ -150,7 +151,7 @@ _FOR_TABLES = [truncate, drop, plan, accept, apply, check, build_index, drop_ind
 _EXAMPLES = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table plan --tables shop.tables"]
 
 
-@command(*_EXAMPLES, panels={"Tables": [ls, show, *_FOR_ROWS, *_FOR_TABLES]})
+@command(*_EXAMPLES, panels={"Tables": [ls, show, *_FOR_ROWS, *_FOR_TABLES, types]})
 def table(ctx: typer.Context) -> None:
     """Work with tables of typed records.
 

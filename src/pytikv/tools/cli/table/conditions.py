@@ -8,8 +8,15 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.model import Condition, Prefix, RowError, Table
+from pytikv.client.txn.for_tables.access import is_strict
+from pytikv.model import Condition, Desc, QueryWarning, RowError, Table
 from pytikv.model.earlier_queries.keywords import keyword_condition
+from pytikv.model.queries.language.arguments import checked_conditions, checked_order
+from pytikv.model.queries.language.columns import checked_text
+from pytikv.model.queries.language.constant_checks import suspect_constant
+from pytikv.model.queries.language.leaves import HasElement, StartsWith
+from pytikv.model.queries.language.query import Query
+from pytikv.settings.strictness import Hazard, report
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.table.cells import texts_of
@@ -26,6 +33,28 @@ class _Term(NamedTuple):
     condition: Condition
     choice_of: str | None
     """The field, if the condition is one of several that may be given for it."""
+
+
+def query_of(table: Table[Any], words: Sequence[str], order_by: Sequence[str]) -> Query:
+    """Return the query for conditions and the values of `--order-by`. Raises Failure and RowError.
+
+    It is no `Select`, because the command promises the order of the index that it uses, and can reverse it.
+    """
+    conditions = [part for one in conditions_of(table, words) for part in checked_conditions(table.rows.records, one)]
+    columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc")) for word in order_by]
+    order = [Desc(column) if is_descending else column for column, is_descending in columns]
+    return Query(tuple(conditions), checked_order(table.queries.types, order))
+
+
+def for_client(db: object, table: Table[Any], query: Query) -> Query:
+    """Apply the rules of a strict client, if the URL asks for one. Raises RowError."""
+    if not is_strict(db):
+        return query
+    for condition in query.conditions:
+        if suspect := suspect_constant(table.queries.types, condition):
+            error = table.rows.records.error(suspect.text, suspect.field)
+            report(Hazard.DOUBTFUL_VALUE, error, strict=True, category=QueryWarning)
+    return query._replace(is_strict=True)
 
 
 def conditions_of(table: Table[Any], words: Sequence[str]) -> list[Condition]:
@@ -102,12 +131,14 @@ class _Words:
 
         # These forms are the keywords of a query, so they are about elements if an index has the field as its `each`.
         of_elements = field in types.by_element
+        if sign == "^=":
+            kind = types.searched(field)
+            starts = StartsWith(kind.subject, checked_text(kind, text))
+            return HasElement(kind.subject, starts) if of_elements else starts
         convert = self._texts.element if of_elements else self._value
         low, dots, high = text.partition("..")
         given: object
-        if sign == "^=":
-            given = Prefix(text)
-        elif dots and sign != "==":
+        if dots and sign != "==":
             given = (convert(field, low) if low else None, convert(field, high) if high else None)
             if any(isinstance(end, (str, bytes)) for end in given) or text == "..":
                 _explain_range(field, sign, text)

@@ -14,6 +14,7 @@ import importlib.util
 import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
+from types import ModuleType
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -69,6 +70,24 @@ class ReadFlags(TableFlags):
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:
     """Return the tables of a module, like `_by_name`. Raises Failure."""
+    _, tables = _module_and_tables(spec)
+    return _by_name(tables)
+
+
+def find_variables(spec: str | None) -> tuple[ModuleType, dict[str, Table[Any]]]:
+    """Return a module, and its tables by the names of their variables. Raises Failure."""
+    module, tables = _module_and_tables(spec)
+    if not all(part.isidentifier() for part in module.__name__.split(".")):
+        raise Failure(f"no import statement can name {spec}", advice="rename the file", code=USAGE)
+    variables = {name: table for name, value in vars(module).items() for table in tables if value is table}
+    for table in tables:
+        if table not in variables.values():
+            advice = "assign it to a name at the top level of the module"
+            raise Failure(f"{module.__name__} has no variable for table {table.name!r}", advice=advice, code=USAGE)
+    return module, variables
+
+
+def _module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
     if not spec:
         raise Failure("no tables were specified", advice=_ADVICE, code=USAGE)
     name, _, attribute = spec.partition(":")
@@ -78,10 +97,10 @@ def find_tables(spec: str | None) -> dict[str, Table[Any]]:
         if not hasattr(module, attribute):
             raise Failure(f"module {name} has no {attribute!r}", code=USAGE)
         found = getattr(module, attribute)
-    tables = _by_name(_tables(found))
+    tables = _tables(found)
     if not tables:
         raise Failure(f"{spec} declares no table", advice="declare tables at the top level of the module", code=USAGE)
-    return tables
+    return module, tables
 
 
 def find_table(spec: str | None, name: str) -> Table[Any]:

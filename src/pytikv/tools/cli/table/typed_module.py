@@ -1,0 +1,70 @@
+"""`table types`: write or check the module that gives type checkers the fields and keys of tables."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import ModuleType
+from typing import Annotated
+
+import typer
+
+from pytikv.tools.cli import output
+from pytikv.tools.cli.failures import FAILED, USAGE, Failure
+from pytikv.tools.cli.options import JsonOption, command
+from pytikv.tools.cli.table.modules import TablesOption, find_variables
+
+
+@command("pytikv table types --tables shop.tables --out shop/typed.py")
+def types(
+    out: Annotated[Path, typer.Option(metavar="FILE", help="The module to write.")],
+    tables: TablesOption = None,
+    check: Annotated[bool, typer.Option("--check", help="Write nothing, and exit with 1 if FILE is stale.")] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Write a module that tells type checkers the fields and keys of the tables.
+
+    Import the tables from that module. Editors then complete their columns, and mypy and pyright report misspelt
+    fields, wrong values and wrong keys. The command needs no store.
+    """
+    from pytikv.tools.table_types.module import is_same_code, module_text
+    from pytikv.transfer.dumper import replace_atomically
+
+    old = _present_text(out)
+    source, variables = find_variables(tables)
+    new = module_text(source, variables, _shared_package(source, out))
+    if is_same_code(old, new):
+        state, text = "current", f"{out} is up to date"
+    elif check:
+        state = "stale" if old else "missing"
+        text = f"{out} is {state}: run this command without --check"
+    else:
+        with replace_atomically(out) as file:
+            file.write(new.encode())
+        state, text = "written", f"wrote {out} with {', '.join(variables)}"
+    output.result({"file": str(out), "state": state, "tables": list(variables)}, text, as_json=as_json)
+    if check and state != "current":
+        raise typer.Exit(FAILED)
+
+
+def _present_text(out: Path) -> str:
+    """Return the text of the file, if it exists. Raises Failure unless the command may write it."""
+    from pytikv.tools.table_types.columns import is_attribute_name
+    from pytikv.tools.table_types.module import MARK
+
+    if out.suffix != ".py" or not is_attribute_name(out.stem):
+        raise Failure(f"{out} is no name for a module", advice="pass one such as --out shop/typed.py", code=USAGE)
+    if not out.parent.is_dir():
+        raise Failure(f"the folder {out.parent} does not exist", code=USAGE)
+    if not out.exists():
+        return ""
+    text = out.read_text(encoding="utf-8-sig", errors="replace")
+    if text.strip() and MARK not in text:
+        raise Failure(f"{out} was not written by this command", advice="choose another file for --out", code=USAGE)
+    return text
+
+
+def _shared_package(source: ModuleType, out: Path) -> str:
+    """Return the package that has both modules, or an empty text."""
+    if source.__file__ and Path(source.__file__).resolve().parent == out.resolve().parent:
+        return source.__package__ or ""
+    return ""

@@ -1,0 +1,1 @@
+"""Write the module that gives type checkers the fields and keys of tables, for `pytikv table types`."""

@@ -1,0 +1,148 @@
+"""Spell the types of fields as annotations. One that cannot be spelled becomes `Any`, which causes no false alarm."""
+
+from __future__ import annotations
+
+import decimal
+import enum
+import types
+import typing
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Any, Final
+
+from pytikv.model.records.fields import classes_of
+from pytikv.model.records.hints import arms, arms_but_none, class_of, is_a
+from pytikv.model.records.values import is_text_of_pydantic
+from pytikv.tools.table_types.namespace import Namespace
+
+_MAX_LISTED_VALUES: Final = 12
+"""For an enum with more members, the class of its values stands for them. That keeps the lines readable."""
+
+
+class Annotations:
+    """Spells types with the names of one module."""
+
+    def __init__(self, names: Namespace) -> None:
+        self._names = names
+        self._enclosing: list[object] = []
+
+    def declared(self, hint: Any) -> str:
+        """Return the type of the values that a field has."""
+        return self._union(self._alternatives(hint))
+
+    def accepted(self, *hints: Any) -> str:
+        """Return the type of the values that keys, conditions and updates take. It follows `ValueType.typed`."""
+        own = [arm for hint in hints for arm in arms(hint)]
+        converted = [other for arm in own for other in _converted_from(arm)]
+        return self._union(text for arm in (*own, *converted) for text in self._alternatives(arm))
+
+    def _any(self) -> str:
+        return self._names.imported("typing", "Any")
+
+    def _union(self, alternatives: Iterable[str | None]) -> str:
+        found = set(alternatives)
+        if None in found:
+            return self._any()
+        # `typing` caches unions regardless of their order, so the declared order depends on what was imported before.
+        return " | ".join(sorted(filter(None, found), key=lambda text: (text == "None", text)))
+
+    def _alternatives(self, hint: Any) -> Iterator[str | None]:
+        """Yield each alternative of a type, or None for one that is unknown. Unlike `arms`, this keeps a NewType."""
+        origin = typing.get_origin(hint)
+        if origin in (typing.Union, types.UnionType):
+            for part in typing.get_args(hint):
+                yield from self._alternatives(part)
+        elif origin in (typing.Annotated, typing.Final):
+            yield from self._alternatives(typing.get_args(hint)[0])
+        elif hasattr(hint, "__supertype__"):
+            yield self._names.of_class(hint)
+        elif hasattr(hint, "__value__") and not isinstance(hint, type):
+            # A `type` statement made it.
+            yield from self._alternatives(hint.__value__)
+        else:
+            yield from map(self._alternative, arms(hint))
+
+    def _alternative(self, arm: Any) -> str | None:
+        if arm is types.NoneType:
+            return "None"
+        if typing.get_origin(arm) is typing.Literal:
+            return self._literal(typing.get_args(arm))
+        cls, arguments = generic_parts(arm)
+        # An alias can contain itself.
+        if arm is Any or not isinstance(cls, type) or arm in self._enclosing:
+            return None
+        # Classes such as pydantic's AwareDatetime have no instances.
+        if cls.__module__.startswith("pydantic.") and (classes := classes_of(cls)) != (cls,):
+            return self._union(map(self._alternative, classes or (Any,)))
+
+        name = self._names.of_class(cls)
+        if name is None or not arguments:
+            return name
+        self._enclosing.append(arm)
+        spelled = ", ".join("..." if one is ... else self._argument(one) for one in arguments)
+        self._enclosing.pop()
+        return f"{name}[{spelled}]"
+
+    def _argument(self, hint: Any) -> str:
+        # These are the parameters of a Callable, which a property may return.
+        if isinstance(hint, list):
+            return "..."
+        return self.declared(hint)
+
+    def _literal(self, values: Iterable[object]) -> str | None:
+        spelled = []
+        for value in values:
+            if isinstance(value, enum.Enum) and (owner := self._names.of_class(type(value))):
+                spelled.append(f"{owner}.{value.name}")
+            elif value is None or type(value) in (str, bytes, int, bool):
+                spelled.append(repr(value))
+            else:
+                return None
+        return f"{self._names.imported('typing', 'Literal')}[{', '.join(sorted(spelled))}]"
+
+
+def generic_parts(arm: Any) -> tuple[Any, tuple[Any, ...]]:
+    """Return the class of one alternative and its arguments: `list` and `(int,)` for `list[int]`."""
+    # For `Box[int]`, pydantic makes a subclass.
+    of_model = getattr(arm, "__pydantic_generic_metadata__", None)
+    if of_model and of_model["origin"]:
+        return of_model["origin"], of_model["args"]
+    return typing.get_origin(arm) or arm, typing.get_args(arm)
+
+
+def element_hints(hint: Any) -> list[Any]:
+    """Return the types that `in` finds in a value. Empty unless each alternative is a collection that declares them."""
+    found = []
+    for arm in arms_but_none(hint):
+        arguments = [one for one in typing.get_args(arm) if one is not ...]
+        if not arguments or not is_a(arm, Collection):
+            return []
+        found += arguments[:1] if is_a(arm, Mapping) else arguments
+    return found
+
+
+def _converted_from(arm: Any) -> list[Any]:
+    """Return the other types whose values a table converts to one alternative."""
+    if typing.get_origin(arm) is typing.Literal:
+        return _literal_of([one.value for one in typing.get_args(arm) if isinstance(one, enum.Enum)])
+    if arm is decimal.Decimal or is_a(arm, enum.Flag):
+        return [int]
+    if is_a(arm, enum.Enum):
+        return _literal_of([member.value for member in arm])
+    if is_a(arm, str) or is_text_of_pydantic(arm):
+        return [str]
+    if is_a(arm, tuple) and (class_of(arm) is not tuple or _converts_members(arm)):
+        return [tuple[Any, ...]]
+    return []
+
+
+def _converts_members(arm: Any) -> bool:
+    members = [one for member in typing.get_args(arm) for one in arms(member)]
+    return any(is_a(one, (decimal.Decimal, enum.Enum)) for one in members)
+
+
+def _literal_of(values: list[Any]) -> list[Any]:
+    classes = {type(value) for value in values}
+    if 0 < len(values) <= _MAX_LISTED_VALUES and classes <= {str, bytes, int}:
+        literal: Any = typing.Literal
+        return [literal[tuple(values)]]
+    return list(classes)
