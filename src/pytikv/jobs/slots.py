@@ -30,10 +30,11 @@ _NO_MARKER: Final[Mapping[str, Any]] = {"operation": "job", "source": "", "spans
 
 def encode(one: Record | Part) -> bytes:
     """Return the value to store."""
-    return _value_of(one.to_json())
+    return value_of(one.to_json())
 
 
-def _value_of(held: Mapping[str, Any]) -> bytes:
+def value_of(held: Mapping[str, Any]) -> bytes:
+    """Return the value of a reserved key that holds some JSON."""
     return json.dumps({**_NO_MARKER, "job": held}, separators=(",", ":")).encode()
 
 
@@ -172,7 +173,7 @@ class Slot(NamedTuple):
     async def attach(self, txn: AsyncTransaction, name: bytes, data: bytes) -> None:
         """Store up to a megabyte that only a continued job reads. Call `write` in the same transaction."""
         key = self.directory.attachments_head(self.run) + b"%08x/" % self.number + name
-        await write_all(txn, {key: _value_of({"data": base64.b64encode(data).decode()})})
+        await write_all(txn, {key: value_of({"data": base64.b64encode(data).decode()})})
 
     async def read_notes(self, txn: Reader) -> Mapping[str, Any]:
         """Return the notes of the whole job. Raises JobCancelled, JobFinished."""

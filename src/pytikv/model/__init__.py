@@ -49,6 +49,8 @@ if TYPE_CHECKING:
     from pytikv.model.grouped import Grouped
     from pytikv.model.has import Has
     from pytikv.model.inferred.changes.deployment import Step, accept, apply, plan
+    from pytikv.model.migrations.api import Migrations
+    from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus
     from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.patterns.sweeper import Sweeper
     from pytikv.model.queries.language.aggregates import Aggregate, Avg, Count, Max, Min, Sum
@@ -75,6 +77,8 @@ __all__ = [
     "Index",
     "IndexStatus",
     "Max",
+    "MigrationStatus",
+    "Migrations",
     "Min",
     "Not",
     "Page",
@@ -95,6 +99,7 @@ __all__ = [
     "Sequence",
     "StaleRow",
     "Step",
+    "StepStatus",
     "Sum",
     "Sweeper",
     "Table",
@@ -116,11 +121,14 @@ _LAZY = {
     "Grouped": "pytikv.model.grouped",
     "Has": "pytikv.model.has",
     "Max": "pytikv.model.queries.language.aggregates",
+    "MigrationStatus": "pytikv.model.migrations.runner.status",
+    "Migrations": "pytikv.model.migrations.api",
     "Min": "pytikv.model.queries.language.aggregates",
     "Problem": "pytikv.model.upkeep.checks",
     "RecordChange": "pytikv.model.watch.changes",
     "Sequence": "pytikv.model.patterns.sequence",
     "Step": "pytikv.model.inferred.changes.deployment",
+    "StepStatus": "pytikv.model.migrations.runner.status",
     "Sum": "pytikv.model.queries.language.aggregates",
     "Sweeper": "pytikv.model.patterns.sweeper",
     "accept": "pytikv.model.inferred.changes.deployment",

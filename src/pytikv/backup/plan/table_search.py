@@ -182,8 +182,7 @@ def _has(spans: Sequence[Span], key: bytes) -> bool:
 
 def _outside_sequence(scan: Scan, place: Place, taken: Sequence[Span]) -> str | None:
     """Return the name of a table's sequence, unless `taken` has it. The description does not tell its prefix."""
-    value = _get(scan, place.description_key)
-    name = None if value is None else sequence_name(place, value)
+    name = sequence_name(place, _get(scan, place.description_key), _get(scan, place.schema_key))
     if name is None or _has(taken, sequence_key(name, b"")):
         return None
     own = sequence_key(name, place.prefix)

@@ -36,6 +36,8 @@ class Move(NamedTuple):
         # The spans identify a run. Without jobs, they are those of a restore that pytikv 0.4 has begun.
         if self.saved.has_jobs:
             routes.append(Route(_jobs_of(old), old.jobs_head, new.jobs_head))
+        if self.saved.is_managed:
+            routes.append(Route(Span("txn", old.schema_key, old.schema_key + b"\xff"), old.schema_key, new.schema_key))
         return routes
 
 
@@ -125,6 +127,8 @@ def table_clears(moves: Sequence[Move], target: TargetFacts, *, replace: bool) -
         data = spans_of([*move.restored.data, *live.data])
         # A table that was emptied still has its notes.
         notes = spans_of(live.notes)
+        if live.is_managed and not live.place.is_text:
+            notes.insert(0, point(live.place.lockout_key))
         for span in [*data, *notes] if replace else notes:
             found += span.without(found)
         if live.place.is_text:

@@ -133,9 +133,13 @@ class Linking:
 
     async def remove_undeclared(self) -> None:
         """Remove the links that the table does not declare, and wait until no writer keeps them."""
+        await self.keep_only(list(self._declaration.parents))
+
+    async def keep_only(self, kept: Sequence[Link]) -> None:
+        """Like `remove_undeclared`, for all links but these."""
 
         async def remove(txn: AsyncTransaction, row: CatalogRow) -> set[Place]:
-            return await self._keep(txn, row, list(self._declaration.parents))
+            return await self._keep(txn, row, kept)
 
         await self._revoke(await self._transitions.change(remove))
         await Leases.of(self._backend, self._place.catalog_key).outwait(self._backend)

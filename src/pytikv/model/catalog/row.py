@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.catalog.links import Link, place_in, place_text
+from pytikv.model.catalog.lockout import lock_out, unlock
 from pytikv.model.description.stored_form import without_empty
 from pytikv.model.storage.place import Place
 
@@ -82,6 +83,7 @@ class CatalogRow:
         unknown: Members that a later release wrote.
         stored_facts: `facts`, likewise.
         schema: The digest of the stored schema (see `stored_schema`). Only a managed table has one.
+        lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lockout`.
     """
 
     indexes: dict[str, str]
@@ -103,11 +105,13 @@ class CatalogRow:
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
     stored_facts: dict[str, Any] = dataclasses.field(default_factory=dict)
     schema: str = ""
+    lockout: str = ""
 
     @staticmethod
     def decode(value: bytes | None) -> CatalogRow:
         """Decode a stored value. None gives an empty row."""
         held = json.loads(value) if value else {}
+        lockout = unlock(held)
         marks = {version_mark(int(version)): state for version, state in held.pop("versions", {}).items()}
         indexes = held.pop("indexes", {}) | marks
         work = {name: bytes.fromhex(at) for name, at in held.pop("work", {}).items()}
@@ -121,7 +125,7 @@ class CatalogRow:
         others["children"] = set(map(place_in, held.pop("children", ())))
         others["original"] = held.pop("original", "")
         others["schema"] = held.pop("schema", "")
-        return CatalogRow(indexes, work, **others, description=description, unknown=held)
+        return CatalogRow(indexes, work, **others, description=description, lockout=lockout, unknown=held)
 
     def encode(self) -> bytes:
         """Return the value to store."""
@@ -145,7 +149,10 @@ class CatalogRow:
             "original": self.original,
             "schema": self.schema,
         }
-        return json.dumps(held | without_empty(optional) | self.unknown, default=sorted).encode()
+        held |= without_empty(optional) | self.unknown
+        if self.lockout:
+            lock_out(held, self.lockout)
+        return json.dumps(held, default=sorted).encode()
 
     def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:
         # Earlier versions pickled the attributes that they had.

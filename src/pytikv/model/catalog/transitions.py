@@ -21,6 +21,7 @@ from pytikv.model.catalog.leases import Leases, is_alone, lease
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version
 from pytikv.model.catalog.shared_indexes import claim
+from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 
@@ -37,6 +38,20 @@ async def is_empty(txn: Reader, ranges: Sequence[tuple[bytes, bytes]]) -> bool:
         async for _ in txn.scan(low, high, limit=1, keys_only=True):
             return False
     return True
+
+
+async def is_managed(reader: Reader, place: Place) -> bool:
+    """Tell whether a migration has created or adopted a table."""
+    return bool(CatalogRow.decode(await reader.get(place.catalog_key)).schema)
+
+
+async def refuse_managed(reader: Reader, place: Place, operation: str) -> None:
+    """Raise SchemaError if a call that goes by a declaration meets a managed table."""
+    if await is_managed(reader, place):
+        raise SchemaError(
+            f"table {place.name!r} is managed by migrations, so {operation} does not work on it: write a migration "
+            "with pytikv schema make, and run pytikv schema apply and finish"
+        )
 
 
 class Transitions:
@@ -63,6 +78,7 @@ class Transitions:
                 async with OwnTransaction(self._backend, TxnOptions(pessimistic=attempt > 2)) as txn:
                     value = await (txn.get_for_update(self._key) if txn.is_pessimistic else txn.get(self._key))
                     row = CatalogRow.decode(value)
+                    self._require_own_schema(row)
                     before = row.encode()
                     if value is None:
                         row = await self._first_row(txn)
@@ -77,6 +93,11 @@ class Transitions:
             finally:
                 if is_written or attempt > 1:
                     self._leases.revoke()
+
+    def _require_own_schema(self, row: CatalogRow) -> None:
+        """Stop the step of a migration that another program or a restore has overtaken."""
+        if self._declaration.digest not in ("", row.schema):
+            raise SchemaError(f"the schema of table {self._declaration.schema.name!r} has changed meanwhile: run again")
 
     async def _first_row(self, txn: AsyncTransaction) -> CatalogRow:
         """Return the row for a table that has none. Nothing needs to wait, because every writer creates it first."""

@@ -55,6 +55,11 @@ class Field:
         return not self.missing and not self.may_be_absent
 
     @property
+    def stored_names(self) -> tuple[str, ...]:
+        """All names under which rows may have the field."""
+        return (self.stored_name, *self.older_stored_names)
+
+    @property
     def written_type(self) -> Type:
         """The type that a write must have."""
         return self.type if self.writable is None else self.writable

@@ -218,7 +218,7 @@ class Layout:
 
     def group_range(self) -> Range:
         """Return the range of the values of all groups, declared or not."""
-        return prefix_range(self._groups_head)
+        return self.schema.place.group_range
 
     def row_of_group(self, group_key: bytes) -> tuple[bytes, str]:
         """Return the stored key of the row that a group's value belongs to, and the name of the group."""
@@ -282,8 +282,7 @@ class Layout:
 
     def everything(self) -> list[tuple[bytes, bytes]]:
         """Return the ranges of everything that the table stores."""
-        heads = [self._rows_head, self._groups_head, *self._index_heads.values()]
-        return [prefix_range(head) for head in heads]
+        return [prefix_range(self._rows_head), self.group_range(), *map(prefix_range, self._index_heads.values())]
 
     def store_indexes_as(self, names: Mapping[str, str]) -> None:
         """Before the first use, give the entries of the indexes the keys of those with other names."""

@@ -59,6 +59,21 @@ class Place(NamedTuple):
         return self.catalog_key + b"_@schema" if self.is_text else self.head + _SCHEMA
 
     @property
+    def migrations_key(self) -> bytes:
+        """The key of the record of a managed table's migrations. It begins with `schema_key`."""
+        return self.schema_key + (b"/migrations" if self.is_text else encode(("migrations",)))
+
+    @property
+    def lockout_key(self) -> bytes:
+        """A key that earlier versions take for a field group; see `catalog.lockout`. It sorts after all real ones."""
+        return self.head + GROUPS + b"\xfe\xff"
+
+    @property
+    def group_range(self) -> tuple[bytes, bytes]:
+        """The range of the values of all field groups."""
+        return self.head + GROUPS, self.lockout_key
+
+    @property
     def jobs_head(self) -> bytes:
         """The first bytes of the keys of the jobs with `once`."""
         return self.catalog_key + b"_@jobs/" if self.is_text else self.head + _JOBS

@@ -33,7 +33,7 @@ from pytikv.jobs.parts import Label, Part
 from pytikv.jobs.stored import forget_job
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow
 from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.errors import RowError, SchemaError, UniqueViolation
+from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.indexes import violation
@@ -324,7 +324,10 @@ class Build(TableJob):
         deleted = await self._rows.writer.delete_expired(txn, {key for _, row_keys in shared for key in row_keys})
         for entry, row_keys in shared:
             if len(row_keys - deleted) > 1:
-                raise violation(self._schema.name, entry)
+                first, second = (shown(self._stored.key_to_show(key)) for key in sorted(row_keys - deleted)[:2])
+                error = violation(self._schema.name, entry)
+                error.add_note(f"The rows with the keys {first} and {second} have this value.")
+                raise error
         return deleted
 
     async def _entries_of_record(self, read: Read, row: StoredRow) -> list[Entry]:

@@ -7,14 +7,14 @@ that still run, and after an interruption:
    gone.
 2. Delete the rows in ordinary transactions. Watches and older snapshots see them as any other deletes.
 3. Delete groups, entries and notes. Each transaction first checks that there is no row that could own them.
-4. Delete the description and the catalog row, and wait until no program trusts its copy of that row.
+4. Delete the description or schema and the catalog row, and wait until no program trusts its copy of that row.
 
 A table is created by its first use, so a program that goes on using it creates it again. That is reported.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -26,23 +26,35 @@ from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.catalog.shared_indexes import sharers
-from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.catalog.transitions import is_empty, is_managed
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.job_ledgers import emptying, table_label
 from pytikv.model.storage.walk import Found, OnProgress, Pace, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
 from pytikv.model.upkeep.referred import links_in_use
-from pytikv.model.upkeep.table_job import TableJob
+from pytikv.model.upkeep.table_job import TableJob, require
+
+LastChange = Callable[[AsyncTransaction], Awaitable[object]]
 
 
-async def drop_table(db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None) -> int | None:
+async def drop_table(
+    db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None, last: LastChange | None = None
+) -> int | None:
     """Drop a table. Return the number of its rows, or None if the store has no such table.
 
     Raises SchemaError if rows of another table refer to it, or if a program uses it meanwhile. The sequence of its ids
-    stays, since others may share it.
+    stays, since others may share it. A migration passes `last`, which begins the transaction that deletes the catalog.
     """
-    return await _Drop(for_deleting(db), rows, Pace(), on_progress).run()
+    place, snapshot = rows.schema.place, await db.snapshot()
+    if last is None and await is_managed(snapshot, place):
+        # The imports are here because many programs have no managed table.
+        from pytikv.model.catalog.stored_schema import read_schema
+        from pytikv.model.managed.binding import rows_of
+
+        schema = await read_schema(snapshot, place)
+        rows = rows if schema is None else rows_of(schema)
+    return await _Drop(for_deleting(db), rows, Pace(), on_progress).run(last)
 
 
 def _live_indexes(row: CatalogRow) -> dict[str, str]:
@@ -52,12 +64,14 @@ def _live_indexes(row: CatalogRow) -> dict[str, str]:
 class _Drop(TableJob):
     def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
         super().__init__(db, rows, pace, on_progress)
-        self._place = rows.schema.place
-        self._description_key = self._place.description_key
+        self._place = place = rows.schema.place
+        self._last_keys = [place.catalog_key, place.description_key, place.schema_key, place.migrations_key]
+        if not place.is_text:
+            self._last_keys.append(place.lockout_key)
         self._row_ranges = rows.layout.everything()[:1]
         self._linking = Linking(self._declaration, self._backend)
 
-    async def run(self) -> int | None:
+    async def run(self, last: LastChange | None) -> int | None:
         if await self._is_gone():
             return None
         await self._refuse_shared_entries()
@@ -73,7 +87,7 @@ class _Drop(TableJob):
         await self._walker().run(sorted([*stored.data, *stored.notes]), self._delete_leftovers)
         await forget_jobs(self._db, lambda label: label.table == table_label(self._place))
         removed: dict[bytes, bytes] = {}
-        await repeatable(self._db, self._delete_catalog, removed)
+        await repeatable(self._db, self._delete_catalog, removed, last)
         leases = Leases.of(self._backend, self._catalog.key)
         await leases.outwait(self._backend)
         if not await self._is_gone():
@@ -102,19 +116,26 @@ class _Drop(TableJob):
             )
 
     async def _delete_rows(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        if digest := self._declaration.digest:
+            # A later migration may have created the table again.
+            await require(self._catalog, txn, lambda row: row.schema == digest)
         await txn.batch_delete([key for key, _ in found])
         return len(found)
 
     async def _delete_leftovers(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
         await self._require_no_rows(txn)
-        return await self._delete_rows(txn, [pair for pair in found if pair[0] != self._description_key], position)
+        return await self._delete_rows(txn, [pair for pair in found if pair[0] not in self._last_keys], position)
 
-    async def _delete_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
+    async def _delete_catalog(
+        self, txn: AsyncTransaction, removed: dict[bytes, bytes], last: LastChange | None
+    ) -> None:
+        if last is not None:
+            await last(txn)
         await self._require_no_rows(txn)
-        removed.update(await txn.batch_get([self._catalog.key, self._description_key]))
+        removed.update(await txn.batch_get(self._last_keys))
         # The first write of an empty child may have stored its link again.
         await self._linking.sever(txn, CatalogRow.decode(removed.get(self._catalog.key)))
-        await txn.batch_delete([self._catalog.key, self._description_key])
+        await txn.batch_delete(self._last_keys)
 
     async def _restore_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
         """Give rows that were written under a lease on the deleted catalog row that row back."""

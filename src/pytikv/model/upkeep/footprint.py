@@ -13,6 +13,7 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
 from pytikv.model.description import stored_form
 from pytikv.model.errors import SchemaError
+from pytikv.model.schemas.stored_form import decode as decode_schema
 from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import object_key
 from pytikv.model.storage.place import ROWS as ROWS
@@ -45,6 +46,11 @@ class Footprint(NamedTuple):
     has_jobs: bool = False
     """Whether the notes are known to include jobs with `once`."""
 
+    @property
+    def is_managed(self) -> bool:
+        """Whether the notes include a schema and the record of migrations."""
+        return bool(CatalogRow.decode(self.catalog).schema)
+
 
 def footprint(place: Place, catalog: bytes | None) -> Footprint:
     """Return the keys of a table that has this catalog row."""
@@ -62,9 +68,9 @@ def footprint(place: Place, catalog: bytes | None) -> Footprint:
 def renamed(table: Footprint, name: str) -> Footprint:
     """Return the footprint of a copy under another name. Raises InvalidArgument for a name that it cannot have.
 
-    Only the keys that begin with `place.head`, the description and the jobs can be copied. Other notes contain keys.
-    So a table with text keys loses its indexes: their keys do not name the table, and belong to the original.
-    The copy has no references, neither from nor to it.
+    Only the keys that begin with `place.head`, the description or schema and the jobs can be copied. Other notes
+    contain keys. So a table with text keys loses its indexes: their keys do not name the table, and belong to the
+    original. The copy has no references, neither from nor to it.
     """
     if not NAME.fullmatch(name):
         raise InvalidArgument(
@@ -93,10 +99,12 @@ def place_of(key: bytes) -> Place | None:
     return match and Place(match[1].decode(), key[: match.start()], match.re is _TEXT_CATALOG)
 
 
-def sequence_name(place: Place, description: bytes) -> str | None:
-    """Return the name of the sequence of a table's ids, if its stored description is readable and has one."""
+def sequence_name(place: Place, description: bytes | None, schema: bytes | None = None) -> str | None:
+    """Return the name of the sequence of a table's ids, if its stored schema or description is readable and has one."""
     try:
-        return stored_form.decode(description, place).description.ids
+        if schema is not None:
+            return decode_schema(schema, place).ids
+        return stored_form.decode(description or b"", place).description.ids
     except SchemaError:
         return None
 

@@ -13,6 +13,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.stored import forget_job
 from pytikv.model.catalog.shared_indexes import sharers
+from pytikv.model.catalog.transitions import refuse_managed
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.builds import Build, build_label
@@ -30,6 +31,7 @@ class Maintenance(TableJob):
 
         Raises InvalidArgument for an unknown index, RowError, UniqueViolation, SchemaError.
         """
+        await refuse_managed(await self._db.snapshot(), self._schema.place, "build_index")
         if name not in self._schema.indexes:
             raise InvalidArgument(f"table {self._schema.name!r} has no index {name!r}: declare it first")
         built = await Build(self._db, self._rows, self._pace, self._on_progress, name).run()
@@ -47,12 +49,17 @@ class Maintenance(TableJob):
     async def drop_index(self, name: str) -> Progress:
         """Delete the entries of an index that is no longer declared. Raises InvalidArgument if it still is."""
         table = self._schema.name
+        await refuse_managed(await self._db.snapshot(), self._schema.place, "drop_index")
         if name in self._schema.indexes:
             raise InvalidArgument(
                 f"table {table!r} still declares index {name!r}: remove it from the declaration in every program, "
                 "then drop it"
             )
-        entries = self._layout.index_range(name)
+        return await self.remove_index(name)
+
+    async def remove_index(self, name: str) -> Progress:
+        """Take an index out of use, and delete its entries. Raises SchemaError."""
+        table, entries = self._schema.name, self._layout.index_range(name)
         # Text keys of entries do not name their table. A restored copy, for one, has the original's index names.
         if shared := await sharers(await self._db.snapshot(), self._schema, [name]):
             raise SchemaError(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
@@ -11,7 +11,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import Label, Part
 from pytikv.jobs.stored import forget_job
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
@@ -22,9 +22,12 @@ from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.passes import Pass
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.table_job import TableJob
+
+_ORPHANS_SHOWN: Final = 5
 
 
 class Orphan(NamedTuple):
@@ -58,6 +61,11 @@ async def orphans_among(
     return [orphan for key, orphan in wanted if key not in parents]
 
 
+def link_label(place: Place) -> Label:
+    """Return the label of the job that checks the links of a table."""
+    return label_of(place, "link", "", f"the references of table {place.name}")
+
+
 class LinkCheck(TableJob):
     """Stores the declared links of a table, and checks those that are not ready.
 
@@ -66,12 +74,15 @@ class LinkCheck(TableJob):
 
     _links: Sequence[Link] = ()
 
-    async def run(self) -> Progress:
-        """Raises SchemaError if a row has no parent, and RowError. The links then stay unchecked."""
+    async def run(self, links: Sequence[Link] | None = None) -> Progress:
+        """Raises SchemaError if a row has no parent, and RowError. The links then stay unchecked.
+
+        A migration passes the `links` of its schema.
+        """
         await self._check_workers()
         place, linking = self._schema.place, Linking(self._declaration, self._backend)
-        label = label_of(place, "link", "", f"the references of table {place.name}")
-        stored = self._links = await linking.announce(list(self._declaration.parents))
+        label = link_label(place)
+        stored = self._links = await linking.announce(links or list(self._declaration.parents))
         if not stored:
             await forget_job(self._db, label.name)
             return Progress(0, 0, None)
@@ -115,27 +126,32 @@ class LinkCheck(TableJob):
         records = [(row, self._stored.record_of(row)) for row in whole]
         return await orphans_among(snapshot, self._rows, self._links, records)
 
-    async def _look(self, db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]) -> tuple[int, str]:
+    async def _look(
+        self, db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]
+    ) -> tuple[int, list[str]]:
         orphans = await self._orphans(snapshot, found)
-        return len(orphans), str(orphans[0]) if orphans else ""
+        return len(orphans), list(map(str, orphans[:_ORPHANS_SHOWN]))
 
     async def _refusal(self, parts: Sequence[Part]) -> SchemaError | None:
         """Return the error for the orphans in some parts, or None.
 
         The parts are searched again, because their orphans may have been corrected during an interruption.
         """
-        count, example = 0, ""
+        count, examples = 0, list[str]()
 
-        def add(result: tuple[int, str]) -> None:
-            nonlocal count, example
-            count, example = count + result[0], example or result[1]
+        def add(result: tuple[int, list[str]]) -> None:
+            nonlocal count, examples
+            count, examples = count + result[0], [*examples, *result[1]][:_ORPHANS_SHOWN]
 
         rows = self._layout.ranges(None)
         if spans := sorted(span for part in parts for span in Within(rows, part.start, part.end)):
             await self._walker().look(spans, self._look, add)
         if not count:
             return None
+        text = f"table {self._schema.name!r} lacks the parents of {count:,} of its references, for example: "
+        if self._declaration.digest:
+            # A migration takes its link back, so no later check would list the rows.
+            return SchemaError(text + "; ".join(examples))
         return SchemaError(
-            f"table {self._schema.name!r} lacks the parents of {count:,} of its references, for example: "
-            f"{example}. Correct or delete the rows that table.check(db) lists, and apply again"
+            f"{text}{examples[0]}. Correct or delete the rows that table.check(db) lists, and apply again"
         )

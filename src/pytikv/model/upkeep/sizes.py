@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.storage.place import GROUPS, Place
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 
 _PAIRS_IN_SNAPSHOT: Final = 20_000
@@ -36,15 +36,16 @@ async def measure(db: AsyncTransactionClient, place: Place, declared: Iterable[s
     """Return the sizes of a table's rows, and of the indexes that are `declared` or in its catalog."""
     catalog = CatalogRow.decode(await (await db.snapshot()).get(place.catalog_key))
     names = sorted({*declared, *catalog.index_states})
-    rows = await _size(db, place.rows_head, None, on_progress)
+    rows = await _size(db, prefix_range(place.rows_head), None, on_progress)
     if not place.is_text:
-        groups = await _size(db, place.head + GROUPS, None, on_progress)
+        groups = await _size(db, place.group_range, None, on_progress)
         rows = Size(rows.pairs, rows.size_bytes + groups.size_bytes)
-    return TableSizes(rows, {name: await _size(db, place.index_head(name), name, on_progress) for name in names})
+    indexes = {name: await _size(db, prefix_range(place.index_head(name)), name, on_progress) for name in names}
+    return TableSizes(rows, indexes)
 
 
-async def _size(db: AsyncTransactionClient, head: bytes, index: str | None, on_progress: OnSize) -> Size:
-    (start, end), pairs, size_bytes = prefix_range(head), 0, 0
+async def _size(db: AsyncTransactionClient, keys: tuple[bytes, bytes], index: str | None, on_progress: OnSize) -> Size:
+    (start, end), pairs, size_bytes = keys, 0, 0
     while True:
         key, before = b"", pairs
         async for key, value in (await db.snapshot()).scan(start, end, limit=_PAIRS_IN_SNAPSHOT):

@@ -17,6 +17,7 @@ from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.arguments import check_name
 from pytikv.model.catalog.duties import IndexStatus
+from pytikv.model.catalog.transitions import is_managed, refuse_managed
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import Work, listed, on_whole_table
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
@@ -219,9 +220,12 @@ class TableUpkeep(Generic[R]):
         from pytikv.model.inferred.changes.migrating import RowMigration
 
         pace, names = Pace(batch, jobs, rate, executor), listed("drop", drop)
-        return self._run_job(
-            "migrate", db, lambda core: RowMigration(core, self.rows, pace, on_progress).migrate(convert, drop=names)
-        )
+
+        async def migrate(core: AsyncTransactionClient) -> Progress:
+            await refuse_managed(await core.snapshot(), self.rows.schema.place, "migrate")
+            return await RowMigration(core, self.rows, pace, on_progress).migrate(convert, drop=names)
+
+        return self._run_job("migrate", db, migrate)
 
     @overload  # generated
     def truncate(
@@ -335,7 +339,7 @@ class TableUpkeep(Generic[R]):
         return self._run_job("needs_migration", db, self._needs_migration, writes=False)
 
     async def _needs_migration(self, db: AsyncTransactionClient) -> bool:
-        if not self.rows.codec.version:
+        if not self.rows.codec.version or await is_managed(await db.snapshot(), self.rows.schema.place):
             return False
         from pytikv.model.inferred.changes.migrating import RowMigration
 

@@ -18,7 +18,7 @@ from pytikv.errors import WrongType
 from pytikv.jobs.crews import check_workers
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
-from pytikv.model.catalog.transitions import Transitions
+from pytikv.model.catalog.transitions import Transitions, refuse_managed
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.inferred.catalog.descriptions import note_repair, save_description
 from pytikv.model.inferred.changes.accepting import accept_steps
@@ -139,6 +139,8 @@ def _checked(tables: Any, sample: int | None) -> list[Table[Any]]:
 
 
 async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None) -> list[Step]:
+    for table in tables:
+        await refuse_managed(await db.snapshot(), table.schema.place, "plan")
     plans = [await plan_of(db, table, sample, None) for table in tables]
     return [step for one in plans for step in (*one.misfits, *one.warnings.values(), *one.due)]
 
@@ -148,6 +150,7 @@ async def _accept(
 ) -> list[Step]:
     for table in tables:
         await fence_of(db, table.schema.place)
+        await refuse_managed(await db.snapshot(), table.schema.place, "accept")
     return await accept_steps(db, tables, names, sample)
 
 
@@ -157,6 +160,7 @@ async def _apply(
     await check_workers(backend_of(db).rt, [db], pace.executor, [table.rows for table in tables])
     for table in tables:
         await fence_of(db, table.schema.place)
+        await refuse_managed(await db.snapshot(), table.schema.place, "apply")
     done: list[Step] = []
     unsafe: list[str] = []
     for table in tables:

@@ -1,0 +1,174 @@
+# `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
+"""`Migrations`: a folder of migration files, and the calls that write and run them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from concurrent.futures import Executor
+from pathlib import Path
+from typing import Any, TypedDict, Unpack, overload
+
+from pytikv.client.txn.blocking.client import TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, core_of
+from pytikv.client.txn.state.open_blocks import check_write
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.model.errors import shown
+from pytikv.model.migrations.files import load
+from pytikv.model.migrations.runner.calls import run_async, run_blocking
+from pytikv.model.migrations.runner.loop import Options
+from pytikv.model.migrations.runner.planning import Command, skip_name
+from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus, status_of
+from pytikv.model.migrations.runner.store import read_state
+from pytikv.model.migrations.runner.tasks import Folder
+from pytikv.model.storage.dispatch import in_client, listed
+from pytikv.model.storage.walk import Pace, Progress
+from pytikv.model.table import Table
+
+
+class RunOptions(TypedDict, total=False):
+    """The options of `apply` and `finish`."""
+
+    dry_run: bool
+    skip: Iterable[str]
+    on_plan: Callable[[list[StepStatus]], object] | None
+    on_progress: Callable[[StepStatus, Progress], object] | None
+    batch: int
+    jobs: int
+    rate: float | None
+    executor: Executor | None
+
+
+class Migrations:
+    """A folder of migration files: one sequence for all tables of a repository. Each call reads the files again.
+
+    Run `apply` before each deployment and `finish` after it, in every environment. Both can be repeated after an
+    interruption, and any number of programs may call them at once: one does the work, and the others wait for it.
+    """
+
+    def __init__(self, folder: str | os.PathLike[str]) -> None:
+        if not isinstance(folder, (str, os.PathLike)) or folder == "":
+            raise WrongType(f"Migrations needs the path of a folder, not {folder!r}")
+        self.folder = Path(folder).absolute()
+
+    def __repr__(self) -> str:
+        return f"Migrations({str(self.folder)!r})"
+
+    def make(
+        self,
+        tables: Iterable[Table[Any]],
+        name: str,
+        *,
+        renames: Mapping[str, str] | None = None,
+        drops: Iterable[str] = (),
+        values: Mapping[str, object] | None = None,
+    ) -> Path | None:
+        """Compare tables with the files, and write the next file. Return its path, or None if nothing has changed.
+
+        It needs no store. Pass the tables of all services. Raises SchemaError for a change that a migration cannot
+        make, and for one that needs an answer in these arguments:
+
+        Args:
+            tables: The declared tables.
+            name: What follows the number in the file's name.
+            renames: The new names of fields, as in `{"user.mail": "email"}`.
+            drops: The fields and tables whose data may be deleted, as in `["user.credit"]`.
+            values: For a new required field, its value in the stored rows. For a required field that is dropped, its
+                value in the rows that the new release inserts.
+        """
+        # The import is here because a deployed program makes no files.
+        from pytikv.model.migrations.make import make
+
+        return make(self.folder, tables, name, renames=renames, drops=drops, values=values)
+
+    @overload  # generated
+    def apply(
+        self, db: TransactionClient, *, stopped: bool = False, **options: Unpack[RunOptions]
+    ) -> list[StepStatus]: ...
+    @overload
+    def apply(
+        self, db: AsyncTransactionClient, *, stopped: bool = False, **options: Unpack[RunOptions]
+    ) -> Coroutine[Any, Any, list[StepStatus]]: ...
+    def apply(self, db: Any, *, stopped: bool = False, **options: Unpack[RunOptions]) -> Any:
+        """Run the steps in `before`, ahead of a deployment. Return the steps that this call has done.
+
+        The old release goes on working. On a new store, and with `stopped=True` when no old release runs, this also
+        does the work of `finish`. A store that has later files stays as it is.
+
+        With `dry_run=True`, nothing is written, and the result has the steps that are due. `on_plan` gets these before
+        the first change. `on_progress` is called during a step, and at its end with `position` None. `skip` names data
+        steps that this store must leave out for good, such as "0002_cents.to_cents". `batch`, `jobs`, `rate` and
+        `executor` are those of `Table.build_index`.
+
+        Raises SchemaError before any change if an earlier release must be finished first, if a finished step was
+        edited, or if another folder owns a table. Raises SchemaError too if rows break a new rule, which is then no
+        longer enforced. Other errors of a file's functions are raised as they are.
+        """
+        return self._run(db, "stopped" if _flag("stopped", stopped) else "apply", dict(options))
+
+    @overload  # generated
+    def finish(self, db: TransactionClient, **options: Unpack[RunOptions]) -> list[StepStatus]: ...
+    @overload
+    def finish(
+        self, db: AsyncTransactionClient, **options: Unpack[RunOptions]
+    ) -> Coroutine[Any, Any, list[StepStatus]]: ...
+    def finish(self, db: Any, **options: Unpack[RunOptions]) -> Any:
+        """Run the steps in `after` of the applied files, when the old release has stopped and will not return.
+
+        These are backfills, tightenings and drops. After an adoption, it shuts pytikv 0.2 to 0.4 out of the table.
+        The options, the result and the errors are those of `apply`. If the only unfinished files are not applied yet,
+        it raises SchemaError.
+        """
+        return self._run(db, "finish", dict(options))
+
+    @overload  # generated
+    def status(self, db: TransactionClient) -> list[MigrationStatus]: ...
+    @overload
+    def status(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, list[MigrationStatus]]: ...
+    def status(self, db: Any) -> Any:
+        """Return how far the store has come with each file. Writes nothing.
+
+        Raises SchemaError if a finished step was edited, or if another folder owns a table.
+        """
+        return in_client(db, _status, Folder(load(self.folder)))
+
+    def _run(self, db: object, command: Command, given: dict[str, Any]) -> Any:
+        if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
+            raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
+        folder = Folder(load(self.folder))
+        options = _checked(folder, command, given)
+        if folder.places and not options.dry_run:
+            check_write(backend_of(core_of(db)), "a migration", folder.name)
+        if isinstance(db, TransactionClient):
+            return run_blocking(db, folder, options)
+        return run_async(db, folder, options)
+
+
+async def _status(db: AsyncTransactionClient, folder: Folder) -> list[MigrationStatus]:
+    if not folder.places:
+        return [MigrationStatus(name, "finished") for name in folder.names]
+    return status_of(folder, await read_state(await db.snapshot(), folder))
+
+
+def _flag(name: str, value: object) -> bool:
+    if not isinstance(value, bool):
+        raise WrongType(f"{name} must be True or False, not {shown(value)}")
+    return value
+
+
+def _checked(folder: Folder, command: Command, given: dict[str, Any]) -> Options:
+    for name, value in given.items():
+        if name not in RunOptions.__optional_keys__:
+            raise WrongType(f"there is no option {name!r}, only {', '.join(sorted(RunOptions.__optional_keys__))}")
+        if name.startswith("on_") and value is not None and not callable(value):
+            raise WrongType(f"{name} must be a function, not {type(value).__name__}")
+    skip = listed("skip", given.pop("skip", ()))
+    for name in skip:
+        if name not in filter(None, map(skip_name, folder.tasks)):
+            raise InvalidArgument(
+                f"cannot skip {name!r}: name a file and the function of its step, as in FILE.FUNCTION"
+            )
+    dry_run = _flag("dry_run", given.pop("dry_run", False))
+    on_plan, on_progress = given.pop("on_plan", None), given.pop("on_progress", None)
+    return Options(command, Pace(**given), skip, dry_run, on_plan, on_progress)

@@ -1,0 +1,227 @@
+"""Refuse to adopt a table with a schema that would lose or misread something of it. Nothing here writes.
+
+The catalog row and the description say what the table has. Earlier versions did not always keep them complete, so the
+rows are read too. Whether the rows meet the types and checks is a question for `finish`, after the last older writer.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import Reader
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.catalog import groups
+from pytikv.model.catalog.index_forms import Form, difference
+from pytikv.model.catalog.row import READY, CatalogRow
+from pytikv.model.catalog.stored_description import read_stored
+from pytikv.model.description.matching import TOP
+from pytikv.model.description.value import Description
+from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.managed.binding import rows_of
+from pytikv.model.managed.constraints import Constraints
+from pytikv.model.migrations.runner.catalog_rows import link_of
+from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
+from pytikv.model.migrations.runner.scans import Scan
+from pytikv.model.schemas.fields import Field
+from pytikv.model.schemas.schema import FIELD_OPTIONS, Schema
+from pytikv.model.schemas.subtypes import conflict
+from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.storage.upgrades import plain_fields
+from pytikv.model.storage.walk import Found, Pace
+from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.table_job import TableJob
+
+
+class Past(NamedTuple):
+    """What the store has recorded about a table without migrations."""
+
+    row: CatalogRow
+    description: Description | None
+
+
+async def read_past(reader: Reader, schema: Schema) -> Past:
+    """Read the catalog row and the description of a table. Raises SchemaError."""
+    stored = await read_stored(reader, schema.place)
+    return Past(CatalogRow.decode(await reader.get(schema.place.catalog_key)), stored.description if stored else None)
+
+
+async def check_adoption(db: AsyncTransactionClient, schema: Schema, file: str, pace: Pace) -> None:
+    """Raise SchemaError unless a schema can take over the stored table of its name."""
+    past = await read_past(await db.snapshot(), schema)
+    reason = "; ".join(_differences(schema, past))
+    if not reason:
+        scan = Scan(db, schema, functools.partial(EarlierRows, schema, past), pace, None)
+        reason = await scan.faults_in([prefix_range(schema.place.rows_head)])
+    reason = reason or await _CodedIndexes(db, rows_of(schema), pace, None).difference(past.row)
+    if reason:
+        raise SchemaError(
+            f"{file} cannot adopt table {schema.name!r}, which is unchanged: {reason}. The file must describe the "
+            "table as it is, for all its services. Leave changes to a later file"
+        )
+
+
+# --- the catalog row and the description ------------------------------------------------------------------------------
+
+
+def _differences(schema: Schema, past: Past) -> Iterator[str]:
+    row, described = past
+    yield from _of_keys(schema, row)
+    yield from _of_links(schema, row)
+    written = set(row.stored_memory.get("undescribed", {}).get(TOP, ()))
+    if described is not None:
+        written.update(field.stored_name for field in described.fields.values())
+        yield from _of_description(schema, described)
+    for name in sorted(written - names_in(schema.record) - schema.tag.keys()):
+        yield f"it leaves out the field {name!r}"
+
+
+def _of_keys(schema: Schema, row: CatalogRow) -> Iterator[str]:
+    declaration = rows_of(schema).catalog.declaration
+    compare = functools.partial(difference, has_field=schema.fields.__contains__, renamed=row.renamed)
+    if row.rows and (change := compare(row.rows, declaration.rows)):
+        yield f"it has another key or other shards ({change})"
+    if lacking := groups.lacking_group(row.rows, declaration.groups, names_in(schema.record)):
+        yield f"it has other {lacking}"
+    for name in sorted(row.index_states.keys() & row.live()):
+        stored, own = row.forms.get(name), declaration.forms.get(name)
+        if own is None:
+            yield f"it leaves out the index {name!r}"
+        elif stored and not _has_code(stored) and (change := compare(stored, own)):
+            yield f"its index {name!r} is not the stored one ({change})"
+    for name in sorted(row.foreign.keys() & schema.indexes.keys()):
+        yield f"the text keys of its index {name!r} belong to table {row.foreign[name]!r}"
+
+
+def _has_code(form: Form) -> bool:
+    return bool(form.get("partial") or form.get("computed"))
+
+
+def _of_links(schema: Schema, row: CatalogRow) -> Iterator[str]:
+    declared = [link_of(schema, ref) for ref in schema.refs]
+    for link in row.links_of(schema.place):
+        own = link.among(declared)
+        # A failed adoption may have added the link itself.
+        if own is None and (row.trusts(link) or not row.schema):
+            yield f"it leaves out the reference of {link.name!r} to table {link.target.place.name!r}"
+        elif own is not None and own.on_delete != link.on_delete:
+            yield f"the reference of {link.name!r} has on_delete={link.on_delete!r} in the store"
+
+
+def _of_description(schema: Schema, described: Description) -> Iterator[str]:
+    fields = _fields_for(schema, described)
+    if described.codec != schema.codec:
+        yield f"the rows have the codec {described.codec!r}"
+    if described.version > schema.version:
+        yield f"it leaves out version={described.version}"
+    if described.ids not in (None, schema.ids):
+        yield f"it leaves out ids={described.ids!r}"
+    for option in FIELD_OPTIONS:
+        if (field := fields.get(getattr(described, option))) and getattr(schema, option) != field.name:
+            yield f"it leaves out {option}={field.name!r}"
+    for name, field in fields.items():
+        stored = described.fields[name].schema
+        # A description defines its records elsewhere, and earlier ones describe some types differently.
+        if described.has_meanings and "$ref" not in json.dumps(stored) and (reason := conflict(stored, field.type)):
+            yield f"the field {name!r} has the type {described.type_text(stored)} in the store, and {reason}"
+
+
+def _fields_for(schema: Schema, described: Description) -> dict[str, Field]:
+    """Return the fields of a schema by their names in a description."""
+    own = {name: field for field in schema.fields.values() for name in field.stored_names}
+    return {name: own[field.stored_name] for name, field in described.fields.items() if field.stored_name in own}
+
+
+# --- the rows ---------------------------------------------------------------------------------------------------------
+
+
+class EarlierRows:
+    """A `RowTest`: the schema knows all that a row stores, and reads it as before. `is_final` adds its constraints."""
+
+    def __init__(self, schema: Schema, past: Past, *, is_final: bool = False) -> None:
+        row, described = past
+        self._schema = schema
+        self._rows = rows_of(schema)
+        self._constraints = Constraints(schema) if is_final else None
+        self._knows_key = bool(row.rows)
+        self._known = names_in(schema.record).union(schema.tag, (one.stored_name for one in schema.dropped))
+        upgrades = [*row.stored_memory.get("upgrades", ()), *(described.upgrades if described else ())]
+        self._last_upgraded = max(upgrades, default=-1)
+        self._other_defaults = list(_other_defaults(schema, described)) if described else []
+        self._nested: list[Field] = []
+        # Only a description tells whether nested records may have members that are no fields.
+        if described and not any(one.get("additionalProperties") for one in described.definitions.values()):
+            self._nested = list(filter(nested_records, schema.fields.values()))
+
+    def __call__(self, row: StoredRow) -> None:
+        """Raise RowError for a row that fails."""
+        codec = self._rows.codec
+        if codec.version_of(row.values[0]) <= self._last_upgraded:
+            raise RowError("it needs an upgrade function: first run pytikv table apply with the release that has it")
+        members = plain_fields(codec, self._rows.records, row.values)
+        for name in self._unknown(members):
+            raise RowError(f"it stores the field {name!r}, which the file leaves out. A later file can drop it")
+        for field, default in self._other_defaults:
+            if members.keys().isdisjoint(field.stored_names):
+                raise RowError(f"it lacks the field {field.name!r}, so that field needs missing={default!r}")
+        if not self._knows_key:
+            self._check_key(row)
+        if self._constraints is not None:
+            self._constraints.check_stored(row.values)
+
+    def _unknown(self, members: Mapping[str, Any]) -> Iterator[str]:
+        if not self._schema.has_extras:
+            yield from sorted(members.keys() - self._known)
+        for field in self._nested:
+            surplus = surplus_in(field.type, members.get(field.stored_name), {})
+            yield from (f"{field.name}.{one.name}" for one in surplus if not one.is_dropped)
+
+    def _check_key(self, row: StoredRow) -> None:
+        layout, names = self._rows.layout, self._schema.key_fields
+        fields = self._rows.codec.decode_fields(row.values, names)
+        key = tuple(fields[name] for name in names)
+        if layout.row_key(layout.encoded_key(key)) != row.row_key and not layout.is_former_key(row.key, key):
+            raise RowError("it was stored with another key or other shards")
+
+
+def _other_defaults(schema: Schema, described: Description) -> Iterator[tuple[Field, Any]]:
+    for name, field in _fields_for(schema, described).items():
+        default = described.fields[name].default
+        if default and field.missing != default:
+            yield field, default[0]
+
+
+class _CodedIndexes(TableJob):
+    """The catalog does not know the function or property of an index. So its entries are compared with the rows."""
+
+    async def difference(self, row: CatalogRow) -> str:
+        """Describe an entry on which the stored index and the schema disagree, or return an empty text."""
+        found: list[str] = []
+
+        def add(texts: Sequence[str]) -> None:
+            found[:] = [*found, *texts][:1]
+
+        for name in self._schema.indexes:
+            if row.indexes.get(name) == READY and _has_code(row.forms.get(name, {})):
+                await self._walker().look(self._layout.ranges(None), functools.partial(self._missing, name), add)
+                await self._walker().look(self._layout.ranges(name), functools.partial(self._surplus, name), add)
+        return "".join(found)
+
+    async def _missing(self, name: str, db: object, snapshot: AsyncSnapshot, found: list[Found]) -> list[str]:
+        held = await Claims(self._rows, snapshot, name).of_rows(key for key, _ in found)
+        wanted = {entry.key: row_key for row_key, of_row in held.items() for entry in of_row.entries}
+        there = await snapshot.batch_get(wanted)
+        return [self._text(name, row_key) for key, row_key in wanted.items() if key not in there]
+
+    async def _surplus(self, name: str, db: object, snapshot: AsyncSnapshot, found: list[Found]) -> list[str]:
+        claims, values = Claims(self._rows, snapshot, name), dict(found)
+        dangling = await claims.dangling(found, trusts_unknown=True)
+        return [self._text(name, claims.owner(key, values[key]) or key) for key in dangling]
+
+    def _text(self, name: str, row_key: bytes) -> str:
+        key = shown(self._stored.key_to_show(row_key))
+        return f"its index {name!r} has other entries than the stored one, as for the row with the key {key}"

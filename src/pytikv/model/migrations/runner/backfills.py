@@ -1,0 +1,101 @@
+"""Run a `Backfill` as a job with `once`, whose positions are among the keys of its table.
+
+The job is named after the function, and not after its code. So a corrected function continues with the rows that the
+failed one has not reached.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import msgspec
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs.parts import totals
+from pytikv.jobs.slots import Slot
+from pytikv.jobs.stored import cancel_job, free_name
+from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.description.stored_form import checksum
+from pytikv.model.managed.tables import table_of
+from pytikv.model.migrations.runner.tasks import Task
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.storage.job_ledgers import directory_of
+from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.storage.walk import OnProgress, Pace, Progress, repeatable
+
+Function = Callable[[dict[str, Any]], Any]
+
+_PLAIN_NAME: Final = re.compile(r"[\w.-]{0,80}")
+
+
+class _OnDicts:
+    """Gives the generated structs of a table to a function that takes dicts."""
+
+    def __init__(self, function: Function, schema: Schema) -> None:
+        self._function = function
+        self._fixed = {*schema.key_fields, schema.revision, schema.updated}
+
+    def __call__(self, record: msgspec.Struct) -> Any:
+        stored = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not msgspec.UNSET}
+        row = dict(stored)
+        changes = self._function(row)
+        if changes is None and row != stored:
+            raise WrongType(f"{self._function.__name__} has changed its row, which is not stored: return the changes")
+        if not isinstance(changes, Mapping):
+            return changes
+        # The function may return the whole row.
+        return {name: value for name, value in changes.items() if name not in self._fixed or value != stored[name]}
+
+
+class BackfillJob:
+    """The job of one step."""
+
+    def __init__(self, db: AsyncTransactionClient, task: Task) -> None:
+        self._db = db
+        self._directory = directory_of(task.place)
+        self._name = task.job.replace("/", ".")
+        if not _PLAIN_NAME.fullmatch(self._name):
+            self._name = _PLAIN_NAME.findall(self._name)[0] + checksum(self._name.encode())
+
+    async def run(self, schema: Schema, function: Function, pace: Pace, on_progress: OnProgress | None) -> Progress:
+        """Start or continue the job. Raises what the function raises, the errors of writes, and JobCancelled."""
+        snapshot = await self._db.snapshot()
+        record = await self._directory.read_record(snapshot, self._name)
+        if record is not None and record.is_finished:
+            return Progress(0, 0, None)
+        # A truncation cancels the job, and leaves no row that it could change twice.
+        if record and record.is_cancelled and await is_empty(snapshot, [prefix_range(schema.place.rows_head)]):
+            await free_name(self._db, self._name, self._directory)
+        options: dict[str, Any] = {"batch": pace.batch, "jobs": pace.jobs, "rate": pace.rate, "executor": pace.executor}
+        everything, changes = table_of(schema).select().allow_scan(), _OnDicts(function, schema)
+        return await everything.backfill(
+            self._db, changes, name=self._name, once=True, on_progress=on_progress, **options
+        )
+
+    async def cancel(self) -> None:
+        """End the job, if it is unfinished."""
+        with contextlib.suppress(InvalidArgument):
+            await cancel_job(self._db, self._name, self._directory, "its migration no longer needs it")
+
+    async def forget_if_unused(self) -> bool:
+        """Remove a failed job that has changed no row, so that the corrected function sees all. Return whether."""
+
+        async def forget(txn: AsyncTransaction) -> bool:
+            record = await directory.read_record(txn, self._name)
+            if record is None:
+                return True
+            parts = await directory.read_parts(txn, record.run)
+            if record.state != "unfinished" or totals(parts)["changed"]:
+                return False
+            # This conflicts with a step that another program commits meanwhile.
+            slots = [Slot(self._name, record.run, part.number, directory) for part in parts]
+            await txn.batch_delete([directory.record_key(self._name), *(slot.key for slot in slots)])
+            return True
+
+        directory = self._directory
+        return await repeatable(self._db, forget)

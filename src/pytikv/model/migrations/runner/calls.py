@@ -1,0 +1,72 @@
+"""Drive a `Runner` for a blocking or an asyncio client, and call the functions of its `Run` steps.
+
+A file must work with both kinds of caller. So a plain function always gets a blocking client, and an `async` function
+an asyncio client.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+
+from pytikv.client.handover import blocking_client
+from pytikv.client.txn.blocking.client import TransactionClient
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
+from pytikv.model.migrations.runner.loop import Options, Runner
+from pytikv.model.migrations.runner.status import StepStatus
+from pytikv.model.migrations.runner.tasks import Folder
+
+
+def run_blocking(db: TransactionClient, folder: Folder, options: Options) -> list[StepStatus]:
+    """Return the steps that were done. Functions run in the calling thread, so Ctrl-C reaches them."""
+    if not folder.places:
+        return []
+    runner, run = Runner(core_of(db), folder, options), runtime_of(db).run
+    try:
+        has_work = run(runner.start())
+        while has_work and (call := run(runner.proceed())):
+            try:
+                if inspect.iscoroutinefunction(call.function):
+                    run(call.function(core_of(db)))
+                else:
+                    call.function(db)
+            except Exception as error:
+                run(runner.end_call(call, error))
+            else:
+                run(runner.end_call(call, None))
+    finally:
+        run(runner.close())
+    return runner.steps
+
+
+async def run_async(db: AsyncTransactionClient, folder: Folder, options: Options) -> list[StepStatus]:
+    """Like `run_blocking`. A plain function runs in another thread."""
+    if not folder.places:
+        return []
+    runner = Runner(db, folder, options)
+    try:
+        has_work = await runner.start()
+        while has_work and (call := await runner.proceed()):
+            try:
+                if inspect.iscoroutinefunction(call.function):
+                    await call.function(db)
+                else:
+                    await backend_of(db).rt.run_blocking(_call_blocking, db, call.function)
+            except Exception as error:
+                await runner.end_call(call, error)
+            else:
+                await runner.end_call(call, None)
+    except GeneratorExit:
+        # A coroutine that is being closed cannot wait.
+        raise
+    except BaseException:
+        await runner.close()
+        raise
+    await runner.close()
+    return runner.steps
+
+
+def _call_blocking(db: AsyncTransactionClient, function: Callable[..., object]) -> None:
+    with blocking_client(db) as client:
+        function(client)

@@ -1,0 +1,141 @@
+"""Keep the catalog rows of managed tables in line with their schemas.
+
+The schema says what the indexes and references are, and the catalog row has their states. A new table gets them ready.
+Those of a table in use go through their transitions; see `work`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.catalog import groups
+from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.index_forms import widened
+from pytikv.model.catalog.links import Link, Target
+from pytikv.model.catalog.row import MISSING, READY, CatalogRow
+from pytikv.model.catalog.shared_indexes import claim
+from pytikv.model.catalog.stored_schema import write_schema
+from pytikv.model.managed.binding import rows_of
+from pytikv.model.migrations.runner.records import END_OF_ADOPTION, TableRecord
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.storage.place import Place
+
+
+def parent_of(schema: Schema, ref: Reference) -> Place:
+    """Return the table that a reference leads to. It may belong to another folder, or to none."""
+    return Place(ref.parent, schema.prefix if ref.parent_prefix is None else ref.parent_prefix, is_text=False)
+
+
+def link_of(schema: Schema, ref: Reference, parent: CatalogRow | None = None) -> Link:
+    """Return a reference as the catalog has it. Without the parent's row, it only serves to find the stored link."""
+    key = parent.rows if parent else {}
+    descending = tuple(part.startswith("-") for part in key.get("fields", ()))
+    names = tuple(tuple(sorted(schema.fields[field].stored_names)) for field in ref.fields)
+    target = Target(parent_of(schema, ref), descending, key.get("shards", 0))
+    return Link(schema.place, ref.fields, names, target, ref.on_delete)
+
+
+def is_complete(schema: Schema, record: TableRecord, rows: Mapping[Place, CatalogRow]) -> bool:
+    """Tell whether the catalog has exactly the indexes and references of a schema, and all are ready."""
+    row = rows[schema.place]
+    links = row.links_of(schema.place)
+    for ref in schema.refs:
+        stored, parent = link_of(schema, ref).among(links), rows.get(parent_of(schema, ref))
+        if stored is None or stored.on_delete != ref.on_delete or not row.trusts(stored):
+            return False
+        if parent is not None and schema.place not in parent.children:
+            return False
+    if any(row.indexes.get(name) != READY for name in schema.indexes):
+        return False
+    # Until they are shut out, earlier versions would list their own indexes again.
+    return bool(record.adoption) or (len(row.index_states), len(links)) == (len(schema.indexes), len(schema.refs))
+
+
+class CatalogEdit:
+    """The changes that one transaction makes to catalog rows."""
+
+    def __init__(self, txn: AsyncTransaction) -> None:
+        self._txn = txn
+        self._rows: dict[Place, CatalogRow] = {}
+        self._created: dict[Place, Schema] = {}
+
+    async def _row(self, place: Place) -> CatalogRow:
+        return self._rows.get(place) or CatalogRow.decode(await self._txn.get(place.catalog_key))
+
+    async def update(self, old: State, new: State, place: Place) -> None:
+        """Store the new schema of a table, and shut earlier versions out if that is due."""
+        schema, record, before = new.schemas[place], new.records[place], old.records.get(place)
+        if schema == old.schemas.get(place) and before is not None and not before.adoption:
+            return
+        row = self._rows[place] = await self._row(place)
+        declaration = rows_of(schema).catalog.declaration
+        if place not in old.existing:
+            await claim(self._txn, declaration.schema, schema.indexes)
+            row.indexes, self._created[place] = dict.fromkeys(schema.indexes, READY), schema
+        elif place.is_text and await self._txn.get(place.catalog_key) is None:
+            # Programs that wrote text keys without pytikv's tables have kept their indexes.
+            row.indexes = dict.fromkeys(schema.indexes, READY)
+
+        if record.adoption:
+            _share_forms(row, declaration)
+        else:
+            _replace_forms(row, declaration, schema)
+            await self._forget_inference(row, place)
+        if not record.adoption or (record.running and record.running.key.endswith(END_OF_ADOPTION)):
+            await self._lock_out(row, place)
+        await write_schema(self._txn, row, schema)
+
+    async def _lock_out(self, row: CatalogRow, place: Place) -> None:
+        if not row.lockout and not place.is_text:
+            await self._txn.put(place.lockout_key, b"\x01")
+        row.lockout = place.keys
+
+    async def _forget_inference(self, row: CatalogRow, place: Place) -> None:
+        if row.description:
+            await self._txn.delete(place.description_key)
+        for mark in row.indexes.keys() - row.index_states.keys():
+            row.forget(mark)
+        row.description = ""
+        for notes in (row.stored_memory, row.stored_facts, row.renamed, row.noted, row.upgraded, row.work):
+            notes.clear()
+
+    async def write(self) -> None:
+        """Link the new tables with their parents, and write all rows."""
+        for schema in self._created.values():
+            for ref in schema.refs:
+                await self._link(schema, ref)
+        await self._txn.batch_put({place.catalog_key: row.encode() for place, row in self._rows.items()})
+
+    async def _link(self, schema: Schema, ref: Reference) -> None:
+        place, now = parent_of(schema, ref), int(self._txn.start_ts)
+        parent = await self._row(place)
+        if not parent.rows:
+            # A later step may create the parent. The table is incomplete until then.
+            return
+        link = link_of(schema, ref, parent)
+        # The writers of an older parent need a lease to learn of the link.
+        link = link._replace(since=now) if place in self._created else link.unchecked(now, is_new=True)
+        self._rows[schema.place].links.append(link)
+        self._rows[place] = parent
+        parent.children.add(schema.place)
+
+
+def _share_forms(row: CatalogRow, declaration: Declaration) -> None:
+    """Earlier versions still compare the forms with their classes, so an adoption only adds to them."""
+    row.rows = widened(row.rows, declaration.rows) if row.rows else declaration.rows
+    if declaration.groups:
+        row.rows = groups.settled(groups.announced(row.rows, declaration.groups), declaration.groups)
+    for name, form in declaration.forms.items():
+        if row.indexes.setdefault(name, MISSING) == MISSING or name not in row.forms:
+            row.forms[name] = form
+
+
+def _replace_forms(row: CatalogRow, declaration: Declaration, schema: Schema) -> None:
+    row.rows = {**row.rows, **declaration.rows}
+    row.forms |= {name: form for name, form in declaration.forms.items() if name in row.indexes}
+    renamed = [link_of(schema, ref) for ref in schema.refs]
+    for at, link in enumerate(row.links):
+        if own := link.among(renamed):
+            row.links[at] = link._replace(fields=own.fields, names=own.names)

@@ -1,0 +1,192 @@
+"""What tasks do to the records and schemas. No I/O.
+
+    pending --begun--> running --completed--> done
+       ^                  |
+       +----withdrawn-----+     it has failed or was edited, or another step must come first
+
+A step without work on the rows is completed at once. All such steps in a row share one transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TypeVar
+
+from pytikv.model.migrations.runner.history import is_ahead
+from pytikv.model.migrations.runner.records import Position, Running, TableRecord
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.steps.data import Run
+from pytikv.model.migrations.steps.fields import DropField
+from pytikv.model.migrations.steps.rules import AddIndex, AddReference, DropIndex, DropReference
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.schemas import stored_form
+from pytikv.model.schemas.evolution import check_schema
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.storage.place import Place
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+def has_work(state: State, task: Task) -> bool:
+    """Tell whether a task needs more than a change of the state."""
+    step = task.step
+    if task.kind is not Kind.STEP or step is None:
+        return task.kind not in (Kind.SKIP, Kind.ADOPT, Kind.ANNOUNCE, Kind.MARK_APPLIED, Kind.MARK_FINISHED)
+    if isinstance(step, Run) or state.is_running(task):
+        return True
+    # Nobody can write a table before the transaction that creates it.
+    if task.place not in state.existing:
+        return False
+    if step.scans:
+        return step.enforce(state.schemas[task.place]) != state.schemas[task.place]
+    return step.is_data or isinstance(step, (AddIndex, AddReference, DropIndex, DropReference, DropTable))
+
+
+def begun(folder: Folder, state: State, task: Task, now: int) -> State:
+    """Return the state in which a step is running, and writers must keep its rule."""
+    state = _advanced(folder, state, task.file)
+    for place in task.places:
+        schema, record = state.schemas[place], state.records[place]
+        state = state.with_record(place, running=Running(task.key, now, stored_form.encode(schema).decode()))
+        if task.job and task.job not in record.backfills:
+            state = state.with_record(place, backfills=(*record.backfills, task.job))
+        if task.step is None:
+            # Earlier versions are shut out, which they notice within a lease.
+            state = state.with_record(place, needs_wait=True)
+        elif isinstance(task.step, (AddIndex, AddReference)):
+            state = state.with_schema(task.step.apply(schema))
+        else:
+            state = state.with_schema(task.step.enforce(schema))
+    return state
+
+
+def schema_before(state: State, place: Place) -> Schema:
+    """Return the schema of a table without its running step."""
+    running = state.records[place].running
+    return state.schemas[place] if running is None else stored_form.decode(running.schema_before.encode(), place)
+
+
+def withdrawn(state: State, task: Task) -> State:
+    """Return the state in which no step is running on the tables of a task."""
+    for place in task.places:
+        state = state.with_schema(schema_before(state, place)).with_record(place, running=None)
+    return state
+
+
+def failed(state: State, task: Task, error: str) -> State:
+    """Like `withdrawn`, with the reason."""
+    return withdrawn(state, task).with_record(task.place, failed={task.key: error})
+
+
+def without_backfill(state: State, task: Task) -> State:
+    """Return the state after the job of a backfill has ended."""
+    jobs = state.records[task.place].backfills
+    return state.with_record(task.place, backfills=tuple(job for job in jobs if job != task.job))
+
+
+def completed(folder: Folder, state: State, task: Task) -> State:
+    """Return the state after a task. Raises SchemaError."""
+    match task.kind:
+        case Kind.STEP | Kind.ADOPT | Kind.SKIP:
+            return _after_step(folder, _advanced(folder, state, task.file), task)
+        case Kind.MARK_APPLIED:
+            return _advanced(folder, state, task.file, applied=task.file + 1)
+        case Kind.MARK_FINISHED:
+            return _advanced(folder, state, task.file, applied=task.file + 1, finished=task.file + 1)
+        case Kind.END_ADOPTION:
+            return state.with_record(task.place, running=None, failed={}, adoption="")
+        case Kind.REPAIR:
+            return state.with_record(task.place, failed=_without(state.records[task.place].failed, task.key))
+        case Kind.PURGE:
+            return _no_longer_new(state.with_record(task.place, needs_purge=False))
+        case Kind.WITHDRAW:
+            return withdrawn(state, task)
+        case Kind.CANCEL_JOB:
+            return without_backfill(state, task)
+        case Kind.WAIT:
+            return state.replace(records={at: one.replace(needs_wait=False) for at, one in state.records.items()})
+        case Kind.ANNOUNCE:
+            return announced(folder, state)
+
+
+def _advanced(folder: Folder, state: State, file: int, *, applied: int = 0, finished: int = 0) -> State:
+    def moved(position: Position) -> Position:
+        return position.reaching(folder.names[: file + 1], applied=applied, finished=finished)
+
+    records = {place: record.replace(position=moved(record.position)) for place, record in state.records.items()}
+    return _no_longer_new(state.replace(records=records).with_folder(position=moved(state.folder.position)))
+
+
+def _no_longer_new(state: State) -> State:
+    """A store counts as new until its first `apply` has done everything."""
+    is_done = state.folder.position.finished >= state.folder.initial
+    if is_done and not any(record.needs_purge for record in state.records.values()):
+        return state.with_folder(initial=0)
+    return state
+
+
+def _after_step(folder: Folder, state: State, task: Task) -> State:
+    step = task.step
+    assert step is not None
+    if task.kind is Kind.SKIP:
+        return _recorded(state, task, "skipped")
+    if isinstance(step, CreateTable):
+        return _recorded(_created(folder, state, task).with_schema(step.schema), task, "done")
+    schema = step.apply(state.schemas[task.place])
+    check_schema(schema)
+    state = without_backfill(_recorded(state.with_schema(schema), task, "done"), task)
+    if isinstance(step, DropField) and task.place in state.existing:
+        return state.with_record(task.place, needs_purge=True)
+    return _dropped(state, task.place) if isinstance(step, DropTable) else state
+
+
+def _recorded(state: State, task: Task, attribute: str) -> State:
+    for place in set(task.places).difference(state.passed_by(task)):
+        record = state.records[place]
+        steps = {attribute: {**getattr(record, attribute), task.key: str(task.step)}}
+        state = state.with_record(place, **steps, running=None, failed={})
+    return state
+
+
+def _created(folder: Folder, state: State, task: Task) -> State:
+    place, name = task.place, folder.names[task.file]
+    # The steps of a dropped table of this name stay done.
+    earlier = state.folder.dropped.get(place.name) or TableRecord(folder.name, place.name)
+    record = earlier.replace(
+        position=Position(folder.names[: task.file + 1], task.file, min(task.file, state.folder.position.finished)),
+        adoption=name if task.kind is Kind.ADOPT else "",
+    )
+    state = state.with_folder(created={place.name: name, **state.folder.created})
+    return state.replace(records={**state.records, place: record})
+
+
+def _dropped(state: State, place: Place) -> State:
+    record = state.records[place]
+    last = TableRecord(record.folder, record.table, done=record.done, skipped=record.skipped)
+    state = state.with_folder(dropped={**state.folder.dropped, place.name: last})
+    return state.replace(records=_without(state.records, place), schemas=_without(state.schemas, place))
+
+
+def announced(folder: Folder, state: State) -> State:
+    """Return the state in which each schema announces exactly the steps that wait for `finish`."""
+    pending = [task for task in folder.tasks if task.is_after and state.is_pending(task)]
+    for place, record in state.records.items():
+        if is_ahead(folder, record.position):
+            # The schema also announces steps that this folder does not know.
+            waiting = {key: text for key, text in record.waiting.items() if not record.has_passed(key)}
+            state = state.with_record(place, waiting=waiting)
+            continue
+        due = [task for task in pending if place in task.places and task.file < record.position.applied]
+        steps = {task.key: task.step for task in due if task.step is not None}
+        if steps.keys() != record.waiting.keys():
+            schema = state.schemas[place].without_announcements()
+            for step in steps.values():
+                schema = step.announce(schema)
+            state = state.with_schema(schema).with_record(place, waiting={key: str(one) for key, one in steps.items()})
+    return state
+
+
+def _without(mapping: Mapping[K, V], key: K) -> dict[K, V]:
+    return {one: value for one, value in mapping.items() if one != key}

@@ -1,0 +1,108 @@
+"""Refuse a folder whose files contradict what the store has recorded. No I/O."""
+
+from __future__ import annotations
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner.records import Position, TableRecord, file_of
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder, Task
+from pytikv.model.migrations.steps.tables import CreateTable
+from pytikv.model.storage.place import Place
+
+_ONE_OWNER = "One folder owns a table, so give the classes of all services to the `make` of that folder"
+_NEW_FILE = "Undo the edit, and put the change into a new file"
+
+
+def is_ahead(folder: Folder, position: Position) -> bool:
+    """Tell whether a later release has begun files that the folder does not have."""
+    return len(position.files) > len(folder.names) and position.files[: len(folder.names)] == folder.names
+
+
+def check_history(folder: Folder, state: State) -> None:
+    """Raise SchemaError if another folder owns a table, or if a finished part of this one was edited."""
+    for place, record in state.records.items():
+        _check_owner(folder, place, record)
+    _check_files(folder, state)
+    _check_created(folder, state)
+    for place in folder.places:
+        if history := state.history_of(place):
+            # A later table of this name may have another prefix.
+            tasks = [task for task in folder.tasks if task.step and place.name in task.step.tables]
+            _check_finished_steps(folder, tasks, history)
+            _check_new_steps(folder, tasks, history)
+            _check_backfills(tasks, history)
+
+
+def _check_owner(folder: Folder, place: Place, record: TableRecord) -> None:
+    if record.table != place.name:
+        raise SchemaError(
+            f"table {place.name!r} is a copy of the managed table {record.table!r}, so no migration can adopt it: "
+            "create a table of another name, and copy the rows"
+        )
+    if record.folder != folder.name:
+        raise SchemaError(
+            f"table {place.name!r} belongs to another folder of migrations, whose first table is {record.folder!r}. "
+            + _ONE_OWNER
+        )
+
+
+def _check_files(folder: Folder, state: State) -> None:
+    records = state.records.values()
+    # A file that has left no trace may be replaced.
+    used = {file_of(key) for record in records for key in (*record.done, *record.backfills)}
+    for position in (state.folder.position, *(record.position for record in records)):
+        for number, (stored, own) in enumerate(zip(position.files, folder.names, strict=False)):
+            if stored != own and (number < position.applied or stored in used):
+                raise SchemaError(
+                    f"the store has applied the migration {stored} where this folder has {own}. If that file was "
+                    f"renamed or removed, put it back. Otherwise table {folder.name!r} belongs to another folder. "
+                    + _ONE_OWNER
+                )
+
+
+def _check_created(folder: Folder, state: State) -> None:
+    created = {task.place.name for task in folder.tasks if isinstance(task.step, CreateTable)}
+    for table, file in state.folder.created.items():
+        if file in folder.names and table not in created:
+            raise _edited(file, f"create the table {table}")
+
+
+def _check_finished_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> None:
+    if record.adoption and record.failed and len(record.done) == 1:
+        # The rows do not fit the adoption, so its step may be corrected.
+        return
+    keys = {task.key for task in tasks}
+    for key, text in record.done.items():
+        if file_of(key) in folder.names and key not in keys:
+            raise _edited(file_of(key), text)
+
+
+def _edited(file: str, step: str) -> SchemaError:
+    return SchemaError(
+        f"{file} was edited after the store had finished its step `{step}`. {_NEW_FILE}. If the file is unchanged, "
+        "the table belongs to another folder of migrations"
+    )
+
+
+def _check_new_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> None:
+    _, applied, finished = record.position
+    for task in tasks:
+        is_overtaken = task.file < finished or (not task.is_after and task.file < applied - 1)
+        if is_overtaken and not record.has_passed(task.key) and not _is_cancelled(folder, task):
+            raise SchemaError(
+                f"{folder.names[task.file]} was edited after the store had passed it: `{task}` is new. {_NEW_FILE}"
+            )
+
+
+def _is_cancelled(folder: Folder, task: Task) -> bool:
+    return task.is_data and folder.canceller_of(task) is not None
+
+
+def _check_backfills(tasks: list[Task], record: TableRecord) -> None:
+    for job in set(record.backfills) - {task.job for task in tasks}:
+        for task in tasks:
+            if file_of(task.job) == file_of(job) and not record.has_passed(task.key):
+                raise SchemaError(
+                    f"the backfill {job} has changed some rows, and its file no longer has it, so `{task}` might "
+                    "change them twice. Keep the name of the function: the corrected one continues with the other rows"
+                )

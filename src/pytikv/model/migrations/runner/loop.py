@@ -1,0 +1,255 @@
+"""One call of `apply` or `finish`: read the state, plan, do the first tasks, and again until nothing is left."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+import logging
+from collections import Counter
+from collections.abc import Callable, Collection, Sequence
+from typing import Final, NamedTuple
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.errors import TikvError, TransactionTooLarge, WrongType
+from pytikv.jobs.crews import check_workers
+from pytikv.jobs.errors import JobCancelled
+from pytikv.model.catalog import leases
+from pytikv.model.errors import RowError, SchemaError, UniqueViolation
+from pytikv.model.migrations.runner import effects
+from pytikv.model.migrations.runner.adoption import check_adoption
+from pytikv.model.migrations.runner.backfills import BackfillJob
+from pytikv.model.migrations.runner.lock import FolderLock
+from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.status import StepStatus, steps_of
+from pytikv.model.migrations.runner.store import StateChanged, commit, read_state, write_state
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.runner.work import NO_ROWS, Work
+from pytikv.model.migrations.steps.data import Backfill, Run
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.storage.walk import OnProgress, Pace, Progress
+from pytikv.model.upkeep.dropping import drop_table
+
+logger: Final = logging.getLogger("pytikv")
+
+_FIRST_POLL_S: Final = 0.02
+_LAST_POLL_S: Final = 1.0
+_REPAIRS: Final = 3
+_ERROR_LENGTH: Final = 1000
+_REFUSALS: Final = (SchemaError, RowError, UniqueViolation, TransactionTooLarge, WrongType, JobCancelled)
+"""The errors after which a step has failed. After any other, it was interrupted, and the next call continues it."""
+
+
+class Options(NamedTuple):
+    """The checked arguments of a call."""
+
+    command: Command
+    pace: Pace
+    skip: Collection[str]
+    dry_run: bool
+    on_plan: Callable[[list[StepStatus]], object] | None
+    on_progress: Callable[[StepStatus, Progress], object] | None
+
+
+class FunctionCall(NamedTuple):
+    """A `Run` that has begun. The runner's caller calls its function, because that may need a blocking client."""
+
+    function: Callable[..., object]
+    state: State
+    task: Task
+
+
+class Runner:
+    """Call `start`, then `proceed` until it returns None, and in any case `close`."""
+
+    def __init__(self, db: AsyncTransactionClient, folder: Folder, options: Options) -> None:
+        self._db = db
+        self._folder = folder
+        self._options = options
+        self._lock = FolderLock(db, folder.record_key)
+        self._adoptable: set[tuple[Task, int]] = set()
+        self._repairs = Counter[Task]()
+        self.close = self._lock.release
+        self.steps: list[StepStatus] = []
+        """What this call has done, or would do."""
+
+    async def _plan(self) -> tuple[State, list[Task]]:
+        state = await read_state(await self._db.snapshot(), self._folder)
+        return state, plan(self._folder, state, self._options.command, self._options.skip)
+
+    async def start(self) -> bool:
+        """Raise what can be known before the first change. Return whether there is work to do."""
+        options, (state, tasks) = self._options, await self._plan()
+        steps = steps_of(self._folder, state, tasks)
+        if options.command == "finish":
+            _report_unapplied(self._folder.names[state.folder.position.applied :], has_work=bool(tasks))
+        if options.on_plan is not None:
+            options.on_plan(steps)
+        if options.dry_run:
+            await self._check_adoptions(state, tasks)
+            self.steps = steps
+            return False
+        if steps:
+            functions = [task.step.function for task in tasks if isinstance(task.step, Backfill)]
+            await check_workers(backend_of(self._db).rt, [self._db], options.pace.executor, functions)
+        return bool(tasks)
+
+    async def proceed(self) -> FunctionCall | None:
+        """Do the tasks up to the next `Run`, and return its call. Pass that to `end_call` afterwards."""
+        pause_s = _FIRST_POLL_S
+        while True:
+            state, tasks = await self._plan()
+            if not tasks:
+                return None
+            if self._lock.is_held:
+                with contextlib.suppress(StateChanged):
+                    if call := await self._advance(state, tasks):
+                        return call
+            elif not await self._lock.acquire():
+                if pause_s < _LAST_POLL_S <= 2 * pause_s:
+                    logger.info("waiting for another program that runs the migrations")
+                await backend_of(self._db).rt.sleep(pause_s)
+                pause_s = min(2 * pause_s, _LAST_POLL_S)
+
+    async def _advance(self, state: State, tasks: Sequence[Task]) -> FunctionCall | None:
+        task = tasks[0]
+        await self._check_adoptions(state, tasks)
+        if not effects.has_work(state, task):
+            await self._complete_first(state, tasks)
+        elif task.kind in (Kind.STEP, Kind.END_ADOPTION) and not state.is_running(task):
+            await self._begin(state, task)
+        elif any(record.needs_wait for record in state.records.values()):
+            await self._outwait(state)
+        elif isinstance(task.step, Run):
+            return FunctionCall(task.step.function, state, task)
+        else:
+            await self._work(state, task)
+        return None
+
+    async def _check_adoptions(self, state: State, tasks: Sequence[Task]) -> None:
+        for task in tasks:
+            is_due = task.kind is Kind.ADOPT and (task, state.restored) not in self._adoptable
+            if is_due and isinstance(task.step, CreateTable) and task.place in state.existing:
+                await check_adoption(self._db, task.step.schema, task.step.migration, self._options.pace)
+                self._adoptable.add((task, state.restored))
+
+    async def _commit(self, old: State, new: State) -> None:
+        await commit(self._db, self._folder, old, effects.announced(self._folder, new))
+
+    async def _complete_first(self, state: State, tasks: Sequence[Task]) -> None:
+        new, done = state, list[Task]()
+        for task in tasks:
+            if effects.has_work(new, task):
+                break
+            new = effects.completed(self._folder, new, task)
+            done.append(task)
+        await self._commit(state, new)
+        self._report(state, done, NO_ROWS)
+
+    async def _begin(self, state: State, task: Task) -> None:
+        if task.kind is Kind.END_ADOPTION and self._options.on_plan is None:
+            logger.warning("from now on, pytikv 0.2 to 0.4 can no longer use table %r", task.place.name)
+        await self._commit(state, effects.begun(self._folder, state, task, int(await self._db.current_timestamp())))
+
+    async def _outwait(self, state: State) -> None:
+        backend = backend_of(self._db)
+        changed = [place for place, record in state.records.items() if record.needs_wait]
+        # In a cluster, the leases of all tables end within one wait.
+        for place in changed if leases.is_alone(backend) else changed[:1]:
+            await leases.Leases.of(backend, place.catalog_key).outwait(backend)
+        await self._commit(state, effects.completed(self._folder, state, Task(Kind.WAIT, 0)))
+
+    async def _work(self, state: State, task: Task) -> None:
+        self._count_repair(task)
+        work = Work(self._db, state, task, self._options.pace, self._reporter(state, task))
+        done = effects.completed(self._folder, state, task)
+        try:
+            if isinstance(task.step, DropTable):
+                # The table's record ends with its catalog row, and the folder's record must take over at once.
+                record = functools.partial(write_state, folder=self._folder, old=state, new=done)
+                rows = await drop_table(self._db, work.rows, self._reporter(state, task), record) or 0
+                progress = Progress(rows, rows, None)
+            else:
+                progress = await work.run()
+                await self._commit(state, done)
+        except StateChanged:
+            raise
+        except Exception as error:
+            await self._fail(state, task, error)
+        else:
+            self._report(state, [task], progress)
+
+    def _count_repair(self, task: Task) -> None:
+        self._repairs[task] += task.kind is Kind.REPAIR
+        if self._repairs[task] > _REPAIRS:
+            raise SchemaError(f"cannot {task}, because another program keeps changing them: stop it, and run again")
+
+    async def end_call(self, call: FunctionCall, error: Exception | None) -> None:
+        """Record that the function of a `Run` has returned, or has raised an error. That is raised again."""
+        with contextlib.suppress(StateChanged):
+            if error is not None:
+                await self._fail(call.state, call.task, error)
+                return
+            await self._commit(call.state, effects.completed(self._folder, call.state, call.task))
+            self._report(call.state, [call.task], NO_ROWS)
+
+    async def _fail(self, state: State, task: Task, error: Exception) -> None:
+        """Take a failed step back. Then raise its error, unless a later file cancels the step."""
+        is_refusal, name = isinstance(error, _REFUSALS), self._folder.names[task.file]
+        if not task.key or not (is_refusal or (task.is_data and not isinstance(error, TikvError))):
+            raise error
+        # The error may only show that another runner has gone further.
+        if await read_state(await self._db.snapshot(), self._folder) != state:
+            raise StateChanged
+        cause = str(error) if is_refusal else f"{type(error).__name__}: {error}"
+        reason = " ".join([f"{cause.rstrip('.')}.", *getattr(error, "__notes__", ())[:1]])
+        failed = await self._withdraw(state, task, reason[:_ERROR_LENGTH])
+        if self._options.command != "finish" and is_cancelled(self._folder, failed, task, len(self._folder.names)):
+            return
+        advice = "Correct the rows or the step, and run the command again"
+        if is_refusal and not isinstance(error, JobCancelled):
+            raise SchemaError(f"{name} failed to {task}: {reason} {advice}") from error
+        error.add_note(f"{name} failed to {task}. {advice}.")
+        raise error
+
+    async def _withdraw(self, state: State, task: Task, reason: str) -> State:
+        await Work(self._db, state, task, self._options.pace, None).withdraw()
+        failed = effects.failed(state, task, reason)
+        if task.job and await BackfillJob(self._db, task).forget_if_unused():
+            failed = effects.without_backfill(failed, task)
+        await self._commit(state, failed)
+        if failed.records[task.place].needs_wait:
+            await self._outwait(failed)
+        return failed
+
+    def _reporter(self, state: State, task: Task) -> OnProgress | None:
+        on_progress = self._options.on_progress
+        if on_progress is None:
+            return None
+        (step,) = steps_of(self._folder, state, [task])
+
+        def report(progress: Progress) -> None:
+            # The end of a job need not be the end of its step.
+            on_progress(
+                dataclasses.replace(step, state="running"),
+                Progress(progress.rows, progress.changed, progress.position or b""),
+            )
+
+        return report
+
+    def _report(self, state: State, tasks: Sequence[Task], progress: Progress) -> None:
+        for step in steps_of(self._folder, state, tasks, are_done=True):
+            self.steps.append(step)
+            if self._options.on_progress is not None:
+                self._options.on_progress(step, progress)
+
+
+def _report_unapplied(names: Sequence[str], *, has_work: bool) -> None:
+    if not names:
+        return
+    text = f"{names[0]} is not applied, so finish leaves it out: run pytikv schema apply, and deploy its release first"
+    if not has_work:
+        raise SchemaError(text)
+    logger.warning("%s", text)

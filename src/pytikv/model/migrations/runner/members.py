@@ -1,0 +1,62 @@
+"""Find the members of decoded values that are no fields of their records, at any depth. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from pytikv.model.schemas.fields import Field, Record, definitions_in
+from pytikv.model.schemas.types import Type, arms_of, inner_types, kind_of, record_name
+from pytikv.model.schemas.values import Scope, fault_of
+
+
+class Surplus(NamedTuple):
+    """The member `name` of the nested record `members`. It is either of a dropped field, or unknown."""
+
+    members: dict[str, Any]
+    name: str
+    is_dropped: bool
+
+
+def names_in(record: Record) -> set[str]:
+    """Return all names under which the fields of a record are stored."""
+    return {name for field in record.fields.values() for name in field.stored_names}
+
+
+def nested_records(field: Field) -> list[Record]:
+    """Return the records in the type of a field, at any depth."""
+    return list(map(Record.of, definitions_in(field.type).values()))
+
+
+def surplus_in(type_: Type, value: Any, scope: Scope) -> Iterator[Surplus]:
+    """Yield the surplus members of the records in a value. In a union, they must be so for each type that fits."""
+    if not isinstance(value, (dict, list)):
+        return
+    arms = [arm for arm in arms_of(type_) if kind_of(arm) in ("record", "any") or inner_types(arm)]
+    if len(arms) > 1:
+        arms = [arm for arm in arms if fault_of(arm, value, scope) is None]
+    found = [{(id(one.members), one.name): one for one in _of_arm(arm, value, scope)} for arm in arms]
+    for identity, one in found[0].items() if found else ():
+        if all(identity in others for others in found):
+            yield one._replace(is_dropped=any(others[identity].is_dropped for others in found))
+
+
+def _of_arm(arm: Type, value: Any, scope: Scope) -> Iterator[Surplus]:
+    if kind_of(arm) == "record" and isinstance(value, dict):
+        yield from _of_record(scope[record_name(arm)] if "$ref" in arm else arm, value, scope)
+    elif kind_of(arm) == "dict" and isinstance(value, dict):
+        for element in value.values():
+            yield from surplus_in(arm["additionalProperties"], element, scope)
+    elif arm.get("type") == "array" and isinstance(value, list):
+        types = arm["prefixItems"] if "prefixItems" in arm else [arm["items"]] * len(value)
+        for type_, element in zip(types, value, strict=False):
+            yield from surplus_in(type_, element, scope)
+
+
+def _of_record(arm: Type, members: dict[str, Any], scope: Scope) -> Iterator[Surplus]:
+    record, scope = Record.of(arm), {**scope, record_name(arm): arm}
+    dropped = {one.stored_name for one in record.dropped}
+    for name in members.keys() - names_in(record):
+        yield Surplus(members, name, name in dropped)
+    for field in record.fields.values():
+        yield from surplus_in(field.type, members.get(field.stored_name), scope)

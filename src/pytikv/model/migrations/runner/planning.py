@@ -1,0 +1,207 @@
+"""Decide what a command has yet to do, from the folder and the state of the store. No I/O.
+
+The runner plans again after each commit, so a call that continues an interrupted one takes no other path.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Literal
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner.effects import announced
+from pytikv.model.migrations.runner.history import check_history, is_ahead
+from pytikv.model.migrations.runner.records import file_of
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.steps.data import DataStep
+from pytikv.model.migrations.steps.fields import DropField
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+
+Command = Literal["apply", "stopped", "finish"]
+
+_STOPPED = "stop all programs that use the tables, and run apply with --stopped (stopped=True)"
+
+
+def plan(folder: Folder, state: State, command: Command, skip: Collection[str] = ()) -> list[Task]:
+    """Return the tasks in their order. `skip` has the `skip_name` of data steps. Raises SchemaError."""
+    check_history(folder, state)
+    applies = len(folder.names)
+    if command == "finish":
+        # The release of a file that is not applied cannot be running.
+        applies = min(applies, state.folder.position.applied)
+    pending = pending_tasks(folder, state, applies, skip)
+    finishes = _files_to_finish(folder, state, pending) if command == "apply" else applies
+
+    tasks = list(_in_order(state, pending, applies, finishes))
+    for task in tasks:
+        _refuse_partial(folder, state, task)
+    if announced(folder, state) != state:
+        tasks.insert(0, Task(Kind.ANNOUNCE, applies - 1))
+    tasks = [*_withdrawals(folder, state, pending, tasks), *tasks]
+    return [*tasks, *upkeep_tasks(folder, state, purges=finishes > 0)]
+
+
+def pending_tasks(folder: Folder, state: State, files: int, skip: Collection[str] = ()) -> list[Task]:
+    """Return what the first `files` have not done, in the order of the folder."""
+    tasks = []
+    for task in folder.tasks:
+        if task.file >= files:
+            break
+        if isinstance(task.step, CreateTable):
+            tasks += _creation(folder, state, task)
+        elif state.is_pending(task):
+            is_skipped = skip_name(task) in skip or is_cancelled(folder, state, task, files)
+            tasks.append(task.with_kind(Kind.SKIP) if is_skipped else task)
+    return sorted(tasks, key=lambda task: (task.file, task.is_after))
+
+
+def skip_name(task: Task) -> str:
+    """Return what users call a data step, such as `0002_cents.to_cents`. Other steps have no such name."""
+    step = task.step
+    return f"{step.migration}.{step.function.__name__}" if isinstance(step, DataStep) else ""
+
+
+def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
+    """Tell whether one of the first `files` lets the store skip a step."""
+    # The steps in between may need an index or a reference of `before`, so it is tried first.
+    if not (task.is_after or task.is_data or state.error_of(task)):
+        return False
+    canceller = folder.canceller_of(task)
+    return canceller is not None and canceller.file < files
+
+
+def _creation(folder: Folder, state: State, task: Task) -> list[Task]:
+    end, name = folder.end_of_adoption(task.file, task.place), folder.names[task.file]
+    adopted = {place for place, record in state.records.items() if record.adoption == name}
+    if not state.is_pending(task):
+        return [end] if task.place in adopted else []
+    # If an old release uses one table of the file, it may also begin to use those that it has never written.
+    created = [one for one in folder.tasks if one.file == task.file and isinstance(one.step, CreateTable)]
+    if adopted or any(state.is_unmanaged(one.place) and state.is_pending(one) for one in created):
+        return [task.with_kind(Kind.ADOPT), end]
+    return [task]
+
+
+def _in_order(state: State, pending: Sequence[Task], applies: int, finishes: int) -> Iterator[Task]:
+    applied, finished = _reached_by_all(state)
+    for file in range(applies):
+        own = [task for task in pending if task.file == file]
+        yield from (task for task in own if not task.is_after)
+        if file >= applied or any(not task.is_after for task in own):
+            yield Task(Kind.MARK_APPLIED, file)
+        yield from (task for task in own if task.is_after and (file < finishes or task.kind is Kind.SKIP))
+        if file < finishes and (file >= finished or own):
+            yield Task(Kind.MARK_FINISHED, file)
+
+
+def _reached_by_all(state: State) -> tuple[int, int]:
+    """Return how many files are applied and finished for all tables. A restored one may be behind the folder."""
+    positions = [state.folder.position, *(record.position for record in state.records.values())]
+    return min(one.applied for one in positions), min(one.finished for one in positions)
+
+
+# --- what `apply` must not pass ---------------------------------------------------------------------------------------
+
+
+def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> int:
+    """Return of how many files `apply` also runs the steps in `after`. Raises SchemaError if it may not."""
+    count, position = min(state.folder.initial, len(folder.names)), state.folder.position
+    due = [task for task in pending if task.kind is not Kind.SKIP and task.file >= count]
+    opening = {*range(_reached_by_all(state)[0], len(folder.names)), *(one.file for one in due if not one.is_after)}
+    for task in due:
+        blocked = _first_blocked_file(task, due, opening) if task.is_after else None
+        if blocked is None:
+            continue
+        if task.file >= position.finished:
+            raise _blocked(folder, state, task, blocked)
+        # A restore has undone the step. The release before it has stopped long ago.
+        count = task.file + 1
+    _refuse_conversion(folder, state, [task for task in due if task.file >= position.applied])
+    return count
+
+
+def _first_blocked_file(waiting: Task, due: Sequence[Task], opening: Collection[int]) -> int | None:
+    files = [file for file in opening if file > waiting.file]
+    if not waiting.is_data and waiting.kind is Kind.STEP:
+        files = [task.file for task in due if task.file in files and _depends_on(task, waiting)]
+    return min(files, default=None)
+
+
+def _depends_on(later: Task, earlier: Task) -> bool:
+    if later.step is None or earlier.step is None or set(later.step.tables).isdisjoint(earlier.step.tables):
+        return False
+    if isinstance(earlier.step, (CreateTable, DropTable)):
+        return True
+    if not later.is_after and (later.is_data or isinstance(later.step, DropTable)):
+        return True
+    return not later.step.touches.isdisjoint(earlier.step.touches)
+
+
+def _blocked(folder: Folder, state: State, waiting: Task, blocked: int) -> SchemaError:
+    name = folder.names[waiting.file]
+    if waiting.file < state.folder.position.applied:
+        first = f"When the release with {name} runs everywhere, run pytikv schema finish"
+    else:
+        first = f"First deploy the release with {name}, with its apply and finish"
+    return SchemaError(
+        f"{folder.names[blocked]} cannot be applied, because {name} has yet to {waiting}. {first}. Or {_STOPPED}"
+    )
+
+
+def _refuse_conversion(folder: Folder, state: State, tasks: Sequence[Task]) -> None:
+    """No release would write both the source and the result of a function, so its result could be out of date."""
+    for at, task in enumerate(tasks):
+        sources = state.existing.intersection(task.places) if task.is_data else frozenset()
+        for drop in tasks[at:] if sources else ():
+            if isinstance(drop.step, (DropField, DropTable)) and drop.place in sources:
+                raise SchemaError(
+                    f"one deployment would {task} ({folder.names[task.file]}) and {drop} ({folder.names[drop.file]}), "
+                    "which loses what programs write meanwhile if the function reads the dropped values. Leave the "
+                    f"drop to a later release, or list it first if the function does not need them. Or {_STOPPED}"
+                )
+
+
+def _refuse_partial(folder: Folder, state: State, task: Task) -> None:
+    if task.kind is not Kind.STEP or not (passed := state.passed_by(task)):
+        return
+    others = ", ".join(repr(place.name) for place in passed)
+    behind = ", ".join(repr(place.name) for place in task.places if place not in passed)
+    raise SchemaError(
+        f"the step `{task}` of {folder.names[task.file]} is finished for table {others}, but not for {behind}, which "
+        "was restored or dropped. Restore all of these tables from one backup. Or correct the rows yourself, and "
+        f"leave the step out with --skip {skip_name(task)} (skip=[...])"
+    )
+
+
+# --- the runner's own tasks -------------------------------------------------------------------------------------------
+
+
+def _withdrawals(folder: Folder, state: State, pending: Sequence[Task], tasks: Sequence[Task]) -> Iterator[Task]:
+    """An interrupted step is taken back if its file no longer has it, or if other tasks come first."""
+    keys = {task.key for task in (*folder.tasks, *pending)}
+    for place, record in state.records.items():
+        if record.running is None:
+            continue
+        if tasks:
+            stays = tasks[0].kind is not Kind.SKIP and place in tasks[0].places and state.is_running(tasks[0])
+        else:
+            stays = record.running.key in keys or is_ahead(folder, record.position)
+        if not stays:
+            yield Task(Kind.WITHDRAW, len(folder.names) - 1, (place,))
+
+
+def upkeep_tasks(folder: Folder, state: State, *, purges: bool) -> Iterator[Task]:
+    """Yield what steps and restores have left to do. It comes last, because a step may make it needless."""
+    last = max(min(len(folder.names), state.folder.position.applied) - 1, 0)
+    jobs = {task.job for task in folder.tasks if task.job and state.is_pending(task)}
+    for place, record in state.records.items():
+        for job in record.backfills:
+            if job not in jobs and file_of(job) in folder.names:
+                yield Task(Kind.CANCEL_JOB, last, (place,), job=job)
+        if record.needs_purge and purges:
+            yield Task(Kind.PURGE, last, (place,), is_after=True)
+        if place in state.incomplete and record.running is None and not is_ahead(folder, record.position):
+            yield Task(Kind.REPAIR, last, (place,), key=f"{folder.names[last]}/repair")
+    if any(record.needs_wait for record in state.records.values()):
+        yield Task(Kind.WAIT, last)

@@ -1,0 +1,152 @@
+"""What a store remembers about migrations, as values and as JSON. No I/O.
+
+Each table has a record among its own keys, so a restore takes the record back together with the rows. The folder has
+one too, for what outlasts a table. docs/reference/table-format.md describes both.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, NamedTuple, Self, TypeVar
+
+from pytikv.model.description.stored_form import without_empty
+from pytikv.model.errors import SchemaError
+
+T = TypeVar("T")
+
+FORMAT: Final = 1
+END_OF_ADOPTION: Final = "/adoption"
+"""After the name of a file, this is the key of what an adoption leaves to `finish`."""
+
+
+def file_of(key: str) -> str:
+    """Return the name of the migration in the key of a step, or in the name of its job."""
+    return key.partition("/")[0]
+
+
+class Position(NamedTuple):
+    """The `files` that have begun, and how many of them `apply` and `finish` have completed."""
+
+    files: tuple[str, ...] = ()
+    applied: int = 0
+    finished: int = 0
+
+    def reaching(self, files: Sequence[str], *, applied: int = 0, finished: int = 0) -> Position:
+        """Return a position that is at least as far as the arguments."""
+        known = self.files if self.files[: len(files)] == tuple(files) else tuple(files)
+        return Position(known, max(self.applied, applied), max(self.finished, finished))
+
+
+class Running(NamedTuple):
+    """A step that has begun its work on the rows."""
+
+    key: str
+    since: int
+    """A timestamp that tells this attempt from others. A scan holds only while its rule stays in force."""
+    schema_before: str
+    """The stored form of the schema that returns if the step fails. By then, the file may no longer have the step."""
+
+
+@dataclasses.dataclass(frozen=True)
+class TableRecord:
+    """The steps of one table. A step's key is the name of its file, `/`, and its digest.
+
+    Attributes:
+        folder: The owner, named by the first table that it creates.
+        table: The table's name. A copy under another name belongs to no folder.
+        done: The finished steps, each with its description.
+        skipped: The steps that were cancelled, likewise.
+        waiting: The steps that wait for `finish`, and that the schema announces, likewise.
+        failed: The last step that has failed, with its error.
+        backfills: The jobs of unfinished backfills that may have changed rows.
+        adoption: The file that has adopted the table, until its `finish` has checked the rows.
+        needs_wait: Whether programs may still follow the schema before the stored one.
+        needs_purge: Whether rows may have the values of dropped fields.
+    """
+
+    folder: str
+    table: str
+    position: Position = dataclasses.field(default_factory=Position)
+    done: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    skipped: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    waiting: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    failed: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    running: Running | None = None
+    backfills: tuple[str, ...] = ()
+    adoption: str = ""
+    needs_wait: bool = False
+    needs_purge: bool = False
+
+    def replace(self, **changes: Any) -> Self:
+        """Return a record with other attributes."""
+        return dataclasses.replace(self, **changes)
+
+    def has_passed(self, key: str) -> bool:
+        """Tell whether a step is done or skipped."""
+        return key in self.done or key in self.skipped
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the members to store."""
+        running = self.running and self.running._asdict()
+        return without_empty({**vars(self), "position": self.position._asdict(), "running": running})
+
+    @classmethod
+    def from_json(cls, held: Mapping[str, Any]) -> Self:
+        """The reverse of `to_json`."""
+        record = cls(**{**held, "position": _position(held["position"])})
+        running = Running(**held["running"]) if "running" in held else None
+        return record.replace(running=running, backfills=tuple(record.backfills))
+
+
+@dataclasses.dataclass(frozen=True)
+class FolderRecord:
+    """How far a store has come with a folder.
+
+    Attributes:
+        initial: How many files the folder had when the store was new, until all of these are finished.
+        created: The file that has created each table.
+        dropped: The last record of each table that a step has dropped.
+    """
+
+    position: Position = dataclasses.field(default_factory=Position)
+    initial: int = 0
+    created: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    dropped: Mapping[str, TableRecord] = dataclasses.field(default_factory=dict)
+
+    def replace(self, **changes: Any) -> Self:
+        """Return a record with other attributes."""
+        return dataclasses.replace(self, **changes)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the members to store."""
+        dropped = {name: record.to_json() for name, record in self.dropped.items()}
+        return without_empty({**vars(self), "position": self.position._asdict(), "dropped": dropped})
+
+    @classmethod
+    def from_json(cls, held: Mapping[str, Any]) -> Self:
+        """The reverse of `to_json`."""
+        dropped = {name: TableRecord.from_json(one) for name, one in held.get("dropped", {}).items()}
+        return cls(**{**held, "position": _position(held["position"]), "dropped": dropped})
+
+
+def _position(held: Mapping[str, Any]) -> Position:
+    return Position(tuple(held["files"]), held["applied"], held["finished"])
+
+
+def encode(record: TableRecord | FolderRecord) -> bytes:
+    """Return the value to store."""
+    return json.dumps({"format": FORMAT, **record.to_json()}, separators=(",", ":")).encode()
+
+
+def decode(value: bytes, from_json: Callable[[Mapping[str, Any]], T], table: str) -> T:
+    """Decode a stored record. Raises SchemaError if it is damaged, or has a later format."""
+    subject = f"the record of the migrations of table {table!r}"
+    try:
+        held = json.loads(value)
+        if (found := held.pop("format")) == FORMAT:
+            return from_json(held)
+    except (ValueError, TypeError, LookupError, AttributeError) as error:
+        raise SchemaError(f"{subject} is damaged ({error!r}): restore a backup") from error
+    raise SchemaError(f"{subject} has the format {found!r}: upgrade pytikv")

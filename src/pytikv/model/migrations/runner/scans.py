@@ -1,0 +1,157 @@
+"""The jobs of migrations that work on stored values: check all rows against a schema, and purge dropped fields."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import Reader, write_all
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.jobs.cutting import Within
+from pytikv.jobs.engine import Job
+from pytikv.jobs.parts import Label, Part
+from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.managed.binding import rows_of
+from pytikv.model.migrations.runner.members import nested_records, surplus_in
+from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.storage.job_ledgers import label_of, stored_ledger
+from pytikv.model.storage.passes import Pass
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans
+from pytikv.model.upkeep.table_job import TableJob, require
+
+_ROWS_SHOWN: Final = 10
+
+RowTest = Callable[[StoredRow], None]
+"""Raises RowError for a row with all its values."""
+
+
+def scan_label(place: Place) -> Label:
+    """Return the label of the job that checks the rows of a table."""
+    return label_of(place, "scan", "", f"the rows of table {place.name}")
+
+
+class Scan(TableJob):
+    """Tests all rows of a table. `make_test` must be picklable, because each worker makes its own test."""
+
+    _OF_CALLER = ("_test",)
+
+    def __init__(
+        self,
+        db: AsyncTransactionClient,
+        schema: Schema,
+        make_test: Callable[[], RowTest],
+        pace: Pace,
+        on_progress: OnProgress | None,
+    ) -> None:
+        super().__init__(db, rows_of(schema), pace, on_progress)
+        self._make_test = make_test
+
+    @functools.cached_property
+    def _test(self) -> RowTest:
+        return self._make_test()
+
+    async def run(self, since: int) -> Progress:
+        """Start or continue the scan for a rule that writers have kept `since` a timestamp. Raises SchemaError."""
+        place, rows = self._schema.place, self._layout.ranges(None)
+        faults: list[str] = []
+
+        async def finish(job: Job, parts: list[Part]) -> None:
+            # The rows may have been corrected during an interruption.
+            doubted = [part for part in parts if part.counts.get("changed")]
+            spans = sorted(span for part in doubted for span in Within(rows, part.start, part.end))
+            faults.append(await self.faults_in(spans) if spans else "")
+
+        ledger = await stored_ledger(self._db, place, scan_label(place), since)
+        progress = await self._walker(self._on_progress).run_passes(ledger, [Pass(rows, self._step)], finish=finish)
+        # If another program has ended the job, only that one knows its result.
+        if text := faults[0] if faults else await self.faults_in(rows):
+            raise SchemaError(text)
+        return Progress(progress.rows, 0, None)
+
+    async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        faults = await self._faults(txn, found)
+        # Nobody could correct an expired row, because no read returns it.
+        return len(faults) - len(await self._rows.writer.delete_expired(txn, faults.keys()))
+
+    async def _faults(self, reader: Reader, found: Sequence[Found]) -> dict[bytes, str]:
+        faults = {}
+        for row in await self._stored.whole(reader.batch_get, [self._stored.at(*pair) for pair in found]):
+            try:
+                self._test(row)
+            except RowError as error:
+                faults[row.row_key] = str(error)
+        return faults
+
+    async def _look(self, db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]) -> dict[bytes, str]:
+        return await self._faults(snapshot, found)
+
+    async def faults_in(self, spans: Spans) -> str:
+        """Describe the rows in some spans that fail the test, or return an empty text. Writes nothing."""
+        count, first = 0, list[tuple[bytes, str]]()
+
+        def add(faults: Mapping[bytes, str]) -> None:
+            nonlocal count, first
+            count, first = count + len(faults), sorted([*first, *faults.items()])[:_ROWS_SHOWN]
+
+        await self._walker().look(spans, self._look, add)
+        keys = ", ".join(shown(self._stored.key_to_show(key)) for key, _ in first)
+        if count > len(first):
+            return f"{count:,} rows do not fit, such as those with the keys {keys}. For the first: {first[0][1]}"
+        if count > 1:
+            return f"the rows with the keys {keys} do not fit. For the first: {first[0][1]}"
+        return f"the row with the key {keys} does not fit: {first[0][1]}" if count else ""
+
+
+class Purge(TableJob):
+    """Deletes the values of dropped fields. No program reads them, so revisions and `updated` stay as they are."""
+
+    def __init__(self, db: AsyncTransactionClient, schema: Schema, pace: Pace, on_progress: OnProgress | None) -> None:
+        super().__init__(db, rows_of(schema), pace, on_progress)
+        self._dropped = {one.stored_name for one in schema.dropped}
+        self._nested = {
+            name: field.type
+            for field in schema.fields.values()
+            if any(record.dropped for record in nested_records(field))
+            for name in field.stored_names
+        }
+
+    async def run(self) -> Progress:
+        """Start or continue the job."""
+        place = self._schema.place
+        passes = [Pass(self._layout.ranges(None), self._step)]
+        if not place.is_text:
+            passes.append(Pass([place.group_range], self._step, is_counted=False))
+        label = label_of(place, "purge", "", f"the dropped fields of table {place.name}")
+        ledger = await stored_ledger(self._db, place, label, self._declaration.digest)
+        return await self._walker(self._on_progress).run_passes(ledger, passes)
+
+    async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+        changes = {key: purged for key, value in found if (purged := self._purged(value)) != value}
+        if changes:
+            # A restore may have brought the fields back.
+            await require(self._catalog, txn, lambda row: row.schema == self._declaration.digest)
+            await write_all(txn, changes)
+        return len(changes)
+
+    def _purged(self, value: bytes) -> bytes:
+        codec = self._rows.codec
+        library: Any = getattr(msgspec, codec.name)
+        try:
+            members = library.decode(codec.opened(value), type=dict[str, msgspec.Raw])
+        except (RowError, *REFUSALS):
+            return value  # a check of the table reports such a row
+        kept = {name: raw for name, raw in members.items() if name not in self._dropped}
+        for name in kept.keys() & self._nested.keys():
+            nested = library.decode(kept[name])
+            for one in [one for one in surplus_in(self._nested[name], nested, {}) if one.is_dropped]:
+                del one.members[one.name]
+                kept[name] = nested
+        return value if kept == members else codec.closed(library.encode(kept), codec.version_of(value))

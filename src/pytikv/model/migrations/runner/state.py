@@ -1,0 +1,76 @@
+"""What a store has of a folder's tables at one moment, as an immutable value. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from typing import Any
+
+from pytikv.model.migrations.runner.records import FolderRecord, TableRecord
+from pytikv.model.migrations.runner.tasks import Task
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.storage.place import Place
+
+
+@dataclasses.dataclass(frozen=True)
+class State:
+    """The records and schemas. A change commits only if the store still has the state that it was computed from.
+
+    Attributes:
+        records: The records of the managed tables.
+        schemas: Their schemas.
+        restored: The timestamp of the last restore of any table. It may have brought back equal records.
+        existing: The tables that the store had when it was read, managed or not.
+        incomplete: The managed tables whose catalog does not have exactly the schema's indexes and references ready.
+    """
+
+    folder: FolderRecord
+    records: Mapping[Place, TableRecord]
+    schemas: Mapping[Place, Schema]
+    restored: int = 0
+    existing: frozenset[Place] = frozenset()
+    incomplete: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
+
+    def history_of(self, place: Place) -> TableRecord | None:
+        """Return the record of a table, also if a step has dropped the table."""
+        return self.records.get(place) or self.folder.dropped.get(place.name)
+
+    def passed_by(self, task: Task) -> list[Place]:
+        """Return the tables of a step for which it is done or skipped."""
+        return [place for place in task.places if (record := self.history_of(place)) and record.has_passed(task.key)]
+
+    def is_pending(self, task: Task) -> bool:
+        """Tell whether one of its tables still needs a step."""
+        return len(self.passed_by(task)) < len(task.places)
+
+    def is_running(self, task: Task) -> bool:
+        """Tell whether a task has begun. Its program may have died since."""
+        records = [self.records.get(place) for place in task.places]
+        return any(record and record.running and record.running.key == task.key for record in records)
+
+    def error_of(self, task: Task) -> str:
+        """Return why a task has failed, or an empty text."""
+        record = self.records.get(task.place)
+        return record.failed.get(task.key, "") if record else ""
+
+    def is_unmanaged(self, place: Place) -> bool:
+        """Tell whether the store has a table that no migration has created or adopted."""
+        return place in self.existing and place not in self.records
+
+    def replace(self, **changes: Any) -> State:
+        """Return a state with other attributes."""
+        return dataclasses.replace(self, **changes)
+
+    def with_folder(self, **changes: Any) -> State:
+        """Return a state in which the folder's record has other attributes."""
+        return self.replace(folder=self.folder.replace(**changes))
+
+    def with_record(self, place: Place, **changes: Any) -> State:
+        """Return a state in which a table's record has other attributes."""
+        return self.replace(records={**self.records, place: self.records[place].replace(**changes)})
+
+    def with_schema(self, schema: Schema) -> State:
+        """Return a state in which a table has this schema."""
+        if self.schemas.get(schema.place) == schema:
+            return self
+        return self.replace(schemas={**self.schemas, schema.place: schema}).with_record(schema.place, needs_wait=True)

@@ -1,0 +1,103 @@
+"""The steps and files of a folder as users see them. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+from typing import Final
+
+from pytikv.model.migrations.runner.history import check_history
+from pytikv.model.migrations.runner.planning import pending_tasks, upkeep_tasks
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.steps.fields import DropField
+from pytikv.model.migrations.steps.tables import DropTable
+
+_BOOKKEEPING: Final = (Kind.ANNOUNCE, Kind.MARK_APPLIED, Kind.MARK_FINISHED, Kind.WAIT)
+
+
+@dataclasses.dataclass(frozen=True)
+class StepStatus:
+    """A step of a migration in one store.
+
+    Attributes:
+        migration: The name of its file.
+        when: "before" for a step of `apply`, and "after" for one of `finish`.
+        description: What it does, such as "add the field user.cents".
+        tables: The names of its tables.
+        state: "pending", "running" (also after an interruption), "failed", "skipped" or "done".
+        error: Why it has failed.
+        deletes_data: Whether it drops a table that the store has, or a field of one.
+        ends_adoption: Whether pytikv 0.2 to 0.4 can no longer use the table once it has begun.
+    """
+
+    migration: str
+    when: str
+    description: str
+    tables: tuple[str, ...]
+    state: str
+    error: str = ""
+    deletes_data: bool = False
+    ends_adoption: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.migration}: {self.description}"
+
+
+@dataclasses.dataclass(frozen=True)
+class MigrationStatus:
+    """A migration file in one store.
+
+    `state` is "pending" if it needs `apply`, "applied" if it needs `finish`, and then "finished". It is "unknown" for
+    the file of a later release, which the store has and the folder does not.
+    """
+
+    name: str
+    state: str
+    steps: tuple[StepStatus, ...] = ()
+
+
+def steps_of(folder: Folder, state: State, tasks: Iterable[Task], *, are_done: bool = False) -> list[StepStatus]:
+    """Return the status of tasks, without those that only keep the records."""
+    return [
+        StepStatus(
+            migration=folder.names[task.file],
+            when="after" if task.is_after else "before",
+            description=str(task),
+            tables=tuple(place.name for place in task.places),
+            state=_end_of(task) if are_done else _state_of(state, task),
+            error="" if are_done else state.error_of(task),
+            deletes_data=isinstance(task.step, (DropField, DropTable)) and task.place in state.existing,
+            ends_adoption=task.kind is Kind.END_ADOPTION,
+        )
+        for task in tasks
+        if task.kind not in _BOOKKEEPING and task.places
+    ]
+
+
+def _end_of(task: Task) -> str:
+    return "skipped" if task.kind is Kind.SKIP else "done"
+
+
+def _state_of(state: State, task: Task) -> str:
+    if (record := state.history_of(task.place)) and not state.is_pending(task):
+        return "skipped" if task.key in record.skipped else "done"
+    if state.is_running(task):
+        return "running"
+    return "failed" if state.error_of(task) else "pending"
+
+
+def status_of(folder: Folder, state: State) -> list[MigrationStatus]:
+    """Return the status of all files of the folder and of the store. Raises SchemaError."""
+    check_history(folder, state)
+    passed = [task for task in folder.tasks if not state.is_pending(task)]
+    tasks = [*passed, *pending_tasks(folder, state, len(folder.names)), *upkeep_tasks(folder, state, purges=True)]
+    found = []
+    for number, name in enumerate(folder.names):
+        steps = steps_of(folder, state, (task for task in tasks if task.file == number))
+        due = {step.when for step in steps if step.state not in ("done", "skipped")}
+        if "before" in due or number >= state.folder.position.applied:
+            found.append(MigrationStatus(name, "pending", tuple(steps)))
+        else:
+            found.append(MigrationStatus(name, "applied" if due else "finished", tuple(steps)))
+    return found + [MigrationStatus(name, "unknown") for name in state.folder.position.files[len(folder.names) :]]

@@ -1,0 +1,101 @@
+"""Read the `State` of a store, and commit another one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import Reader, backend_of
+from pytikv.client.txn.reads.restores import restore_state
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.jobs.errors import RestoreUnfinished
+from pytikv.model.catalog.followed import refuse_followed
+from pytikv.model.catalog.leases import Leases
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner import records
+from pytikv.model.migrations.runner.catalog_rows import CatalogEdit, is_complete
+from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder
+from pytikv.model.schemas import stored_form
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.storage.walk import repeatable
+
+
+class StateChanged(Exception):
+    """Another runner or a restore has changed the state since it was read, so the runner must plan again."""
+
+
+async def read_state(reader: Reader, folder: Folder) -> State:
+    """Return the state of a folder's tables. Raises SchemaError, RestoreUnfinished."""
+    unfinished, restored = await restore_state(reader, [prefix_range(place.head) for place in folder.places])
+    if unfinished:
+        raise RestoreUnfinished(f"the tables of these migrations are incomplete, because of {unfinished}: finish that")
+    keys = [key for place in folder.places for key in (place.catalog_key, place.schema_key, place.migrations_key)]
+    values = await reader.batch_get([folder.record_key, *keys])
+
+    rows = {at: CatalogRow.decode(values[at.catalog_key]) for at in folder.places if at.catalog_key in values}
+    found = {place: record for place, row in rows.items() if (record := _table_record(place, row, values))}
+    schemas = {place: stored_form.decode(values[place.schema_key], place) for place in found}
+    # The first release wrote no catalog row for a table without indexes.
+    existing = [at for at in folder.places if at in rows or not await is_empty(reader, [prefix_range(at.rows_head)])]
+    incomplete = [place for place in found if not is_complete(schemas[place], found[place], rows)]
+
+    if folder.record_key in values:
+        own = records.decode(values[folder.record_key], FolderRecord.from_json, folder.name)
+    else:
+        own = _first_record(folder, existing, found)
+    return State(own, found, schemas, restored, frozenset(existing), frozenset(incomplete))
+
+
+def _table_record(place: Place, row: CatalogRow, values: Mapping[bytes, bytes]) -> TableRecord | None:
+    value = values.get(place.migrations_key)
+    record = None if value is None else records.decode(value, TableRecord.from_json, place.name)
+    # pytikv 0.1.0 drops the digest when it writes the catalog row. The adoption then begins again.
+    if not row.schema and (record is None or record.adoption):
+        return None
+    if not row.schema or record is None or place.schema_key not in values:
+        raise SchemaError(
+            f"the managed table {place.name!r} has lost its schema or the record of its migrations: restore the whole "
+            "table with this version of pytikv"
+        )
+    return record
+
+
+def _first_record(folder: Folder, existing: Sequence[Place], found: Mapping[Place, TableRecord]) -> FolderRecord:
+    if not existing:
+        return FolderRecord(initial=len(folder.names))
+    # Single tables may have been restored into a new store.
+    positions = [record.position for record in found.values()]
+    return FolderRecord(max(positions, key=lambda one: (one.applied, one.finished), default=Position()))
+
+
+async def commit(db: AsyncTransactionClient, folder: Folder, old: State, new: State) -> None:
+    """Replace the state in one transaction. Raises StateChanged."""
+    try:
+        await repeatable(db, write_state, folder, old, new)
+    finally:
+        for place in folder.places:
+            Leases.of(backend_of(db), place.catalog_key).revoke()
+
+
+async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: State) -> None:
+    """Like `commit`, within a transaction. Whoever drops a table deletes its keys."""
+    present = await read_state(txn, folder)
+    if present.replace(existing=new.existing) == new:
+        # The response to an earlier attempt was lost.
+        return
+    if present != old:
+        raise StateChanged
+    # Every change writes this key, so two of them conflict.
+    await txn.put(folder.record_key, records.encode(new.folder))
+    catalogs = CatalogEdit(txn)
+    for place, record in new.records.items():
+        if record != old.records.get(place) or new.schemas[place] != old.schemas[place]:
+            await refuse_followed(txn, place.name, place.catalog_key)
+            await txn.put(place.migrations_key, records.encode(record))
+            await catalogs.update(old, new, place)
+    await catalogs.write()

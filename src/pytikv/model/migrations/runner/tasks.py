@@ -1,0 +1,112 @@
+"""The units in which a folder is run: the steps of its files, and the runner's own work between them. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from pytikv.model.migrations.files import Migration
+from pytikv.model.migrations.runner.records import END_OF_ADOPTION
+from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.migrations.steps.data import Backfill
+from pytikv.model.migrations.steps.tables import CreateTable
+from pytikv.model.storage.layout import object_key
+from pytikv.model.storage.place import Place
+
+
+class Kind(enum.Enum):
+    """What a task does. Each value is the text for its reports."""
+
+    STEP = "{step}"
+    SKIP = "skip: {step}"
+    ADOPT = "adopt the table {table}"
+    END_ADOPTION = "shut pytikv 0.2 to 0.4 out of the table {table}, and check its rows"
+    REPAIR = "complete the indexes and references of {table}"
+    PURGE = "delete the values of dropped fields from {table}"
+    WITHDRAW = "take back the interrupted step on {table}"
+    CANCEL_JOB = "give up the backfill {job}"
+    ANNOUNCE = "announce the steps that wait for finish"
+    MARK_APPLIED = "mark the file as applied"
+    MARK_FINISHED = "mark the file as finished"
+    WAIT = "wait until all programs have the new schemas"
+
+
+@dataclasses.dataclass(frozen=True)
+class Task:
+    """One thing to do. `file` is the number of its migration, from 0, and `key` its name in the records."""
+
+    kind: Kind
+    file: int
+    places: tuple[Place, ...] = ()
+    is_after: bool = False
+    step: MigrationStep | None = None
+    key: str = ""
+    job: str = ""
+    """The name of the job of a backfill. Unlike the key, it stays when the function is corrected."""
+
+    @property
+    def place(self) -> Place:
+        """The first table. Only `Run` may have several."""
+        return self.places[0]
+
+    @property
+    def is_data(self) -> bool:
+        """Whether it runs a function of the file."""
+        return self.kind is Kind.STEP and self.step is not None and self.step.is_data
+
+    def with_kind(self, kind: Kind) -> Task:
+        """Return a task that does something else with the same step."""
+        return dataclasses.replace(self, kind=kind)
+
+    def __str__(self) -> str:
+        return self.kind.value.format(step=self.step, table=", ".join(one.name for one in self.places), job=self.job)
+
+
+class Folder:
+    """The files of a folder, with a task for each of their steps."""
+
+    def __init__(self, migrations: Sequence[Migration]) -> None:
+        self.names = tuple(one.name for one in migrations)
+        self.tasks = list(_tasks_of(migrations))
+        self.places = list(dict.fromkeys(place for task in self.tasks for place in task.places))
+
+    @property
+    def name(self) -> str:
+        """The name of the first table. Unlike a path, it is the same on all machines."""
+        return self.places[0].name
+
+    @property
+    def record_key(self) -> bytes:
+        """The key of the folder's record."""
+        return object_key("migrations", self.name, self.places[0].prefix)
+
+    def canceller_of(self, task: Task) -> Task | None:
+        """Return the first step of a later file that makes a step needless."""
+        later = (one for one in self.tasks if one.file > task.file)
+        return next((one for one in later if one.step and task.step and one.step.cancels(task.step)), None)
+
+    def end_of_adoption(self, file: int, place: Place) -> Task:
+        """Return the task that the adoption of a table leaves to `finish`."""
+        return Task(Kind.END_ADOPTION, file, (place,), is_after=True, key=self.names[file] + END_OF_ADOPTION)
+
+
+def _tasks_of(migrations: Sequence[Migration]) -> Iterator[Task]:
+    places: dict[str, Place] = {}
+    seen = Counter[str]()
+
+    def numbered(name: str) -> str:
+        seen[name] += 1
+        return name if seen[name] == 1 else f"{name}.{seen[name]}"
+
+    for number, migration in enumerate(migrations):
+        for at, step in enumerate(migration.steps):
+            if isinstance(step, CreateTable):
+                places[step.table] = step.schema.place
+            job = ""
+            if isinstance(step, Backfill):
+                job = numbered(f"{migration.name}/{step.table}.{step.function.__name__}")
+            own = tuple(places[table] for table in step.tables)
+            key = numbered(f"{migration.name}/{step.digest}")
+            yield Task(Kind.STEP, number, own, at >= len(migration.before), step, key, job)

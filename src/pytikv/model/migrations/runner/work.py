@@ -1,0 +1,159 @@
+"""The work of tasks on rows, indexes and references. All of it can be interrupted and repeated.
+
+It uses rows that are made from the stored schema. Their transitions refuse any other schema, which stops a runner
+that another one has overtaken.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterable
+from typing import Final
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, for_deleting
+from pytikv.jobs.stored import forget_job
+from pytikv.model.catalog.linking import Linking
+from pytikv.model.catalog.links import Link
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.errors import SchemaError
+from pytikv.model.managed.binding import rows_of
+from pytikv.model.managed.constraints import Constraints
+from pytikv.model.migrations.runner.adoption import EarlierRows, read_past
+from pytikv.model.migrations.runner.backfills import BackfillJob
+from pytikv.model.migrations.runner.catalog_rows import link_of, parent_of
+from pytikv.model.migrations.runner.effects import schema_before
+from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Kind, Task
+from pytikv.model.migrations.steps.data import Backfill
+from pytikv.model.migrations.steps.rules import AddIndex, AddReference
+from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.walk import OnProgress, Pace, Progress
+from pytikv.model.upkeep.builds import Build
+from pytikv.model.upkeep.maintenance import Maintenance
+from pytikv.model.upkeep.named_checks import NamedCheck
+from pytikv.model.upkeep.orphans import LinkCheck, link_label
+from pytikv.transfer.escape import escape
+
+NO_ROWS: Final = Progress(0, 0, None)
+
+
+def _constraints_of(schema: Schema) -> RowTest:
+    check = Constraints(schema).check_stored
+    return lambda row: check(row.values)
+
+
+class Work:
+    """The work of one task on its table, in the state in which it has begun."""
+
+    def __init__(
+        self, db: AsyncTransactionClient, state: State, task: Task, pace: Pace, on_progress: OnProgress | None
+    ) -> None:
+        self._db = db
+        self._task = task
+        self._pace = pace
+        self._on_progress = on_progress
+        self._schema = state.schemas[task.place]
+        self._before = schema_before(state, task.place)
+        self._record = state.records[task.place]
+        self._since = self._record.running.since if self._record.running else 0
+        self.rows = rows_of(self._schema)
+
+    async def run(self) -> Progress:
+        """Do the work. Raises SchemaError, RowError or UniqueViolation if the rows do not allow it."""
+        match self._task.kind:
+            case Kind.END_ADOPTION:
+                return await self._end_adoption()
+            case Kind.REPAIR:
+                return await self._repair()
+            case Kind.PURGE:
+                return await Purge(self._db, self._schema, self._pace, self._on_progress).run()
+            case Kind.WITHDRAW:
+                await self.withdraw()
+            case Kind.CANCEL_JOB:
+                await BackfillJob(self._db, self._task).cancel()
+            case _:
+                return await self._step()
+        return NO_ROWS
+
+    async def _step(self) -> Progress:
+        step = self._task.step
+        assert step is not None
+        if isinstance(step, Backfill):
+            job = BackfillJob(self._db, self._task)
+            return await job.run(self._schema, step.function, self._pace, self._on_progress)
+        if step.scans:
+            test = functools.partial(_constraints_of, self._schema)
+            return await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
+        if isinstance(step, AddIndex):
+            return await self._build([step.index.name])
+        # A reference stays in force until the one that replaces it is ready.
+        linked = await self._link([step.reference]) if isinstance(step, AddReference) else None
+        removed = await self._keep_only(step.apply(self._schema))
+        return linked or removed
+
+    async def withdraw(self) -> None:
+        """Remove the indexes, links and jobs that the running step has added."""
+        if self._before != self._schema:
+            await self._keep_only(self._before)
+        for label in (scan_label(self._schema.place), link_label(self._schema.place)):
+            await forget_job(self._db, label.name)
+
+    async def _repair(self) -> Progress:
+        progress = await self._build(self._schema.indexes)
+        if self._schema.refs:
+            progress = await self._link(self._schema.refs)
+        if not self._record.adoption:
+            await self._keep_only(self._schema)
+        return progress
+
+    async def _end_adoption(self) -> Progress:
+        past = await read_past(await self._db.snapshot(), self._schema)
+        test = functools.partial(EarlierRows, self._schema, past, is_final=True)
+        await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
+        # Earlier versions computed entries with their own defaults and code.
+        check = NamedCheck(self._db, self.rows, self._pace, self._on_progress, repair=True)
+        report = await check.run_named("adoption")
+        if not report.is_sound:
+            left = (one for one in report.problems if one.kind not in ("missing", "wrong", "dangling"))
+            first = next(left, report.problems[0])
+            reason = first.reason or f"the entry {escape(first.key)} of index {first.index!r} is a {first.kind}"
+            raise SchemaError(f"{reason}. table.check(db) lists all such rows")
+        await self._repair()
+        return Progress(report.rows, report.repaired, None)
+
+    async def _catalog_row(self, place: Place) -> CatalogRow:
+        return CatalogRow.decode(await (await self._db.snapshot()).get(place.catalog_key))
+
+    async def _build(self, names: Iterable[str]) -> Progress:
+        progress = NO_ROWS
+        for name in names:
+            progress = await Build(self._db, self.rows, self._pace, self._on_progress, name).run() or progress
+        return progress
+
+    async def _link(self, refs: Iterable[Reference]) -> Progress:
+        links = [await self._link_of(ref) for ref in refs]
+        return await LinkCheck(self._db, self.rows, self._pace, self._on_progress).run(links)
+
+    async def _link_of(self, ref: Reference) -> Link:
+        parent = await self._catalog_row(parent_of(self._schema, ref))
+        if len(parent.rows.get("fields", ())) != len(ref.fields):
+            raise self._schema.error(
+                f"the store has no table {ref.parent!r} whose key fits {', '.join(ref.fields)}: first apply the "
+                "migrations that create it, or run pytikv table apply if it has none"
+            )
+        return link_of(self._schema, ref, parent)
+
+    async def _keep_only(self, schema: Schema) -> Progress:
+        """Take the links and indexes out of use that a schema does not have, and delete their entries."""
+        row, progress = await self._catalog_row(schema.place), NO_ROWS
+        kept = [link_of(schema, ref) for ref in schema.refs]
+        if not all(link.among(kept) for link in row.links_of(schema.place)):
+            await Linking(self.rows.catalog.declaration, backend_of(self._db)).keep_only(kept)
+        maintenance = Maintenance(for_deleting(self._db), self.rows, self._pace, self._on_progress)
+        # After an interruption, an index may have entries although the catalog no longer lists it.
+        for name in sorted({*row.index_states, *self._schema.indexes} - schema.indexes.keys()):
+            progress = await maintenance.remove_index(name)
+        return progress
