@@ -301,3 +301,14 @@ def test_the_classes_of_several_services_are_joined(folder):
     assert folder.make(billing, shop) == ([], [])
     with pytest.raises(SchemaError, match="the types int and str"):
         folder.make(shop, table({"n": str}))
+
+
+def test_a_default_becomes_the_missing_value_where_other_classes_need_one(folder):
+    folder.make(table({"a": int, "b": int | None}))
+    new = table({"a": (int, 1), "b": (int, 2)})
+    assert folder.make(new) == ([], ['AlterField("made", "b", int)', 'SetMissing("made", "b", 2)'])
+    assert folder.make(new, table({})) == (['SetMissing("made", "a", 1)'], [])
+    assert folder.make(table({"a": (int, 3), "b": (int, 4)}), table({})) == ([], [])
+    folder.write("0004", "0003_next", "before = [SetMissing('made', 'a', 3)]")
+    with pytest.raises(SchemaError, match="would change their values"):
+        folder.make(new)

@@ -2,7 +2,7 @@
 
 from pytikv.model.migrations.definitions import Field, Limits, Record, Reference
 from pytikv.model.migrations.steps.data import Backfill, Cancel, Run
-from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, RenameField
+from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, RenameField, SetMissing
 from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, AddReference, DropCheck, DropIndex, DropReference
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.queries.language.rules import ANY_COLUMNS
@@ -35,5 +35,6 @@ __all__ = [
     "Reference",
     "RenameField",
     "Run",
+    "SetMissing",
     "c",
 ]

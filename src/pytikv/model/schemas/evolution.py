@@ -37,7 +37,7 @@ def conversion_reason(schema: Schema, path: Path, old: Type, new: Type) -> str:
         reason = "only the old type knows the names and the missing values of the nested fields"
     if not reason and _kinds_within(old) != _kinds_within(new):
         # The entry of a stored value depends on its type: 1 has another key than 1.0, and a date than its text.
-        in_keys = [(name,) for name in schema.key_fields]
+        in_keys: list[Path] = [(name,) for name in schema.key_fields]
         in_keys += [one for index in schema.indexes.values() for one in rules.index_paths(index)]
         if any(one[0] == path[0] and path[-1] in one for one in in_keys):
             reason = "the key or an index has the values in the form of the old type"

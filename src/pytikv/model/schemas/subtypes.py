@@ -51,7 +51,7 @@ def is_same(one: Type, other: Type) -> bool:
 
 
 def _member_names(type_: Type) -> set[tuple[str, int]]:
-    found = set()
+    found: set[tuple[str, int]] = set()
     for arm in arms_of(type_):
         found.update(arm.get(MEMBERS, {}).items(), *map(_member_names, inner_types(arm)))
     return found

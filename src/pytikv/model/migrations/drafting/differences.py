@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 
 from pytikv.model.migrations.drafting.answers import Answers
 from pytikv.model.migrations.drafting.draft import Draft, Stage
@@ -15,7 +15,7 @@ from pytikv.model.schemas.fit import in_names_of
 from pytikv.model.schemas.schema import Schema
 
 
-def differences(stored: Mapping[str, Schema], declarations: Iterable[Schema], answers: Answers) -> Draft:
+def differences(stored: Mapping[str, Schema], declarations: Sequence[Schema], answers: Answers) -> Draft:
     """Return the steps. A table without a declaration stays as it is, unless it is among the drops."""
     declared: dict[str, Schema] = {}
     for one in declarations:
@@ -26,7 +26,9 @@ def differences(stored: Mapping[str, Schema], declarations: Iterable[Schema], an
         if one.name not in stored:
             draft.add(Stage.CREATE, CreateTable.of(one))
             continue
-        fields = FieldChanges(stored[one.name], draft, answers)
+        fields = FieldChanges(
+            stored[one.name], draft, answers, [view for view in declarations if view.name == one.name]
+        )
         fields.compare(one)
         RuleChanges(fields.schema, draft, fields.added, fields.dropped).compare(in_names_of(one, fields.schema))
     _drop({name: one for name, one in stored.items() if name not in declared and answers.drops.pop(name, False)}, draft)

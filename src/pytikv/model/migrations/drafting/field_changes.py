@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv.model.description.field_types import NULL
@@ -10,33 +11,34 @@ from pytikv.model.migrations.drafting.alignment import aligned
 from pytikv.model.migrations.drafting.answers import Answers, FieldGone, ValueNeeded
 from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.steps.base import SchemaStep
-from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, RenameField
+from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, RenameField, SetMissing
 from pytikv.model.schemas.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
 from pytikv.model.schemas.fields import Field, Record, records_in
 from pytikv.model.schemas.fit import in_names_of, layout_difference
 from pytikv.model.schemas.pairing import field_for
-from pytikv.model.schemas.paths import records_along
+from pytikv.model.schemas.paths import records_along, retyped
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import literal, one_line
 from pytikv.model.schemas.subtypes import includes, is_same, joined
 from pytikv.model.schemas.type_text import file_value, type_text
-from pytikv.model.schemas.types import Type, arms_of, inner_types, map_records, outline, record_name, union
+from pytikv.model.schemas.types import Type, arms_of, inner_types, is_nullable, map_records, outline, record_name, union
 from pytikv.model.schemas.values import fault_of
 
 _EMPTY_VALUES: Final[tuple[Any, ...]] = (None, "", 0, False, [], {})
 
 
 class FieldChanges:
-    """Adds the steps for the fields of one table to a draft."""
+    """Adds the steps for the fields of one table to a draft. `views` are all declarations of the table."""
 
-    def __init__(self, schema: Schema, draft: Draft, answers: Answers) -> None:
+    def __init__(self, schema: Schema, draft: Draft, answers: Answers, views: Sequence[Schema]) -> None:
         self.schema = schema
         """What the steps of `before` have made so far."""
         self.added: list[AddField] = []
         self.dropped: list[DropField] = []
         self._draft = draft
         self._answers = answers
+        self._views = views
 
     def compare(self, declared: Schema) -> None:
         """Add the steps. Raises SchemaError for what needs an answer or several releases."""
@@ -106,6 +108,7 @@ class FieldChanges:
         for own in declared.fields.values():
             if field := field_for(own, stored):
                 self._compare_field(field, own, (*path, field.name))
+                self._keep_optional(field, own, (*path, field.name))
             else:
                 self._add(own, (*path, own.name))
 
@@ -124,7 +127,16 @@ class FieldChanges:
             self._draft.add(Stage.TIGHTEN, AlterField(table, name, outline(field.type)), note)
         options = {"group": field.group, "may_be_absent": field.may_be_absent, "stored_name": field.stored_name}
         self.added.append(AddField(table, name, type_, missing=missing, **options))
-        self._expand(self.added[-1])
+        self._expand(self.added[-1], self._note_on_old_values(path))
+
+    def _note_on_old_values(self, path: Path) -> str:
+        if any(one.name == path[-1] for one in self._stored(path[:-1]).dropped):
+            return (
+                "It does not get the values of the dropped field. To keep these, remove that DropField before finish."
+            )
+        if self.schema.has_extras and len(path) == 1:
+            return "It gets the values of any extra member of this name."
+        return ""
 
     def _compare_field(self, field: Field, own: Field, path: Path) -> None:
         name = ".".join(path)
@@ -146,6 +158,18 @@ class FieldChanges:
         # A step defines only the records that are new.
         type_ = map_records(type_, lambda arm: outline(arm) if record_name(arm) in known else arm)
         self._alter(field, type_, path, may_be_absent=own.may_be_absent and not field.missing)
+
+    def _keep_optional(self, field: Field, own: Field, path: Path) -> None:
+        """Make a field's default its missing value, if other classes could not add rows without one."""
+        if not own.missing or is_nullable(own.type) or records_in(own.type):
+            return
+        step = SetMissing(self.schema.name, ".".join(path), file_value(own.type, own.missing[0]))
+        note = "A class without this field needs a value for the rows that it adds."
+        is_omitted = len(path) == 1 and any(field_for(own, view.record) is None for view in self._views)
+        if field.is_required and is_omitted and fault_of(field.type, own.missing[0]) is None:
+            self._expand(step, note)
+        elif retyped(field, own.type).is_required and (field.missing or is_omitted):
+            self._draft.add(Stage.TIGHTEN, step, note)
 
     def _alter(self, field: Field, new: Type, path: Path, *, may_be_absent: bool) -> None:
         table, name, old = self.schema.name, ".".join(path), outline(field.type)

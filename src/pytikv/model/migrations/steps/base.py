@@ -4,7 +4,7 @@ A step changes the schema of its table in up to three stages:
 
     announce    during `apply`, for a step that waits for `finish`: the classes of the new release are admitted
     enforce     for a step that `scans`: writes must meet the new rule, and then the rows are checked
-    apply       the step is done. If rows break the rule, `revert` comes instead
+    apply       the step is done. If rows break the rule, the runner puts the earlier schema back instead
 """
 
 from __future__ import annotations
@@ -71,10 +71,6 @@ class MigrationStep(abc.ABC):
 
     def enforce(self, schema: Schema) -> Schema:
         """Return the schema while the rows are checked."""
-        return schema
-
-    def revert(self, schema: Schema) -> Schema:
-        """Return the schema after a check of the rows has failed."""
         return schema
 
     def apply(self, schema: Schema) -> Schema:

@@ -151,9 +151,6 @@ class AlterField(FieldStep):
         wide = self._with_field(schema, field, type=joined(field.type, type_))
         return self._with_writable(wide, self.apply(schema).fields[self.path[0]].type)
 
-    def revert(self, schema: Schema) -> Schema:
-        return self._with_writable(schema, None)
-
     def _with_writable(self, schema: Schema, type_: Type | None) -> Schema:
         outer = dataclasses.replace(schema.fields[self.path[0]], writable=type_)
         return schema.with_record(schema.record.with_field(outer.name, outer))
@@ -165,12 +162,15 @@ class AlterField(FieldStep):
         field = with_implied_missing(dataclasses.replace(field, may_be_absent=may_be_absent))
         if field.announced == outline(self.type):
             field = dataclasses.replace(field, announced=None)
-        return self.revert(self._with_field(schema, field))
+        return self._with_writable(self._with_field(schema, field), None)
 
     def cancels(self, earlier: MigrationStep) -> bool:
-        if not isinstance(earlier, AlterField) or (earlier.table, earlier.name) != (self.table, self.name):
+        if not isinstance(earlier, FieldStep) or (earlier.table, earlier.name) != (self.table, self.name):
             return False
-        return earlier.narrows and not includes(earlier.type, self.type)
+        if isinstance(earlier, SetMissing):
+            # It depends on the narrowing before it.
+            return not self.narrows
+        return isinstance(earlier, AlterField) and earlier.narrows and not includes(earlier.type, self.type)
 
     def content(self) -> Any:
         return [self.name, self.type, self.may_be_absent]
@@ -181,6 +181,34 @@ class AlterField(FieldStep):
 
     def __str__(self) -> str:
         return f"change the type of {self.table}.{self.name} to {type_text(self.type)}"
+
+
+class SetMissing(FieldStep):
+    """Give a required field a missing value, so that classes without the field can add rows. It never changes again."""
+
+    def __init__(self, table: str, name: str, value: object) -> None:
+        super().__init__(table, name)
+        self.value = value
+
+    def check(self, schema: Schema) -> None:
+        if not self.field_in(schema).is_required:
+            raise schema.error(f"rows may lack {self.name!r}, so this would change their values: use a Backfill")
+
+    def apply(self, schema: Schema) -> Schema:
+        field = self.field_in(schema)
+        # A later file may have cancelled the step that makes it required.
+        if not field.is_required:
+            return schema
+        return self._with_field(schema, field, missing=definitions.checked_value(field, "value", self.value))
+
+    def content(self) -> Any:
+        return [self.name, definitions.checked_value(Field(self.name, self.name, ANY), "value", self.value)]
+
+    def source(self) -> Source:
+        return self._call(literal(self.value))
+
+    def __str__(self) -> str:
+        return f"give {self.table}.{self.name} a missing value"
 
 
 class RenameField(FieldStep):
@@ -269,9 +297,9 @@ class DropField(FieldStep):
         return self._with_record(schema, self._records(schema)[-1].with_field(field.name, None).with_dropped(*dropped))
 
     def cancels(self, earlier: MigrationStep) -> bool:
-        if not isinstance(earlier, AlterField) or earlier.table != self.table:
-            return False
-        return earlier.narrows and earlier.path[: len(self.path)] == self.path
+        if isinstance(earlier, SetMissing) or (isinstance(earlier, AlterField) and earlier.narrows):
+            return earlier.table == self.table and earlier.path[: len(self.path)] == self.path
+        return False
 
     def content(self) -> Any:
         return [self.name, definitions.checked_value(Field(self.name, self.name, ANY), "fill", self.fill)]

@@ -144,14 +144,6 @@ class AddCheck(SchemaStep):
             checks.setdefault(self._replaced, schema.checks[self.name])
         return schema.replace(checks=checks)
 
-    def revert(self, schema: Schema) -> Schema:
-        checks = dict(schema.checks)
-        if self._replaced in checks:
-            checks[self.name] = checks.pop(self._replaced)
-        elif checks.get(self.name) == self.condition:
-            del checks[self.name]
-        return schema.replace(checks=checks)
-
     def apply(self, schema: Schema) -> Schema:
         schema = _with_check_dropped(self.enforce(schema), self._replaced)
         return schema.without_announced("checks", self.condition)
