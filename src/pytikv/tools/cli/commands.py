@@ -15,7 +15,7 @@ from pytikv.tools.cli.word_order import in_usual_order
 
 _PANELS: Final = {
     "Start here": ["demo:demo", "serve:serve", "shell:shell", "cluster:cluster"],
-    "Tables": ["table.commands:table"],
+    "Tables": ["table.commands:table", "schema.commands:schema"],
     "Raw keys": ["raw:get", "raw:put", "raw:delete", "raw:scan"],
     "Transactions": ["txn:txn", "watch:watch", "mvcc:mvcc", "gc:gc"],
     "Files": ["transfer:import_", "transfer:export"],

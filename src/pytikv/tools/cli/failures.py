@@ -43,6 +43,7 @@ _KINDS: tuple[tuple[Any, int, str], ...] = (
 """The exit code and the advice for each kind of error."""
 
 _IN_PYTHON: tuple[tuple[str, str], ...] = (
+    (r" \((stopped=True|skip=\[\.\.\.\])\)", ""),
     (r"pass scan=True", "add --scan"),
     (
         r"To sort a small result in memory, use select.*?allow_sort\(\)",

@@ -1,0 +1,1 @@
+"""`pytikv schema`: write and run migration files."""

@@ -1,0 +1,52 @@
+"""The settings of `pytikv schema` in the nearest `pyproject.toml`."""
+
+from __future__ import annotations
+
+import sys
+import tomllib
+from pathlib import Path
+from typing import Annotated, NamedTuple
+
+import typer
+
+from pytikv.tools.cli.failures import USAGE, Failure
+
+FolderOption = Annotated[
+    str | None,
+    typer.Option("--folder", metavar="FOLDER", help="The migration files. Default: `folder` in pyproject.toml."),
+]
+
+
+class Setting(NamedTuple):
+    """A value under `[tool.pytikv]`, and the directory of its file."""
+
+    value: str
+    root: Path
+
+
+def setting(name: str) -> Setting | None:
+    """Return a setting of the project in or above the working directory. Raises Failure."""
+    files = (root / "pyproject.toml" for root in (Path.cwd(), *Path.cwd().parents))
+    path = next(filter(Path.is_file, files), None)
+    if path is None:
+        return None
+    try:
+        value = tomllib.loads(path.read_text("utf-8")).get("tool", {}).get("pytikv", {}).get(name)
+    except (ValueError, AttributeError) as error:
+        raise Failure(f"{path} cannot be read: {error}", code=USAGE) from None
+    if value is None:
+        return None
+    if not isinstance(value, str) or not value:
+        raise Failure(f"{name} under [tool.pytikv] in {path} must be a text, not {value!r}", code=USAGE)
+    return Setting(value, path.parent)
+
+
+def folder_of(given: str | None) -> Path:
+    """Return the folder of --folder or of the project, whose modules its files may import. Raises Failure."""
+    found = setting("folder") if given is None else Setting(given, Path.cwd())
+    if found is None or not found.value:
+        advice = 'add --folder, or set folder = "shop/migrations" under [tool.pytikv] in pyproject.toml'
+        raise Failure("no folder of migrations was specified", advice=advice, code=USAGE)
+    if str(found.root) not in sys.path:
+        sys.path.insert(0, str(found.root))
+    return found.root / found.value
