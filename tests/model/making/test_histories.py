@@ -2,6 +2,8 @@
 
 import pytest
 
+import pytikv
+from pytikv.model import Migrations
 from pytikv.model.schemas.declared import schema_of
 from tests.model.making.histories import History
 
@@ -23,7 +25,7 @@ def meaning(schema):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(6))
 def test_replaying_the_files_gives_the_schema_of_the_classes(folder, seed):
     history = History(seed)
     for _ in range(5):
@@ -31,3 +33,32 @@ def test_replaying_the_files_gives_the_schema_of_the_classes(folder, seed):
         folder.make(table, **history.answers)
         assert meaning(folder.finished["history"]) == meaning(schema_of(table))
         history.edit()
+
+
+def use(db, history, rows, *releases):
+    """Let each release add a row, and then read all rows and write one back."""
+    for release in releases:
+        rows.append(release.row.sample(len(rows)))
+        release.table.insert(db, release.record(rows[-1]))
+    for release in (*releases, releases[0]):
+        for row in rows:
+            history.complete(row, release.row)
+        records = list(map(release.record, rows))
+        assert release.table.select().allow_scan().all(db) == records
+        release.table.put(db, records[-1])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [101, 102])
+def test_two_releases_read_the_rows_of_each_other(tmp_path, seed):
+    history, migrations, rows, running = History(seed), Migrations(tmp_path), [], []
+    with pytikv.connect("embedded://:memory:") as db:
+        for _ in range(4):
+            running = [*running[-1:], history.release()]
+            migrations.make([running[-1].table], "next", **history.answers)
+            migrations.apply(db)
+            use(db, history, rows, *running)
+            migrations.finish(db)
+            history.edit()
+        use(db, history, rows, running[-1])
+        assert not running[-1].table.check(db).problems

@@ -96,11 +96,6 @@ def _renamed(arm: Type, value: Any, reverse: bool, scope: Scope) -> Any:
     return others | found
 
 
-def arm_of(type_: Type, value: Any, scope: Scope = _OUTERMOST) -> Type | None:
-    """Return the first alternative of a type that a decoded value fits."""
-    return next((arm for arm in arms_of(type_) if fault_of(arm, value, scope) is None), None)
-
-
 def _typed(type_: Type, value: Any, scope: Scope, *, is_key: bool = False) -> Any:
     faults = []
     for arm in arms_of(type_):

@@ -16,6 +16,11 @@ def _is_interactive() -> bool:
     return sys.stdin.isatty()
 
 
+def can_ask() -> bool:
+    """Tell whether there is a terminal to ask in."""
+    return _is_interactive()
+
+
 def require_terminal(what: str) -> None:
     """Raise Failure if there is nobody to ask before deleting `what`."""
     if not _is_interactive():

@@ -36,6 +36,8 @@ def setting(name: str) -> Setting | None:
         raise Failure(f"{path} cannot be read: {error}", code=USAGE) from None
     if value is None:
         return None
+    if name == "tables" and isinstance(value, list):
+        value = ",".join(map(str, value))
     if not isinstance(value, str) or not value:
         raise Failure(f"{name} under [tool.pytikv] in {path} must be a text, not {value!r}", code=USAGE)
     return Setting(value, path.parent)

@@ -70,13 +70,13 @@ class ReadFlags(TableFlags):
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:
     """Return the tables of a module, like `_by_name`. Raises Failure."""
-    _, tables = _module_and_tables(spec)
+    _, tables = module_and_tables(spec)
     return _by_name(tables)
 
 
 def find_variables(spec: str | None) -> tuple[ModuleType, dict[str, Table[Any]]]:
     """Return a module, and its tables by the names of their variables. Raises Failure."""
-    module, tables = _module_and_tables(spec)
+    module, tables = module_and_tables(spec)
     if not all(part.isidentifier() for part in module.__name__.split(".")):
         raise Failure(f"no import statement can name {spec}", advice="rename the file", code=USAGE)
     variables = {name: table for name, value in vars(module).items() for table in tables if value is table}
@@ -87,7 +87,8 @@ def find_variables(spec: str | None) -> tuple[ModuleType, dict[str, Table[Any]]]
     return module, variables
 
 
-def _module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
+def module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
+    """Return a module and all its tables, also several of one name. Raises Failure."""
     if not spec:
         raise Failure("no tables were specified", advice=_ADVICE, code=USAGE)
     name, _, attribute = spec.partition(":")

@@ -1,0 +1,51 @@
+"""`pytikv schema make`: its settings, its questions and its exit codes."""
+
+import sys
+
+import pytest
+
+from pytikv.tools.cli import confirmation
+
+
+def declare(path, *classes):
+    text = "from dataclasses import dataclass\nfrom pytikv.model import Table\n"
+    for at, fields in enumerate(classes):
+        text += f"@dataclass\nclass Row:\n    id: int; {fields}\ntable{at} = Table('guest', Row, key='id')\n"
+    path.write_text(text)
+
+
+@pytest.fixture(autouse=True)
+def module(tmp_path, monkeypatch, run):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    (tmp_path / "pyproject.toml").write_text('[tool.pytikv]\nfolder = "steps"\ntables = ["guests.py"]')
+    declare(tmp_path / "guests.py", "mail: str", "fax: str")
+    assert run("schema", "make", "initial").out == "wrote steps/0001_initial.py\n  before: create the table guest\n"
+    yield tmp_path / "guests.py"
+    del sys.modules["guests"]
+
+
+def test_check_fails_until_the_file_is_made(run, module, monkeypatch):
+    monkeypatch.chdir("steps")
+    declare(module, "mail: str; fax: str | None")
+    assert run("schema", "make", "--check").code == 1
+    assert run("schema", "make", "fax", "--dry-run", "--json").json()["path"] is None
+    assert run("schema", "make").code == 2
+    assert "Writing None is refused until finish" in run("schema", "make", "fax").out
+    done = run("schema", "make", "--check")
+    assert (done.code, done.out) == (0, "no changes\n")
+
+
+def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
+    declare(module, "email: str; city: str")
+    refused = run("schema", "make", "tidy")
+    assert (refused.code, "--drop guest.mail" in refused.err) == (1, True)
+    options = "--rename", "guest.mail=email", "--drop", "guest.fax", "--value", "guest.city=Oslo"
+    told = run("schema", "make", "--dry-run", *options)
+
+    monkeypatch.setattr(confirmation, "_is_interactive", lambda: True)
+    assert run("schema", "make", "tidy", stdin="n\nn\nn\n").code != 0
+    asked = run("schema", "make", "tidy", stdin='y\nn\ny\n"Oslo"\n')
+    assert asked.out.endswith(f"wrote steps/0002_tidy.py\n{told.out}")
+    assert 'AddField("guest", "city", str, missing="Oslo")' in (module.parent / "steps/0002_tidy.py").read_text()
