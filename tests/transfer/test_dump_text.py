@@ -14,8 +14,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.dialects import DUMP
-from pytikv.transfer.dump_text import csv_lines, read_dump
+from pytikv.transfer.dialects import DUMP, Given
+from pytikv.transfer.dump_text import as_plain_csv, csv_lines, read_dump
 from pytikv.transfer.opening import open_source
 from pytikv.transfer.readers import BadRow, RowSource, read_rows
 
@@ -162,3 +162,13 @@ def test_rows_that_all_end_in_crlf_have_no_carriage_return(header):
 def test_a_line_feed_is_text_where_rows_end_in_crlf():
     text = "1\ta\nb\tc\r\n2\td\\\r\n\te\n\r\n"
     assert converted_rows(text, has_header=False) == [["1", "a\nb", "c"], ["2", "d\r\n", "e\n"]]
+
+
+@pytest.mark.parametrize("delimiter", [",", ";"])
+def test_a_stream_with_escapes_and_another_separator_names_the_option(tmp_path, delimiter):
+    path, notes = tmp_path / "x.csv", []
+    path.write_text(f"1{delimiter}a\n")
+    with contextlib.closing(open_source(str(path))) as stream:
+        stream.again = None
+        assert "".join(as_plain_csv(stream, Given(escapes="backslash"), notes.append).lines()) == path.read_text()
+    assert ["delimiter=';'" in note for note in notes] == [True] * (delimiter == ";")

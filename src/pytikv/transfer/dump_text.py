@@ -41,7 +41,19 @@ def as_plain_csv(source: Source, given: Given, note: Note) -> Source:
     if given.escapes is None:
         return dataclasses.replace(source, convert=lambda lines: _watched(lines, given, note))
     quotes = given.delimiter != "\t" or given.format == "csv"
-    return converted(source, Dialect(given.delimiter or ",", quotes, True, given.null), given)
+    dialect = Dialect(given.delimiter or ",", quotes, True, given.null)
+    plain = converted(source, dialect, given)
+    if given.delimiter is None:
+        plain.convert = lambda lines: csv_lines(_noting_delimiter(lines, note), dialect)
+    return plain
+
+
+def _noting_delimiter(lines: Iterator[str], note: Note) -> Iterator[str]:
+    sample = first_lines(lines, SAMPLE_LINES)
+    if (found := guess_delimiter(sample)) != ",":
+        name = "tab" if found == "\t" else found
+        note(f"a stream with escapes is split at commas: if that is not its separator, pass delimiter={name!r}")
+    yield from itertools.chain(sample, lines)
 
 
 def dialect_of(source: Source, given: Given, note: Note) -> Dialect | None:
