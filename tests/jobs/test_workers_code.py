@@ -143,6 +143,15 @@ def test_a_function_that_is_sent_by_value_needs_only_the_modules_that_it_imports
         importing.require_same()
 
 
+def test_a_job_that_reaches_too_much_is_compared_by_source(release, monkeypatch):
+    monkeypatch.setattr("pytikv.introspection.used_globals.MAX_OBJECTS", 1)
+    of_caller = Release([release(CHANGES["other module"], "1")])
+    assert of_caller.require_same() == []
+    release(CHANGES["other module"], "22")
+    with pytest.raises(InvalidArgument, match="cannot be compared"):
+        of_caller.require_same()
+
+
 def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch):
     folder = tmp_path / "site-packages"
     folder.mkdir()

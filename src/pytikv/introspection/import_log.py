@@ -1,7 +1,7 @@
 """Remember what the files of the program's modules contained when they were imported. Python itself does not.
 
 A deployment may replace the files of a running process. The log is an entry of `sys.meta_path` that finds no module, so
-it changes no import. It leaves out Python's own modules and installed packages.
+it changes no import. It leaves out Python's own modules, and notes only the time for an installed package.
 """
 
 from __future__ import annotations
@@ -14,6 +14,9 @@ import sys
 import time
 from collections.abc import Sequence
 from typing import Final, NamedTuple
+
+_FILE_CLOCK_LAG_S: Final = 0.02
+"""The times of files come from a coarse clock."""
 
 
 class Imported(NamedTuple):
@@ -46,6 +49,7 @@ class ImportLog:
 
     def __init__(self) -> None:
         self._imported: dict[str, Imported] = {}
+        self._package_imported_at: dict[str, float] = {}
         self._serials = itertools.count(1)
         self._process_began_at = time.time() - (_age_of_process_s() or 0)
 
@@ -59,6 +63,8 @@ class ImportLog:
         package = name.partition(".")[0]
         if package in sys.stdlib_module_names or package == "pytikv" or is_installed(path):
             return
+        if package not in sys.modules and package not in self._package_imported_at:
+            self._package_imported_at[package] = time.time() - _FILE_CLOCK_LAG_S
         with contextlib.suppress(OSError, ImportError, LookupError, ValueError):
             spec = importlib.machinery.PathFinder.find_spec(name, path)
             if spec and spec.origin and spec.origin.endswith(".py") and not is_installed(spec.origin):
@@ -78,8 +84,9 @@ class ImportLog:
             return known
         with contextlib.suppress(OSError), open(path, "rb") as file:
             source, status = file.read(), os.fstat(file.fileno())
-            # The log has missed this import, but the file has not changed in the life of the process.
-            if max(status.st_mtime, status.st_ctime) < self._process_began_at:
+            earliest = self._package_imported_at.get(name.partition(".")[0], self._process_began_at)
+            # The file has not changed since the earliest moment at which it can have been imported.
+            if max(status.st_mtime, status.st_ctime) < earliest:
                 known = self._imported[name] = Imported(path, source)
                 return known
         return None

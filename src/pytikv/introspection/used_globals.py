@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from pytikv.introspection.module_versions import imported_by, is_of_program, namespace_of
-from pytikv.introspection.value_digests import ValueDigest, module_name
+from pytikv.introspection.value_digests import MAX_OBJECTS, ValueDigest, module_name
 
 _LOADS: Final = frozenset({"LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS"})
 _FIND_GLOBALS: Final = frozenset({"globals", "eval", "exec", "modules"})
@@ -42,6 +42,7 @@ class UsedGlobals:
     Attributes:
         digests: The digest of each reached name.
         unimported: The modules that the code may import, and that this process has not imported.
+        skipped: The names that were left out because the code reaches too much, as it may in a large library.
     """
 
     def __init__(self, packages: Collection[str]) -> None:
@@ -51,6 +52,7 @@ class UsedGlobals:
         self._attributes: set[str] = set()
         self.digests: dict[GlobalName, ValueDigest] = {}
         self.unimported: set[str] = set()
+        self.skipped: set[GlobalName] = set()
 
     def add_name(self, name: GlobalName) -> None:
         """Add a global name as a root."""
@@ -74,10 +76,15 @@ class UsedGlobals:
 
     def follow(self) -> None:
         """Follow the roots to all that they reach."""
-        while names := sorted({*self._waiting, *self._module_attributes()}.difference(self.digests)):
+        size = 0
+        while names := sorted({*self._waiting, *self._module_attributes()}.difference(self.digests, self.skipped)):
             self._waiting.clear()
             for name in names:
+                if size > MAX_OBJECTS:
+                    self.skipped.add(name)
+                    continue
                 found = self.digests[name] = ValueDigest(name.value, self._packages)
+                size += found.size
                 self.add_modules(found.modules)
                 for function in found.functions:
                     self.add_function(function)

@@ -17,7 +17,7 @@ import pickle
 import types
 import weakref
 from collections.abc import Collection, Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from pytikv.introspection.module_versions import is_of_program
 
@@ -46,6 +46,7 @@ class ValueDigest:
 
     Attributes:
         digest: The result.
+        size: The number of objects that were read.
         is_complete: False if a part of the value is too large or hides its state, as a connection does.
         functions: The program's functions within the value.
         modules: The names of the modules within the value.
@@ -54,14 +55,14 @@ class ValueDigest:
     def __init__(self, value: object, packages: Collection[str]) -> None:
         self._packages = packages
         self._known: dict[int, tuple[object, bytes]] = {}
-        self._count = 0
+        self.size = 0
         self.is_complete = True
         self.functions: list[types.FunctionType] = []
         self.modules: set[str] = set()
         self.digest = self._of(value, 0)
 
     def _of(self, value: Any, depth: int) -> bytes:
-        self._count += 1
+        self.size += 1
         if id(value) in self._known:
             return self._known[id(value)][1]
         # Holding the value keeps its id in use.
@@ -82,7 +83,7 @@ class ValueDigest:
             return hashlib.sha256(value).digest()
         digests = []
         for part in self._parts(value):
-            if self._count > MAX_OBJECTS or depth > _MAX_DEPTH:
+            if self.size > MAX_OBJECTS or depth > _MAX_DEPTH:
                 raise OverflowError
             digests.append(self._of(part, depth + 1))
         return b"".join(sorted(digests) if type(value) in (set, frozenset) else digests)
@@ -126,9 +127,9 @@ def _is_declared(name: str, member: object) -> bool:
 def _contents_of(value: Any) -> Iterable[object]:
     kind = type(value)
     if kind in (tuple, list, set, frozenset):
-        return iter(value)
+        return cast("Iterable[object]", value)
     if kind in (dict, types.MappingProxyType):
-        return iter(value.items())
+        return cast("Iterable[object]", value.items())
     if kind in _WITHOUT_VALUE:
         return []
     if kind is types.CodeType:

@@ -48,7 +48,8 @@ class Release:
 
         self._digests = {name: found.digest for name, found in used.digests.items()}
         self._session_state = set(filter(_is_session_state, used.digests))
-        self._versions = versions_of({name.module for name in used.digests}, self._packages)
+        self._versions = versions_of({name.module for name in (*used.digests, *used.skipped)}, self._packages)
+        self._skipped = sorted(used.skipped)
         self._unimported = versions_of(used.unimported, self._packages)
         self.sources = list(filter(None, map(source_of, self._versions)))
         """The modules that a worker must load before it can unpickle the job."""
@@ -68,7 +69,7 @@ class Release:
                 raise _refusal(name.module, f"{name} differs")
         if differing:
             _require_versions(self._versions, f"{differing[0]} differs")
-        elif hidden := [name for name, found in own.items() if not found.is_complete]:
+        elif hidden := [name for name, found in own.items() if not found.is_complete] + self._skipped:
             _require_versions(self._versions, f"{hidden[0]} cannot be compared")
         return [str(name) for name in differing if own[name].is_complete]
 
