@@ -1,4 +1,4 @@
-"""Run the demo: load the tables, run queries, read everything back, and sell seats with each transaction strategy.
+"""Run the demo: load the tables, run queries, read everything back, put rules to the test, and sell seats.
 
 All results are compared with the source, and differences are reported. Counting by index shows whether the indexes are
 complete. The rows stay in the store under `pytikv-demo/`. Flights that the queries insert are deleted again.
@@ -7,25 +7,25 @@ complete. The rows stay in the store under `pytikv-demo/`. Flights that the quer
 from __future__ import annotations
 
 import dataclasses
-import datetime
 import random
 import time
 from collections import Counter
 from collections.abc import Iterable
 from itertools import islice
-from typing import Any, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from pytikv import TransactionClient
 from pytikv.model import Table
 from pytikv.tools.demo import contention, dataset, loading
 from pytikv.tools.demo.examples import Example, examples
 from pytikv.tools.demo.queries import Answers, Questions, Source
-from pytikv.tools.demo.seats import SaleReport, sell
-from pytikv.tools.demo.tables import TABLES, Flight, airports, flights
+from pytikv.tools.demo.rules import show_rules
+from pytikv.tools.demo.seats import Sale, SaleReport, sell
+from pytikv.tools.demo.tables import TABLES, airports, flights
 
 R = TypeVar("R")
-FIRST_DAY = datetime.date(2013, 1, 1)
 _STEP = 1024
+_FLIGHTS_ON_SALE = 8
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -38,17 +38,19 @@ class Plan:
         questions: How often cheap queries run, at most once per flight.
         buyers: Number of concurrent buyers of seats. 0: no sale.
         seats: Approximate number of seats in each sale.
+        compare: Whether to repeat the sale with each strategy and at each level of contention.
         jobs: Number of transactions at once while loading.
         seed: Seed for random choices.
     """
 
     rows: int | None = None
     days: int | None = 90
-    questions: int = 4_000
+    questions: int = 1_000
     buyers: int = 32
     seats: int = contention.SEATS
     jobs: int = 4
     seed: int = 2013
+    compare: bool = False
 
 
 class Listener(Protocol):
@@ -59,7 +61,7 @@ class Listener(Protocol):
         """Report the number of finished steps."""
 
     def answered(self, report: DemoReport) -> None:
-        """Report the results of all queries. The sale of seats follows, and takes longer than they did."""
+        """Report the results of all queries. The rules and the sale of seats follow."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -70,6 +72,7 @@ class DemoReport:
     answers: Answers = dataclasses.field(default_factory=Answers)
     flights_by_carrier: Counter[str] = dataclasses.field(default_factory=Counter)
     scan_rows_per_second: float = 0.0
+    rules: dict[str, str] = dataclasses.field(default_factory=dict)
     sales: list[SaleReport] = dataclasses.field(default_factory=list)
     seconds: float = 0.0
 
@@ -105,6 +108,8 @@ class Demo:
         self._read_everything(source)
         self._count_in_indexes(source)
         self._listener.answered(self.report)
+        self._listener.stage("test the rules", None)
+        self.report.rules = show_rules(self._db, self.report.answers)
         self._sell_seats(source)
         self.report.seconds = time.perf_counter() - started
         return self.report
@@ -120,7 +125,7 @@ class Demo:
 
     def _load(self, data: dataset.DataSet[R]) -> list[R]:
         self._listener.stage(f"read {data.name}", None)
-        records = list(islice(filter(self._is_wanted, dataset.read(data)), self._plan.rows))
+        records = list(islice(dataset.read(data, self._plan.days), self._plan.rows))
         self._listener.stage(f"load {data.name}", len(records))
         started = time.perf_counter()
         self.report.rows[data.name] = loading.load(
@@ -128,10 +133,6 @@ class Demo:
         )
         self.report.load_seconds += time.perf_counter() - started
         return records
-
-    def _is_wanted(self, record: Any) -> bool:
-        days = self._plan.days
-        return days is None or not isinstance(record, Flight) or (record.day - FIRST_DAY).days < days
 
     # --- comparing ----------------------------------------------------------------------------------------------------
 
@@ -178,12 +179,16 @@ class Demo:
     # --- transactions -------------------------------------------------------------------------------------------------
 
     def _sell_seats(self, source: Source) -> None:
-        """Sell seats on the last flights with every strategy at every level of contention."""
+        """Sell seats on the last flights: once, or with every strategy at every level of contention."""
         buyers = self._plan.buyers
         names = [f"{flight.carrier}{flight.number} {flight.day} {flight.origin}" for flight in source.flights[-buyers:]]
         if not names or not buyers:
             return
-        sales = contention.plan_sales(names, buyers, self._plan.seats)
+        if self._plan.compare:
+            sales = contention.plan_sales(names, buyers, self._plan.seats)
+        else:
+            wanted = names[:_FLIGHTS_ON_SALE]
+            sales = [Sale(wanted, "optimistic", buyers, max(1, self._plan.seats // len(wanted)))]
         self._listener.stage("sell seats", len(sales))
         for number, sale in enumerate(sales, 1):
             self.report.sales.append(sell(self._db, sale))

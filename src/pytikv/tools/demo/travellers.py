@@ -19,7 +19,7 @@ from pytikv import TransactionClient
 from pytikv.errors import TikvError
 from pytikv.model import Desc
 from pytikv.model.storage.tuples import encode
-from pytikv.tools.demo.run import FIRST_DAY
+from pytikv.tools.demo.dataset import FIRST_DAY
 from pytikv.tools.demo.tables import PREFIX, airports, flights
 from pytikv.tools.heat.parts import split_keys_of
 
