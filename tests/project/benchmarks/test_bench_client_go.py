@@ -34,6 +34,13 @@ COMMANDS = {
 }
 
 
+@pytest.fixture(autouse=True)
+def unoptimized_builds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests measure nothing. With the flags of `make interop`, Go need not compile client-go a second time."""
+    flags = "'-gcflags=all=-N -l -dwarf=false' '-ldflags=-s -w'"
+    monkeypatch.setenv("GOFLAGS", flags, prepend=" ")
+
+
 @pytest.mark.long
 def test_both_workers_do_the_same_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
