@@ -12,7 +12,9 @@ BINARIES ?= $(TIKV_BINARIES)
 # Processes for `make test`: one more than there are cores, because some tests wait. With ARGS, it uses one.
 WORKERS ?= $(if $(strip $(ARGS)),0,$(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1))))
 
-NEWEST       := 3.14
+NEWEST       := 3.15
+# The newest Python that has all packages, and so runs all tests.
+NEWEST_FULL  := 3.14
 MUTATE_TOOLS := 'cosmic-ray~=8.4'
 
 # A new Python changes event loops, threads, signals, forks, TLS, the collector, pickles, annotations and bytecode.
@@ -78,8 +80,8 @@ tools: ## Install Prometheus, valgrind, Chromium and uWSGI from Debian, which so
 kube: $(HAS)-base ## Install a Kubernetes API server and TiDB Operator's CRDs, which tests/k8s needs
 	$(BIN)/python tools/kube.py
 
-demo: $(HAS)-demo ## Load real flights into the embedded store, query them and sell seats
-	$(BIN)/pytikv demo $(ARGS)
+demo: $(HAS)-demo ## Load a month of real flights, query them and sell seats (ARGS=--compare compares locking strategies)
+	$(BIN)/pytikv demo --days 31 $(ARGS)
 
 test: $(HAS)-test ## Run the quick tests on all cores (ARGS="-k raw" selects some and runs them in one process; WORKERS=2)
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal $(PRESET) $(ARGS)
@@ -112,8 +114,8 @@ newest: ## Run the tests that depend on Python's version with the newest one, fr
 pure-protobuf: ## Run the tests that depend on protobuf with its pure Python runtime, which free-threaded Python gets
 	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS))"
 
-coverage: ## Measure the line and branch coverage of all tests, on the newest Python, where it costs little time
-	$(MAKE) newest WORKERS=$(WORKERS) PRESET="--cov --long"
+coverage: ## Measure the line and branch coverage of all tests, on a new Python, where it costs little time
+	$(MAKE) newest NEWEST=$(NEWEST_FULL) WORKERS=$(WORKERS) PRESET="--cov --long"
 
 lint: $(HAS)-lint ## Check style, import rules and generated files
 	$(BIN)/ruff check .

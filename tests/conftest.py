@@ -22,7 +22,7 @@ from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import ports
 from pytikv.model.queries.language import formatted_columns
 from pytikv.model.storage import registry
-from tests.support import older_tikv, selection, watch_witness
+from tests.support import missing_packages, older_tikv, selection, watch_witness
 from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
 from tests.support.places import db, new_module_place, new_place, real_binaries
@@ -66,6 +66,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     """Register our plugins here, so that their options are known when the arguments are read."""
     pluginmanager.register(selection)
     pluginmanager.register(older_tikv)
+    pluginmanager.register(missing_packages)
 
 
 def pytest_configure(config: pytest.Config) -> None:

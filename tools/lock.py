@@ -3,14 +3,19 @@
 `dev.txt` has all packages for development, with exact versions and hashes. Each other file lists those that one kind
 of make target needs. All are plain requirements files, so that pip and uv install the same packages.
 
-    python tools/lock.py            write the lock (needs uv)
-    python tools/lock.py --upgrade  the same with the newest versions
+The locks stay as they are if a supported machine would need a compiler for a package; see `wheels.py`. Then upgrade
+that package, or give it lines in `locks/overrides.in`.
+
+    python tools/lock.py                         write the lock (needs uv)
+    python tools/lock.py --upgrade               the same with the newest versions
+    python tools/lock.py --upgrade-package NAME  the same with the newest version of one package
 """
 
 from __future__ import annotations
 
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -18,7 +23,7 @@ HEADER = "# Written by tools/lock.py from pyproject.toml: {}\n"
 EVERYTHING = "--extra all --group dev"
 PARTS = {
     "base": "--group build",
-    "demo": "--extra demo --extra bench --extra metrics",
+    "demo": "--extra demo --extra metrics --group charts",
     "test": "--extra all --group test --group frames --group examples --group generate",
     "interop": "--extra server --extra cli --extra cluster --group traces",
     "lint": "--group lint",
@@ -26,19 +31,36 @@ PARTS = {
     "docs": "--group docs",
 }
 PANDAS = ("pandas", "numpy", "python-dateutil", "six")
+COMPILE = ("uv", "pip", "compile", "--universal", "--python-version", "3.11", "--quiet")
 
 
 def compile_into(name: str, selection: str, options: list[str]) -> None:
     lock = ROOT / "locks" / f"{name}.txt"
-    command = ["uv", "pip", "compile", "pyproject.toml", *selection.split(), "--universal", "--python-version", "3.11"]
-    command += ["--no-header", "--no-emit-package", "pytikv", "--quiet", "--output-file", str(lock), *options]
+    command = [*COMPILE, "pyproject.toml", *selection.split(), "--overrides", "locks/overrides.in"]
+    command += ["--no-header", "--no-emit-package", "pytikv", "--output-file", str(lock), *options]
     subprocess.run(command, cwd=ROOT, check=True)
     lines = [line for line in lock.read_text().splitlines(True) if not line.startswith("#") and line.strip()]
     lock.write_text(HEADER.format(selection) + "".join(lines))
 
 
+def has_all_wheels(lock: Path) -> bool:
+    """Return whether every supported machine can install a lock. Print the packages that some cannot install."""
+    with tempfile.TemporaryDirectory() as folder:
+        # Only this format lists the files of each package.
+        listing = f"{folder}/pylock.toml"
+        subprocess.run([*COMPILE, str(lock), "--no-deps", "--output-file", listing], cwd=ROOT, check=True)
+        check = ["uv", "run", "--quiet", "--no-project", "--isolated", "--python", sys.executable]
+        check += ["--with", "packaging", "tools/wheels.py", listing]
+        return subprocess.run(check, cwd=ROOT, check=False).returncode == 0
+
+
 def main() -> None:
+    whole = ROOT / "locks" / "dev.txt"
+    before = whole.read_text()
     compile_into("dev", EVERYTHING, ["--generate-hashes", *sys.argv[1:]])
+    if not has_all_wheels(whole):
+        whole.write_text(before)
+        sys.exit("the locks were not changed: upgrade these packages, or add them to locks/overrides.in")
     for name, selection in PARTS.items():
         options = ["--constraints", "locks/dev.txt", "--no-annotate"]
         if name == "demo":

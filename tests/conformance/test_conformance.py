@@ -13,7 +13,7 @@ import pytest
 
 from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.memory import MemoryEngine
-from pytikv.server.engine.rocks import RocksEngine
+from pytikv.server.engine.opening import open_engine
 from pytikv.server.storage.api_version import ApiVersion
 from tests.conformance.conformance_clusters import InProcess, ShiftedRuntime, replicated, served
 from tests.conformance.conformance_format import Tree
@@ -73,7 +73,7 @@ def test_in_memory(scenarios: list[Tree]) -> None:
 @pytest.mark.long(after=4)
 @each_group
 def test_on_rocksdb(scenarios: list[Tree], tmp_path: Path) -> None:
-    with contextlib.closing(RocksEngine(str(tmp_path / "db"))) as engine:
+    with contextlib.closing(open_engine(str(tmp_path / "db"), sync=True)) as engine:
         run(scenarios, in_process(engine))
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.memory import MemoryEngine
-from pytikv.server.engine.rocks import RocksEngine
+from pytikv.server.engine.opening import open_engine
 
 
 @pytest.fixture(params=["memory", "rocks"])
@@ -17,7 +17,9 @@ def make_engine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Call
     made: list[Engine] = []
 
     def make() -> Engine:
-        engine: Engine = MemoryEngine() if request.param == "memory" else RocksEngine(str(tmp_path / f"db{len(made)}"))
+        engine: Engine = (
+            MemoryEngine() if request.param == "memory" else open_engine(str(tmp_path / f"db{len(made)}"), sync=True)
+        )
         made.append(engine)
         return engine
 

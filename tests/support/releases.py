@@ -28,7 +28,9 @@ def environment_of(commit, folder):
     archive = folder / f"pytikv-{commit}.zip"
     if not archive.exists():
         archive.write_bytes(_zipped(f"{commit}:src"))
-    return os.environ | {"PYTHONPATH": str(archive)}
+    # The rest of the path may have the stand-ins of `missing_packages`.
+    paths = filter(None, [str(archive), os.environ.get("PYTHONPATH")])
+    return os.environ | {"PYTHONPATH": os.pathsep.join(paths)}
 
 
 def files_of(commit, *paths):

@@ -26,6 +26,7 @@ from pytikv.cluster.members import Member, Programs, find_name
 from pytikv.cluster.ports import place, reserved_ports
 from pytikv.cluster.servers import LocalServer, LocalStore
 from pytikv.rt.own_command import own_command
+from pytikv.settings.disk_support import require_disk_support
 from pytikv.settings.toml_text import to_toml
 
 if TYPE_CHECKING:
@@ -199,6 +200,7 @@ class LocalCluster:
             return find_binaries(description.binaries or None)
         if len(description.pds) > 1:
             raise ClusterError("pytikv's PD has a single member; several PDs need the real servers (binaries)")
+        require_disk_support("a local cluster of pytikv's own servers")
         own = own_command("pytikv.server")
         return Programs((*own, "pd-server"), (*own, "tikv-server"))
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from pytikv.server.engine.rocks import RocksEngine
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from pytikv.server.engine.rocks import RocksEngine
 
 
 def compact_files(engine: RocksEngine, cf: str) -> None:

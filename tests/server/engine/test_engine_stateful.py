@@ -15,7 +15,7 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, initial
 from pytikv.server.engine import sorted_table
 from pytikv.server.engine.interface import Engine, Reader, Snapshot, WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
-from pytikv.server.engine.rocks import RocksEngine
+from pytikv.server.engine.opening import open_engine
 from tests.server.engine.two_way_cursor import TwoWayCursor
 
 KEYS = st.binary(max_size=2) | st.sampled_from([b"", b"\x00", b"\xff", b"\xff\xff", b"\x80"])
@@ -108,13 +108,13 @@ class MemoryMachine(EngineMachine):
 class RocksMachine(EngineMachine):
     """One store for all examples: opening one takes longer than an example."""
 
-    shared: ClassVar[RocksEngine | None] = None
+    shared: ClassVar[Engine | None] = None
 
     @initialize()
     def open(self) -> None:
         if RocksMachine.shared is None:
             path = tempfile.mkdtemp()
-            RocksMachine.shared = RocksEngine(path)
+            RocksMachine.shared = open_engine(path, sync=True)
             atexit.register(shutil.rmtree, path)
         self.engine = RocksMachine.shared
 

@@ -18,7 +18,7 @@ from pytikv.codec.columns import Columns
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import Engine, WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
-from pytikv.server.engine.rocks import RocksEngine
+from pytikv.server.engine.opening import open_engine
 from pytikv.server.mvcc.errors import KeyIsLocked, WriteConflictError
 from pytikv.server.mvcc.keys import TS_MAX, wire_key, wire_keys
 from pytikv.server.mvcc.point_getter import PointGetter, read_version
@@ -219,7 +219,7 @@ class OnRocks(MvccMachine):
         if not OnRocks.directory:
             OnRocks.directory = tempfile.mkdtemp(prefix="pytikv-mvcc-")
             atexit.register(shutil.rmtree, OnRocks.directory, ignore_errors=True)
-            OnRocks.shared = RocksEngine(OnRocks.directory)
+            OnRocks.shared = open_engine(OnRocks.directory, sync=True)
             atexit.register(OnRocks.shared.close)
         self.engine = OnRocks.shared
         batch = WriteBatch()

@@ -12,7 +12,7 @@ import pytest
 
 from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.memory import MemoryEngine
-from pytikv.server.engine.rocks import RocksEngine
+from pytikv.server.engine.opening import open_engine
 from tests.support.txn_client import DO_CHECK, FORCE_LOCK, Txns, answer_of
 
 ACCOUNTS = [b"account/%d" % i for i in range(8)]
@@ -116,7 +116,7 @@ class Bank:
 
 @pytest.fixture(params=["memory", "rocks"])
 def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Engine]:
-    made: Engine = MemoryEngine() if request.param == "memory" else RocksEngine(str(tmp_path / "db"))
+    made: Engine = MemoryEngine() if request.param == "memory" else open_engine(str(tmp_path / "db"), sync=True)
     yield made
     made.close()
 

@@ -184,7 +184,7 @@ def test_noise_and_few_intervals_are_not_significant() -> None:
 def test_the_chart_library_leaves_imports_unchanged() -> None:
     charts.require()
     assert not [finder for finder in sys.meta_path if not hasattr(finder, "find_spec")]
-    assert importlib.metadata.version("hdrhistogram")
+    assert importlib.metadata.version("pygal")
 
 
 @pytest.mark.parametrize("module", ["hdrh.histogram", "pygal"])

@@ -219,7 +219,7 @@ def test_demo_exits_1_on_a_mismatch(run: Run, monkeypatch: pytest.MonkeyPatch) -
 
     def lying(self: Table[Any], txn: Any, key: Any, **options: Any) -> Any:
         found = honest(self, txn, key, **options)
-        return dataclasses.replace(found, dest="???") if key[1] == "UA" else found
+        return dataclasses.replace(found, dest="???") if self is tables.flights and key[1] == "UA" else found
 
     monkeypatch.setattr(Table, "get", lying)
     done = run("demo", "--rows", "50", "--buyers", "0")
