@@ -93,7 +93,7 @@ print(*set(sys.modules) - before)
 @pytest.mark.parametrize("name", ["pytikv", "pytikv.model", "pytikv.testing", "pytikv.client.txn.engine"])
 def test_late_names_are_those_that_type_checkers_see(name):
     module = importlib.import_module(name)
-    [block] = [node for node in ast.parse(inspect.getsource(module)).body if isinstance(node, ast.If)]
+    block = next(node for node in ast.parse(inspect.getsource(module)).body if isinstance(node, ast.If))
     declared = {
         one.asname or one.name: line.module if one.asname in (None, one.name) else f"{line.module}:{one.name}"
         for line in block.body
