@@ -4,6 +4,7 @@ find the other's rows. Their indexes may differ, as those of two releases do."""
 from __future__ import annotations
 
 import weakref
+from collections.abc import Collection
 from typing import Final
 
 from pytikv.client.txn.for_tables.access import OWNER_FINDERS
@@ -67,7 +68,22 @@ OWNER_FINDERS.append(owner_of)
 
 def _conflicts(place: tuple[bytes, str], schema: TableSchema) -> bool:
     found = _registered.get(place)
-    return found is not None and (found.schema.row_layout, found.schema.groups) != (schema.row_layout, schema.groups)
+    if found is None:
+        return False
+    # One class may omit or have renamed a field of the other. The store's catalog or schema then judges that.
+    shared = _groups_by_field(found.schema).keys() & _groups_by_field(schema).keys()
+    return _layout_of(found.schema, shared) != _layout_of(schema, shared)
+
+
+def _groups_by_field(schema: TableSchema) -> dict[str, str | None]:
+    grouped = {field: group for group, fields in schema.groups.items() for field in fields}
+    return {**dict.fromkeys(schema.main_fields), **grouped}
+
+
+def _layout_of(schema: TableSchema, shared: Collection[str]) -> object:
+    key = [(part.field if part.field in shared else None, part.is_descending) for part in schema.key]
+    groups = {field: group for field, group in _groups_by_field(schema).items() if field in shared}
+    return key, schema.shards, schema.is_text, groups
 
 
 def _check_names(schema: TableSchema) -> None:

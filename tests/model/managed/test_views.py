@@ -1,0 +1,359 @@
+"""A class is a view of the stored schema, which governs its writes."""
+
+import concurrent.futures
+import dataclasses
+import datetime
+import decimal
+import enum
+import multiprocessing
+import pickle
+import uuid
+from typing import Annotated, Literal
+
+import msgspec
+import pydantic
+import pytest
+
+from pytikv.errors import TransactionAborted
+from pytikv.model import (
+    Has,
+    Index,
+    Ref,
+    ReferenceViolation,
+    RowError,
+    SchemaError,
+    Sequence,
+    StaleRow,
+    Table,
+    UniqueViolation,
+    columns,
+)
+from pytikv.model.managed.tables import table_of
+from pytikv.model.migrations import AddField, AlterField, DropField, RenameField
+from pytikv.model.migrations.steps.fields import DropName
+from pytikv.model.schemas.declared import schema_of
+from tests.model.managed.stores import change, create, dataclass, model, stored, struct
+
+PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
+
+
+def users(kind=dataclass, options=None, /, **fields):
+    return Table("user", kind("User", id=int, **fields), key="id", **(options or {}))
+
+
+def managed(db, table, *rows):
+    create(db, table)
+    table.put_many(db, [table.cls(id=id, **row) for id, row in enumerate(rows, 1)])
+    return table
+
+
+def test_one_table_serves_stores_at_different_migrations(new_place):
+    table = users(email=str, plan=(str, "pro"))
+    with new_place().connect() as plain, new_place().connect() as same, new_place().connect() as renamed:
+        create(same, table)
+        change(renamed, managed(renamed, users(mail=str), {"mail": "old"}), RenameField("user", "mail", "email"))
+        change(renamed, table, AddField("user", "plan", str, missing="free"))
+        for db, name in 2 * [(plain, "email"), (same, "email"), (renamed, "mail")]:
+            row = table.put(db, table.cls(id=2, email="new"))
+            assert (table.get(db, 2), stored(db, table, 2)) == (row, {"id": 2, name: "new", "plan": "pro"})
+        assert table.get(renamed, 1) == table.cls(id=1, email="old", plan="free")
+
+
+def test_a_field_or_an_index_that_the_schema_lacks_is_an_error(db):
+    old, rename = managed(db, users(mail=str, fax=(str, "")), {"mail": "a"}), RenameField("user", "mail", "email")
+    reflected = Table.reflect(db, "user")
+    change(db, old, rename)
+    assert old.get(db, 1).mail == users(email=str).get(db, 1).email == reflected.get(db, 1)["mail"] == "a"
+    change(db, old, DropName(rename), DropField("user", "fax"))
+    wrong = {"renamed to 'email'": old, "was dropped": users(fax=(str, "")), "not in its schema": users(age=(int, 0))}
+    wrong["index 'email'"] = users(dataclass, {"index": ["email"]}, email=str)
+    for text, table in wrong.items():
+        for call in (table.get, table.exists, table.delete):
+            with pytest.raises(SchemaError, match=text):
+                call(db, 1)
+    with pytest.raises(SchemaError, match="reflect it again"):
+        reflected.get(db, 1)
+
+
+@pytest.mark.parametrize("was_managed", [True, False])
+def test_a_commit_notices_a_new_schema(db, was_managed):
+    table = users()
+    if was_managed:
+        create(db, table)
+    txn = db.begin()
+    table.put(txn, table.cls(id=1))
+    if not was_managed:
+        create(db, table)
+    change(db, table, AddField("user", "plan", str, missing="free"))
+    with pytest.raises(TransactionAborted):
+        txn.commit()
+    assert table.get(db, 1) is None
+
+
+@pytest.mark.parametrize(
+    ("narrow", "wide", "good", "bad"),
+    [
+        (int, int | None, 1, None),
+        (Literal["a"], str, "a", "b"),
+        (Annotated[int, msgspec.Meta(ge=0)], int, 0, -1),
+        (set[int], list[int], [1], [1, 1]),
+        (dict[str, list[int]], dict[str, list[int | str]], {"a": [1]}, {"a": ["1"]}),
+        (Annotated[decimal.Decimal, pydantic.Field(max_digits=1)], decimal.Decimal, *map(decimal.Decimal, (1, 10))),
+    ],
+)
+def test_a_wider_class_writes_only_what_the_schema_allows(db, narrow, wide, good, bad):
+    create(db, users(value=narrow))
+    script = users(value=wide)
+    script.put(db, script.cls(id=1, value=good))
+    for write in (lambda: script.put(db, script.cls(id=1, value=bad)), lambda: script.update(db, 1, value=bad)):
+        with pytest.raises(RowError, match="stored schema allows") as caught:
+            write()
+        assert (caught.value.field, caught.value.key) == ("value", 1)
+
+
+def test_a_new_value_waits_for_finish_and_a_tightening_binds_omitted_fields(db):
+    old, step = (
+        managed(db, users(state=Literal["a"] | None), {"state": None}),
+        AlterField("user", "state", Literal["a", "b"]),
+    )
+    change(db, old, step.announce)
+    new, script = users(state=Literal["a", "b"]), users()
+    with pytest.raises(RowError, match="after pytikv schema finish"):
+        new.put(db, new.cls(id=2, state="b"))
+    change(db, old, step.enforce)
+    with pytest.raises(RowError, match="state"):
+        script.put(db, script.cls(id=2))
+    assert new.update(db, 1, state="a").state == "a"
+
+
+@pytest.mark.parametrize("groups", [{}, {"large": ["photo"]}])
+def test_a_required_field_that_the_class_omits_needs_a_fill(db, groups):
+    options = {"prefix": b"g" * len(groups), "codec": "msgpack"}
+    old = managed(db, users(dataclass, options | {"groups": groups}, photo=bytes), {"photo": b"own"})
+    new = users(dataclass, options)
+    with pytest.raises(RowError, match="'photo' is required"):
+        new.put(db, new.cls(id=2))
+    change(db, old, DropField("user", "photo", fill=b"fill").announce)
+    new.put_many(db, [new.cls(id=1), new.cls(id=2)])
+    with db.batch() as writer:
+        writer.put(new, new.cls(id=3))
+    assert [row.photo for row in old.get_many(db, [1, 2, 3])] == [b"own", b"fill", b"fill"]
+
+
+def test_an_omitted_group_stays_until_its_row_is_deleted(db):
+    whole = managed(db, users(dataclass, {"groups": {"large": ["scan"]}}, n=(int, 0), scan=(str, "")), {"scan": "x"})
+    script = users(n=int)
+    script.put(db, script.cls(id=1, n=1))
+    assert stored(db, whole, 1) == {"id": 1, "n": 1, "scan": "x"}
+    script.delete(db, 1)
+    assert stored(db, whole, 1) == {}
+
+
+def test_records_in_containers_keep_their_omitted_fields(db):
+    Line, Seen = dataclass("Line", sku=str, count=int, note=(str, "")), model("Line", sku=str, count=int)
+    lines = [Line(sku=sku, count=1, note=f"of {sku}") for sku in "abc"]
+    whole = users(lines=list[Line], named=dict[str, Line], pair=tuple[int, Line | None])
+    managed(db, whole, {"lines": lines, "named": {"x": lines[0]}, "pair": (1, lines[1])})
+    script = users(model, lines=list[Seen], named=dict[str, Seen], pair=tuple[int, Seen | None])
+    new, moved, changed = Seen(sku="d", count=1), Seen(sku="c", count=1), Seen(sku="a", count=2)
+    script.put(db, script.cls(id=1, lines=[new, moved, changed], named={"x": changed, "y": new}, pair=(2, new)))
+    row = whole.get(db, 1)
+    assert [one.note for one in (*row.lines, *row.named.values(), row.pair[1])] == [
+        "",
+        "of c",
+        "of a",
+        "of a",
+        "",
+        "of b",
+    ]
+
+
+class Card(msgspec.Struct, tag="card"):
+    number: str
+    holder: str = ""
+
+
+class Cash(msgspec.Struct, tag="cash"):
+    at: datetime.date
+    holder: str = ""
+
+
+def test_a_record_of_a_union_inherits_nothing_from_another(db):
+    whole = managed(db, users(struct, paid=Card | Cash), {"paid": Card("1", "Ann")})
+    card = msgspec.defstruct("Card", [("number", str)], tag="card")
+    cash = msgspec.defstruct("Cash", [("at", datetime.date)], tag="cash")
+    script = users(struct, paid=card | cash)
+    script.update(db, 1, paid=card("2"))
+    assert whole.get(db, 1).paid == Card("2", "Ann")
+    script.update(db, 1, paid=cash(PAST.date()))
+    assert whole.get(db, 1).paid == Cash(PAST.date())
+
+
+@dataclasses.dataclass
+class Node:
+    day: datetime.date
+    below: "list[Node]"
+
+
+class Color(enum.Enum):
+    RED = "red"
+
+
+@pytest.mark.parametrize("codec", ["json", "msgpack"])
+def test_a_table_from_a_schema_has_typed_values_and_changes_no_others(db, codec):
+    day = PAST.date()
+    values = {
+        "color": Color.RED,
+        "at": PAST,
+        "tags": {"a", "b"},
+        "code": uuid.UUID(int=1),
+        "price": decimal.Decimal("1.50"),
+    }
+    values |= {
+        "blob": b"\xff",
+        "pair": (1, 2.0),
+        "by_day": {day: 1},
+        "paid": Cash(day),
+        "tree": Node(day, [Node(day, [])]),
+    }
+    types = {name: type(value) for name, value in values.items()}
+    types |= {"tags": set[str], "pair": tuple[int, float], "by_day": dict[datetime.date, int], "paid": Card | Cash}
+    indexes = [Index("color", covering=["price"]), "at", Index("tags", each="tags"), "code", "price", "blob", "pair"]
+    declared = managed(db, users(struct, {"codec": codec, "index": indexes}, n=(int, 0), **types), values)
+    table = pickle.loads(pickle.dumps(table_of(schema_of(declared))))
+    row = msgspec.structs.asdict(table.get(db, 1))
+    plain = {
+        "color": "red",
+        "paid": {"type": "cash", "at": day, "holder": ""},
+        "tree": dataclasses.asdict(values["tree"]),
+    }
+    assert row == values | plain | {"id": 1, "n": 0}
+    table.select().allow_scan().backfill(db, lambda old: {"n": 1, "tree": old.tree, "paid": old.paid})
+    assert declared.get(db, 1) == declared.cls(id=1, n=1, **values)
+    assert declared.check(db).problems == []
+
+
+def test_extra_fields_are_neither_dropped_nor_omitted_fields(db):
+    class Open(pydantic.BaseModel, extra="allow"):
+        id: int
+
+    class Whole(Open):
+        fax: str = "f"
+        token: str = "t"
+
+    whole, script, closed = (
+        managed(db, Table("user", Whole, key="id"), {"pet": "cat"}),
+        Table("user", Open, key="id"),
+        users(),
+    )
+    change(db, whole, DropField("user", "fax"))
+    closed.put(db, closed.cls(id=1))
+    assert script.get(db, 1) == Open(id=1, pet="cat")
+    with pytest.raises(RowError, match="token"):
+        script.put(db, Open(id=1, token=5))
+    script.put(db, Open(id=1, car="old"))
+    assert stored(db, whole, 1) == {"id": 1, "token": "t", "car": "old"}
+
+
+def test_entries_come_from_stored_values_and_not_from_a_validator(db):
+    whole = managed(db, users(dataclass, {"unique": ["email"]}, email=str, n=(int, 0)), {"email": "A"})
+    lowering = users(model, email=Annotated[str, pydantic.AfterValidator(str.lower)], n=int)
+    assert lowering.update(db, 1, n=1).email == "a"
+    assert whole.by(db, email="A").n == 1
+    lowering.put(db, lowering.get(db, 1))
+    assert (whole.by(db, email="a").n, whole.check(db).problems) == (1, [])
+
+
+def test_a_script_keeps_an_index_of_expressions_over_fields_that_it_omits(db):
+    Home = dataclass("Home", city=str)
+    User = dataclass("User", id=int, email=str, home=(Home | None, None), is_gone=(bool, False))
+    c = columns(User)
+    whole = Table(
+        "user",
+        User,
+        key="id",
+        unique=[Index(c.email.lower(), where=c.is_gone.in_([False]))],
+        index=[Index(c.home.city)],
+    )
+    managed(db, whole, {"email": "A", "home": Home(city="Oslo")}, {"email": "b", "is_gone": True})
+    change(db, whole, RenameField("user", "home.city", "town"))
+    script = users(email=str)
+    with pytest.raises(UniqueViolation):
+        script.put(db, script.cls(id=3, email="a"))
+    script.put_many(db, [script.cls(id=1, email="C"), script.cls(id=2, email="c")])
+    assert whole.select(c.home.city == "Oslo").one(db).email == "C"
+    assert whole.check(db).problems == []
+
+
+def test_a_revision_binds_a_class_that_does_not_declare_it(db):
+    managed(db, users(dataclass, {"revision": "version"}, version=(int, 0)), {})
+    script = users(version=(int, 0))
+    with pytest.raises(StaleRow):
+        script.put(db, script.cls(id=1))
+    for value in (5, script.c.version + 4):
+        with pytest.raises(RowError, match="is the revision"):
+            script.update(db, 1, version=value)
+
+
+def test_ids_fill_a_renamed_key(db):
+    old = Table("user", dataclass("User", id=(int | None, None)), key="id", ids=Sequence("user"))
+    create(db, old)
+    change(db, old, RenameField("user", "id", "number"))
+    new = Table("user", dataclass("User", number=(int | None, None)), key="number", ids=Sequence("user"))
+    assert old.get(db, new.insert(db, new.cls()).number) == old.cls(id=1)
+
+
+@pytest.mark.parametrize("on_delete", ["cascade", "set_null", "restrict"])
+def test_a_delete_follows_references_that_the_program_does_not_declare(db, on_delete):
+    parents = users()
+    Post = dataclass("Post", id=int, author=int | None, text=(str, "kept"))
+    posts = Table("post", Post, key="id", index=["author"], refs={"author": Ref(parents, on_delete)})
+    create(db, parents, posts)
+    parents.put(db, parents.cls(id=1))
+    posts.put(db, Post(id=1, author=1))
+    change(db, posts, RenameField("post", "author", "writer"))
+    assert parents.select(Has(posts)).with_children(posts).allow_scan().all(db) == [
+        (parents.cls(id=1), [posts.get(db, 1)])
+    ]
+    parents, posts = users(), Table("post", dataclass("Post", id=int, writer=int | None), key="id")
+    with pytest.raises(ReferenceViolation):
+        posts.update(db, 1, writer=2)
+    if on_delete == "restrict":
+        with pytest.raises(ReferenceViolation, match="writer"):
+            parents.delete(db, 1)
+    else:
+        parents.delete(db, 1)
+        assert stored(db, posts, 1) == ({} if on_delete == "cascade" else {"id": 1, "author": None, "text": "kept"})
+
+
+def test_a_sweep_removes_the_entries_of_all_indexes(db):
+    whole = users(dataclass, {"expires": "until", "unique": ["token"]}, until=datetime.datetime, token=str)
+    change(db, managed(db, whole, {"until": PAST, "token": "t"}), RenameField("user", "until", "end"))
+    assert users(dataclass, {"expires": "end"}, end=datetime.datetime).sweep(db).changed == 1
+    assert not any(whole.schema.is_entry(key) for key, _ in db.snapshot().scan(b"", b"\xff"))
+
+
+@dataclasses.dataclass
+class Member:
+    id: int
+    email: str
+    plan: str = "pro"
+
+
+def _with_plan(member):
+    return {"email": member.email + member.plan}
+
+
+@pytest.mark.long
+def test_a_watch_and_workers_show_the_schema(new_place, monkeypatch):
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    with new_place("served v2").connect() as db:
+        old = managed(db, users(mail=str), {"mail": "a"})
+        change(db, old, RenameField("user", "mail", "email"), AddField("user", "plan", str, missing="free"))
+        members = Table("user", Member, key="id")
+        spawn = multiprocessing.get_context("spawn")
+        with members.watch(db) as changes, concurrent.futures.ProcessPoolExecutor(1, spawn) as pool:
+            members.select().allow_scan().backfill(db, _with_plan, executor=pool)
+            assert members.check(db, executor=pool).rows == 1
+            first = next(iter(changes))
+            assert (first.old_record, first.record) == (Member(1, "a", "free"), Member(1, "afree", "free"))
