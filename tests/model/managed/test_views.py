@@ -28,11 +28,13 @@ from pytikv.model import (
     UniqueViolation,
     columns,
 )
+from pytikv.model.bulk import load
 from pytikv.model.managed.tables import table_of
 from pytikv.model.migrations import AddField, AlterField, DropField, RenameField
 from pytikv.model.migrations.steps.fields import DropName
 from pytikv.model.schemas.declared import schema_of
-from tests.model.managed.stores import change, create, dataclass, model, stored, struct
+from tests.model.managed.stores import KINDS, change, create, dataclass, model, stored, struct
+from tests.support.cases import in_turn
 
 PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
 
@@ -57,6 +59,32 @@ def test_one_table_serves_stores_at_different_migrations(new_place):
             row = table.put(db, table.cls(id=2, email="new"))
             assert (table.get(db, 2), stored(db, table, 2)) == (row, {"id": 2, name: "new", "plan": "pro"})
         assert table.get(renamed, 1) == table.cls(id=1, email="old", plan="free")
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize(
+    ("kind", "options"), in_turn(KINDS, [{}, {"keys": "text"}, {"codec": "msgpack", "compress": True}])
+)
+def test_flat_rows_get_their_stored_names_in_batches_and_loads(db, kind, options):
+    options = options | {"prefix": repr(options).encode()}
+    old = managed(
+        db,
+        users(dataclass, options | {"unique": ["mail"]}, mail=str, n=str, fax=str),
+        {"mail": "1", "n": "", "fax": ""},
+    )
+    steps = RenameField("user", "mail", "email"), DropField("user", "n"), AddField("user", "n", int, missing=7)
+    change(db, old, *steps, DropField("user", "fax", fill="none").announce)
+    new = users(kind, options | {"unique": ["email"]}, email=str, n=(int, 0))
+    rows = [new.cls(id=id, email=str(id) * 200) for id in range(2, 9)]
+    new.put(db, rows[0])
+    with db.batch() as writer:
+        writer.put(new, rows[1])
+    assert load(db, new, rows[2:], max_bytes=800).is_complete
+    for row in rows:
+        assert stored(db, old, row.id) == {"id": row.id, "mail": row.email, "n~2": 0, "fax": "none"}
+        assert new.by(db, email=row.email) == row
+    assert new.select().values("n").limit(2).all(db) == [new.get(db, 1).n, 0] == [7, 0]
+    assert new.check(db).problems == []
 
 
 def test_a_field_or_an_index_that_the_schema_lacks_is_an_error(db):
@@ -348,9 +376,9 @@ def _with_plan(member):
 def test_a_watch_and_workers_show_the_schema(new_place, monkeypatch):
     monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
     with new_place("served v2").connect() as db:
-        old = managed(db, users(mail=str), {"mail": "a"})
+        old = managed(db, users(dataclass, {"prefix": b"w"}, mail=str), {"mail": "a"})
         change(db, old, RenameField("user", "mail", "email"), AddField("user", "plan", str, missing="free"))
-        members = Table("user", Member, key="id")
+        members = Table("user", Member, key="id", prefix=b"w")
         spawn = multiprocessing.get_context("spawn")
         with members.watch(db) as changes, concurrent.futures.ProcessPoolExecutor(1, spawn) as pool:
             members.select().allow_scan().backfill(db, _with_plan, executor=pool)

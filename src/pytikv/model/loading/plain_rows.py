@@ -62,15 +62,11 @@ class PlainRows:
         return self._is_regular and self._suffice_for(self._bound, self._duty or self._rows.writer.way.steps.duty)
 
     def _suffice_for(self, rows: Rows[Any], duty: Duty) -> bool:
-        if rows is not self._rows and not self._has_same_form(rows):
+        if rows is not self._rows and rows.writer.recoder is None:
             return False
-        if duty.layout is not rows.layout or duty.leaves_notes or duty.links:
+        if duty.layout is not rows.writer.encoder.layout or duty.leaves_notes or duty.links:
             return False
         return all(one.allows_plain_rows for one in rows.writer.way.participants_for(duty))
-
-    def _has_same_form(self, rows: Rows[Any]) -> bool:
-        is_equivalent = rows.writer.way.equivalent_encoder is self._rows.writer.encoder
-        return is_equivalent and rows.schema.expires == self._rows.schema.expires
 
     def collect(self, line: int, record: Any, given: Given) -> Collected:
         """Check and encode a record, which the source may change afterwards. Raises RowError."""
@@ -139,8 +135,11 @@ class PlainRows:
         bound = self._bound = await self._rows.on(txn)
         duty = await bound.catalog.duty(txn)
         self._duty = None if bound is self._rows else duty
-        columns = list(zip(*rows, strict=True))
+        columns: list[Sequence[Any]] = list(zip(*rows, strict=True))
         keys, values = columns[_FIRST_KEY::2], columns[_VALUE::2]
+        if (recoder := bound.writer.recoder) is not None:
+            keys[1:] = map(recoder.entry_keys, self._rows.schema.indexes, keys[1:])
+            values[0] = recoder.values(values[0])
         pairs = dict(zip(itertools.chain(*keys), itertools.chain(*values), strict=True))
         has_shared_value = len(pairs) < len(rows) * len(keys)
         if has_shared_value or not self._suffice_for(bound, duty) or self._has_late(columns[_PICKED], txn.start_ts):

@@ -13,6 +13,7 @@ from pytikv.model.catalog.leases import Leases
 from pytikv.model.managed.catalog import link_of
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.encoders import indexed_fields
+from pytikv.model.managed.recoding import recoder_of
 from pytikv.model.managed.rows import BoundRows
 from pytikv.model.managed.structs import struct_of
 from pytikv.model.references.participant import References
@@ -38,29 +39,12 @@ def bound(relations: Relations, options: Mapping[str, Any], schema: Schema) -> R
     rows.catalog.ignored = declared.catalog.ignored
     rows.catalog.declaration.children = declared.catalog.declaration.children
     rows.origin = lambda: (_bound_again, (declared, schema))
-    if _encode_alike(rows, declared):
-        rows.writer.way.equivalent_encoder = declared.writer.encoder
+    rows.writer.recoder = recoder_of(declared, rows, view)
     return _with_references(rows, relations.children)
 
 
 def _bound_again(declared: Rows[R], schema: Schema) -> Rows[R]:
     return declared.bindings.to(digest_of(schema), schema)
-
-
-def _encode_alike(rows: BoundRows[R], declared: Rows[R]) -> bool:
-    """Tell whether the rows that a batch has encoded without knowing the store can be written as they are."""
-    if rows.managed_codec.translated.translates_writes or declared.codec.renamed:
-        return False
-
-    def traits(one: Rows[R]) -> object:
-        revision = one.writer.revisions and one.writer.revisions.field
-        groups = {group: set(fields) for group, fields in one.schema.groups.items()}
-        return one.codec.version, one.codec.compresses, groups, revision
-
-    # An indirect encoder replaces all entries anyway.
-    encoder = rows.writer.encoder
-    has_same_entries = not encoder.is_direct or encoder.schema.indexes == declared.schema.indexes
-    return has_same_entries and traits(rows) == traits(declared)
 
 
 def _with_references(rows: BoundRows[R], children: Mapping[Place, Relations]) -> Rows[R]:

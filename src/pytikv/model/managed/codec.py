@@ -14,7 +14,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.extras import may_have_extras
 from pytikv.model.records.renames import resolved
-from pytikv.model.schemas.fit import Fit
+from pytikv.model.schemas.fit import Fit, RecordFit
 from pytikv.model.schemas.hints import tag_of
 from pytikv.model.schemas.schema import Schema
 
@@ -41,11 +41,25 @@ class TranslatedBody(Body[R]):
         self._group_of = {field.stored_name: field.group for field in schema.fields.values()}
         self._group_of |= {old: self._group_of[name] for old, name in self._older.items()}
         self._groups = [None, *needs.groups_in_use(fit, schema)]
-        self.translates_reads = needs.translates_reads(records, fit)
-        self.translates_writes = needs.translates_writes(records, fit) or tag_of(records.cls) != self._tag
-        self.typed = self._typed if self.translates_reads else self._own.typed
-        if not self.translates_writes:
-            self.encode_whole = self._own.encode_whole
+        self._own_members = frozenset(self._stored_names.values())
+        self._may_hide_omitted = bool(self._translation.fills) or needs.omits_nested_fields(fit)
+        self.translates_reads = needs.translates_reads(records, [fit.record])
+        self.translates_writes = needs.translates_writes(records, [fit.record]) or tag_of(records.cls) != self._tag
+        self.typed, self.encode_whole = self._own.typed, self._own.encode_whole
+        self._shown_quickly: Callable[[bytes], bytes] = self._shown_slowly
+        self._written_quickly: Callable[[bytes], bytes] = self._written_slowly
+        self._prepare_translations(needs.nested_in(fit))
+
+    def _prepare_translations(self, nested: Sequence[RecordFit]) -> None:
+        if self.translates_reads:
+            self.typed = self._typed
+            if not self._older and not needs.translates_reads(self._records, nested):
+                self._shown_quickly = self._translation.quick_shown()
+        if self.translates_writes:
+            if (encode := self._own.encode_whole) is not None:
+                self.encode_whole = lambda record: self._written_quickly(encode(record))
+            if not self._older and not needs.translates_writes(self._records, nested):
+                self._written_quickly = self._translation.quick_written(self._tag)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -59,8 +73,12 @@ class TranslatedBody(Body[R]):
     def _shown(self, bodies: Iterable[bytes], *, fills: bool = True) -> bytes:
         return self.join(self._translation.shown(self.members(bodies), fills=fills))
 
+    def _shown_slowly(self, body: bytes) -> bytes:
+        return self.join(self._translation.shown(self.split(body)))
+
     def _typed(self, body: bytes) -> R:
-        return self._own.decode([self.join(self._translation.shown(self.split(body)))], {})
+        assert self._own.typed is not None
+        return self._own.typed(self._shown_quickly(body))
 
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> R:
         """See `Body`."""
@@ -76,9 +94,11 @@ class TranslatedBody(Body[R]):
 
     def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
         """See `Body`."""
-        if self.translates_reads:
-            # With groups, a field that one value lacks may be in another.
-            bodies = [self._shown((body,), fills=len(self._groups) == 1) for body in bodies]
+        if self.translates_reads and len(self._groups) == 1:
+            bodies = list(map(self._shown_quickly, bodies))
+        elif self.translates_reads:
+            # A field that one value lacks may be in another.
+            bodies = [self._shown((body,), fills=False) for body in bodies]
         return self._own.decode_parts(bodies, names, needed)
 
     def stored_part(self, body: bytes, renamed: Mapping[str, str], names: _Names) -> bytes | None:
@@ -101,13 +121,27 @@ class TranslatedBody(Body[R]):
         body = self._own.encode(record, names, is_group)
         if not self.translates_writes:
             return body
-        members = self._translation.written(self.split(body))
         if names is None:
-            return self.join(self._tag | members)
+            return self.written(body)
+        members = self._translation.written(self.split(body))
         unwanted = self._group_of.keys() - map(self._stored_names.get, names)
         return self.join(
             {name: members[name] for name in sorted(members) if self._older.get(name, name) not in unwanted}
         )
+
+    def written(self, body: bytes) -> bytes:
+        """Return the stored form of a body that the class has encoded from a whole record."""
+        try:
+            return self._written_quickly(body)
+        except msgspec.ValidationError:
+            return self._written_slowly(body)
+
+    def _written_slowly(self, body: bytes) -> bytes:
+        return self.join(self._tag | self._translation.written(self.split(body)))
+
+    def may_have_omitted(self, body: bytes) -> bool:
+        """Tell whether a put must look closer at the only body of the row that it replaces."""
+        return self._may_hide_omitted or not self._own_members.issuperset(self.split(body))
 
     def updated(
         self,

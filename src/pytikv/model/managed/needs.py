@@ -36,13 +36,13 @@ def _has_other_name(field: FieldFit) -> bool:
     return field.declared.stored_name != field.stored.stored_name or bool(field.stored.older_stored_names)
 
 
-def translates_reads(records: Records[Any], fit: Fit) -> bool:
-    """Tell whether the class itself could decode other values from a stored row than the schema says."""
+def translates_reads(records: Records[Any], fits: Iterable[RecordFit]) -> bool:
+    """Tell whether the class itself could decode other values from some stored records than the schema says."""
     sees_unknown = records.runs_code or may_have_extras(records.cls)
     views = filter(None, map(view_of, reachable(records.cls)))
     # A description gives the missing value None to each nullable field that has no constant of its type.
     not_none = {one.name for view in views for one in view.fields if not one.constant or one.constant[0] is not None}
-    for record in _records_within([fit.record]):
+    for record in _records_within(fits):
         if sees_unknown and (record.omitted or record.stored.dropped):
             return True
         for field in record.fields:
@@ -54,13 +54,12 @@ def translates_reads(records: Records[Any], fit: Fit) -> bool:
     return False
 
 
-def translates_writes(records: Records[Any], fit: Fit) -> bool:
-    """Tell whether the class itself would encode a new row with other members than the schema asks for."""
+def translates_writes(records: Records[Any], fits: Iterable[RecordFit]) -> bool:
+    """Tell whether the class itself would encode some new records with other members than the schema asks for."""
     configs = [getattr(class_of(arm), "__struct_config__", None) for arm in reachable(records.cls)]
-    if any(config is not None and config.omit_defaults for config in configs):
-        return True
-    for record in _records_within([fit.record]):
-        if may_have_extras(records.cls) and (record.omitted or record.stored.dropped):
+    omits_defaults = any(config is not None and config.omit_defaults for config in configs)
+    for record in _records_within(fits):
+        if omits_defaults or (may_have_extras(records.cls) and (record.omitted or record.stored.dropped)):
             return True
         if any(map(_has_other_name, record.fields)) or any(field.fill for field in record.omitted):
             return True
@@ -72,6 +71,16 @@ def omits_fields(records: Records[Any], fit: Fit, schema: Schema) -> bool:
     if schema.has_extras and not records.has_extras:
         return True
     return any(record.omitted for record in _records_within([fit.record]))
+
+
+def omits_nested_fields(fit: Fit) -> bool:
+    """Tell whether the class omits a field of a nested record."""
+    return any(record.omitted for record in _records_within(nested_in(fit)))
+
+
+def nested_in(fit: Fit) -> list[RecordFit]:
+    """Return the records in the fields of a class."""
+    return [record for field in fit.record.fields for record in field.records]
 
 
 def unproven_fields(records: Records[Any], fit: Fit) -> list[str]:

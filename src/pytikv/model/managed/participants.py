@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -24,7 +23,9 @@ from pytikv.model.storage.stored_rows import StoredRow
 
 def _with_values(new: NewRow[Any], values: Iterable[tuple[bytes, bytes]]) -> NewRow[Any]:
     # A batch may write its row again in another transaction, so that row must stay as it is.
-    return dataclasses.replace(new, puts=new.puts | dict(values))
+    new = new.copy()
+    new.puts.update(values)
+    return new
 
 
 def _stored_members(codec: ManagedCodec[Any], values: Iterable[bytes | None]) -> Members | None:
@@ -55,8 +56,14 @@ class OmittedFields(Participant):
         for row in write.rows if write.kind != UPDATE else ():
             # An expired row counts as deleted. A new row with a single value was encoded with its fills.
             exists = row.old is not None and not row.is_expired
-            if row.new is not None and (exists or has_groups):
+            if row.new is not None and (has_groups or (exists and self._has_more(write.seen[row.row_key] or b""))):
                 row.new = self._completed(write, row.new, exists)
+
+    def _has_more(self, value: bytes) -> bool:
+        try:
+            return self._codec.translated.may_have_omitted(self._codec.opened(value))
+        except (RowError, *REFUSALS):
+            return False
 
     def _completed(self, write: Write[Any], new: NewRow[Any], exists: bool) -> NewRow[Any]:
         codec, body, places = self._codec, self._codec.translated, write.encoder.stored.places(new.encoded_key)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import collections
 import functools
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -95,6 +95,19 @@ class RecordTranslation:
             own |= {name: one for name, one in self.unknown(stored).items() if name not in self._stored_names}
         return own
 
+    def quick_shown(self) -> Callable[[bytes], bytes]:
+        """Like `shown` for a body, if no nested record and no older name needs a translation.
+
+        The function raises ValidationError for an unknown member that the class may read.
+        """
+        names = {stored: shown for shown, stored in self._stored_names.items()}
+        ignored = self._taken - names.keys() if self._context.shows_unknown else None
+        return _renaming(self._context.library, names, self._missing, {}, ignored)
+
+    def quick_written(self, tag: Members) -> Callable[[bytes], bytes]:
+        """Like `quick_shown`, for `written`. It also adds a tag."""
+        return _renaming(self._context.library, self._stored_names, self._defaults, tag | self.fills, tag.keys())
+
     def unknown(self, stored: Members) -> Members:
         """Return the members that never were fields."""
         return {name: value for name, value in stored.items() if name not in self._taken}
@@ -135,6 +148,27 @@ class RecordTranslation:
     def with_older_names(self, members: Members) -> Members:
         """Add the names from an adopted table's `renamed`. Until `finish`, an earlier release may read only these."""
         return with_old_names(members, self._older) if self._older else members
+
+
+def _renaming(
+    library: Any, names: Mapping[str, str], defaults: Members, added: Members, ignored: Collection[str] | None
+) -> Callable[[bytes], bytes]:
+    """Return a function that renames the members of a body, with two structs and so without a loop in Python.
+
+    It drops the other members if they are `ignored`, or if that is None. Otherwise it raises ValidationError.
+    """
+
+    def struct(members: Iterable[str], values: Members, **options: Any) -> Any:
+        raw = {name: msgspec.Raw(library.encode(value)) for name, value in values.items()}
+        fields = [msgspec.field(name=name, default=raw.get(name, msgspec.UNSET)) for name in members]
+        return msgspec.defstruct(
+            "Members", [(f"_{at}", msgspec.Raw, one) for at, one in enumerate(fields)], gc=False, **options
+        )
+
+    source = struct([*names, *(ignored or ())], defaults, forbid_unknown_fields=ignored is not None)
+    target, count = struct([*names.values(), *added], added), len(names)
+    decode, encode, astuple = library.Decoder(source).decode, library.Encoder().encode, msgspec.structs.astuple
+    return lambda body: encode(target(*astuple(decode(body))[:count]))
 
 
 def _is_tag(field: Field) -> bool:

@@ -6,9 +6,10 @@ import contextlib
 import copy
 import dataclasses
 import functools
+import operator
 import types
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from pytikv.client.txn.state.buffer import MAX_KEY_BYTES
 from pytikv.model.catalog.duties import Duty
@@ -54,6 +55,34 @@ class NewRow(Generic[R]):
     """For a strict load: gets the record that this row replaces, in the transaction that writes, and may raise."""
     entries_from: tuple[bytes, Layout] | None = None
     """The main value and the layout of its entries, if these were not computed from the record."""
+
+    def copy(self) -> NewRow[R]:
+        """Return the row with `puts` of its own. This is faster than `dataclasses.replace`."""
+        new: NewRow[R] = NewRow(*_attributes_of(self))
+        new.puts = self.puts.copy()
+        return new
+
+
+_attributes_of: Final = operator.attrgetter(*(field.name for field in dataclasses.fields(NewRow)))
+
+
+class Recoder(Protocol):
+    """Adapts what the encoder `source` has made to a stored schema; see `managed.recoding`."""
+
+    source: Encoder[Any]
+    changes_rows: bool
+
+    def row(self, new: NewRow[Any]) -> NewRow[Any]:
+        """Return an adapted copy of a row."""
+        ...
+
+    def values(self, values: Sequence[bytes]) -> Sequence[bytes]:
+        """Adapt the values of rows without groups."""
+        ...
+
+    def entry_keys(self, index: str, keys: Sequence[bytes]) -> Sequence[bytes]:
+        """Adapt the keys of entries in a declared index."""
+        ...
 
 
 class Encoder(Generic[R]):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Generic, TypeVar, cast
 
@@ -17,7 +16,7 @@ from pytikv.model.errors import ReferenceViolation, read_only, shown
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.ids import Ids
-from pytikv.model.rows.new_rows import Encoder, NewRow
+from pytikv.model.rows.new_rows import Encoder, NewRow, Recoder
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending, read_to_write
@@ -44,6 +43,7 @@ class Writer(Generic[R]):
         self.encoder = encoder
         self.way = Way(catalog, others, participants, bindings)
         self._bindings = bindings
+        self.recoder: Recoder | None = None
         self.ids: Ids[R] | None = next((one for one in participants if isinstance(one, Ids)), None)
         self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)
         self.home = (encoder.schema.prefix, encoder.schema.name)
@@ -68,16 +68,16 @@ class Writer(Generic[R]):
         write.encoder, write.duty, write.stamps = self.encoder, steps.duty, steps.stamp
         if write.records:
             write.rows = []
-        elif write.kind == UPDATE and steps.stamp:
-            self._refuse_owned_changes(write)
-        elif write.kind in (PUT, INSERT) and source is not self.way.equivalent_encoder:
+        elif write.kind not in (PUT, INSERT):
+            if steps.stamp:
+                self._refuse_owned_changes(write)
+        elif self.recoder is None or self.recoder.source is not source:
             has_revision = any(isinstance(getattr(stamp, "__self__", None), Revisions) for stamp in stamps)
             for row, new in write.written():
                 row.new = self._encoded_again(write, source, new, has_revision)
-        elif not self.encoder.is_direct:
-            # That encoder replaces the entries of a row, which the batch may have to write again.
+        elif self.recoder.changes_rows:
             for row, new in write.written():
-                row.new = dataclasses.replace(new, puts=dict(new.puts))
+                row.new = self.recoder.row(new)
 
     def _refuse_owned_changes(self, write: Write[R]) -> None:
         """Keep an update from the fields that the table sets, although the class may not declare that."""

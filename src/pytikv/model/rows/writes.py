@@ -21,7 +21,7 @@ from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowExists, UniqueViolation
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import INSERT, PUT, UPDATE, Write, apply_updates, decide, follow_duty, revise
-from pytikv.model.rows.new_rows import Encoder, NewRow
+from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant, Steps
 from pytikv.model.rows.pending import Pending, read_to_write
@@ -36,8 +36,6 @@ class Way:
         self, catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...], bindings: Bindings[Any]
     ) -> None:
         self.participants = participants
-        self.equivalent_encoder: Encoder[Any] | None = None
-        """Another encoder whose rows can be written as they are."""
         self._bindings = bindings
         self._catalog = catalog
         self._others = others
