@@ -45,7 +45,7 @@ class Application:
 
     def _declarations(self, *, with_new_indexes: bool) -> str:
         tables = [declaration(table, with_new_indexes=with_new_indexes) for table in self.schema.tables.values()]
-        return "\n".join([f"Row = {self._record_class}", *tables])
+        return "\n".join([f"Row = {self._record_class}", "c = columns(Row)", *tables])
 
     @contextlib.contextmanager
     def deployed(self) -> Iterator[None]:

@@ -1,4 +1,4 @@
-"""Tables in dicts, with the rules of writes: unique values, references, revisions and expiry."""
+"""Tables in dicts, with the rules of writes: unique values, checks, references, revisions and expiry."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from tests.application.truth.answers import Refused
-from tests.application.truth.schema import Index, Key, Reference, Row, Schema, Table, in_order, values_of
+from tests.application.truth.schema import CHECKS, Index, Key, Reference, Row, Schema, Table, in_order, values_of
 
 Stored = dict[str, dict[Any, Any]]
 """The rows of each table, also the expired ones. Nothing in it is ever changed in place, so it is a snapshot."""
@@ -135,6 +135,9 @@ class Database:
         return rows
 
     def _violations(self, table: Table, written: list[Row]) -> Iterator[str]:
+        for row in written:
+            if not all(CHECKS[check](row) for check in table.checks):
+                yield "CheckViolation"
         for index in table.unique:
             entries = [entry for row in self.rows(table) for entry in index.entries(row) if None not in entry]
             if len(set(entries)) < len(entries):

@@ -14,8 +14,33 @@ COMPUTED = {
     "bucket": lambda row: (row["size"] or 0) % 3,
     "share": lambda row: 12 // row["size"],
     "meta['level']": lambda row: row["meta"].get("level"),
+    'meta["floor"]': lambda row: row["meta"].get("floor"),
+    "status.lower()": lambda row: row["status"].lower(),
+    "code.casefold()": lambda row: row["code"] and row["code"].casefold(),
+    "tags.length()": lambda row: len(row["tags"]),
 }
-"""The properties and nested values of a row. `share` raises for some rows."""
+"""The properties, and the nested and computed values of a row. `share` raises for some rows."""
+
+INDEX_CONDITIONS = {
+    "c.status == 'open'": lambda row: row["status"] == "open",
+    "c.owner == None": lambda row: row["owner"] is None,
+    "c.size != None": lambda row: row["size"] is not None,
+    "c.size > 1": lambda row: row["size"] is not None and row["size"] > 1,
+    "c.status.lower().in_(['open', 'lost'])": lambda row: row["status"].lower() in ("open", "lost"),
+    "(c.status != 'paid') & (c.price >= 5)": lambda row: row["status"] != "paid" and row["price"] >= 5,
+    "c.tags.contains('red') | (c.tenant == 1)": lambda row: "red" in row["tags"] or row["tenant"] == 1,
+    "~(c.size < c.id)": lambda row: row["size"] is None or row["size"] >= row["id"],
+}
+"""The conditions of partial indexes, by their source."""
+
+CHECKS = {
+    "c.size >= 0": lambda row: row["size"] is None or row["size"] >= 0,
+    "c.status.length() > 0": lambda row: row["status"] != "",
+    "c.owner != c.size": lambda row: row["owner"] is None or row["owner"] != row["size"],
+    "(c.status != 'paid') | (c.code != None)": lambda row: row["status"] != "paid" or row["code"] is not None,
+    "~((c.note == 'a note') & (c.size > 2))": lambda row: row["note"] != "a note" or (row["size"] or 0) <= 2,
+}
+"""Whether a row passes a check, by its source. No backfill and no `set_null` can break one."""
 
 
 def value_of(row: Row, name: str) -> Any:
@@ -53,6 +78,8 @@ class Index:
     """Whether it has only the open rows."""
     is_new: bool = False
     """Whether it is declared after the first rows were written, and so must be built."""
+    where: str = ""
+    """One of `INDEX_CONDITIONS`. Unlike the function of `is_partial`, it is stored."""
 
     @property
     def fields(self) -> tuple[str, ...]:
@@ -60,6 +87,8 @@ class Index:
 
     def entries(self, row: Row) -> set[Key]:
         if self.is_partial and not value_of(row, "is_open"):
+            return set()
+        if self.where and not INDEX_CONDITIONS[self.where](row):
             return set()
         if "tags" in self.fields:
             return {values_of(row | {"tags": tag}, self.fields) for tag in row["tags"]}
@@ -84,6 +113,8 @@ class Table:
     references: tuple[Reference, ...]
     options: dict[str, Any]
     """Further arguments of the declaration, such as `shards` and `expires`."""
+    checks: tuple[str, ...] = ()
+    """Some of `CHECKS`."""
 
     @property
     def key_fields(self) -> tuple[str, ...]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 import operator
+import re
 
 from tests.application.truth.query import PERMISSIONS, Query, RowFunction
-from tests.application.truth.schema import Table, names_in, value_of, values_of
+from tests.application.truth.schema import INDEX_CONDITIONS, Index, Table, names_in, value_of, values_of
 from tests.application.workload.draw import SCALARS, SORTABLE, Draw
 
 _MAX_DEPTH = 3
@@ -35,7 +36,7 @@ class Conditions:
         return tuple(self.one() for _ in range(self.draw.randint(least, most)))
 
     def one(self) -> RowFunction:
-        kinds = {self.on_any_field: 10, self.several_tags: 0.7}
+        kinds = {self.on_any_field: 10, self.several_tags: 0.7, self.two_fields: 0.5, self.of_any_index: 2}
         if self.depth < _MAX_DEPTH:
             kinds |= {self.either: 2, self.both: 0.5, self.negation: 1, self.ranges_of_one_field: 1}
         if self.depth < _MAX_DEPTH and self.with_subqueries:
@@ -60,7 +61,7 @@ class Conditions:
         if field == "tags":
             return self.equal(field)
         kinds = {self.equal: 4, self.unequal: 1, self.in_list: 2, self.comparison: 3, self.between: 1}
-        if field in ("status", "code", "note"):
+        if field in ("status", "code", "note", "status.lower()", "code.casefold()"):
             kinds |= {self.prefix: 2, self.text_search: 1}
         return self.draw.kind(kinds)(field)
 
@@ -102,6 +103,27 @@ class Conditions:
         return self._test(field, f".{method}({part!r})", lambda text: text is not None and search(text, part))
 
     # --- combinations -------------------------------------------------------------------------------------------------
+
+    def two_fields(self) -> RowFunction:
+        left, right = self.draw.some([*_INTS, "price", "tags.length()"], 2, 2)
+        sign, compare = self.draw.choice([*_COMPARISONS.items(), ("==", operator.eq), ("!=", operator.ne)])
+
+        def test(row):
+            values = values_of(row, (left, right))
+            return (sign not in _COMPARISONS or None not in values) and compare(*values)
+
+        return RowFunction.of(f"c.{left} {sign} c.{right}", test)
+
+    def of_index(self, index: Index) -> RowFunction:
+        """Return the condition of a partial index, or one on the same field, which may or may not imply it."""
+        if self.draw.chance(0.3):
+            return self.on(self.draw.choice(re.findall(r"c\.(\w+(?:\.lower\(\))?)", index.where)))
+        return RowFunction.of(index.where, INDEX_CONDITIONS[index.where])
+
+    def of_any_index(self) -> RowFunction:
+        if partial := [index for index in self.table.indexes if index.where]:
+            return self.of_index(self.draw.choice(partial))
+        return self.on_any_field()
 
     def several_tags(self) -> RowFunction:
         return _joined(self.draw.choice("&&|"), [self.equal("tags") for _ in range(self.draw.randint(2, 3))])

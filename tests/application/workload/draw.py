@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 VALUES: dict[str, Sequence[Any]] = {
     "tenant": [0, 1, 2],
-    "status": ["open", "paid", "opened", "Lost", ""],
+    "status": ["open", "paid", "opened", "Lost", "", "OPEN"],
     "size": [1, None, 2, 3, 0, 4, -1, 7, 300],
     "price": [Decimal(text) for text in ("5", "0.1", "19.95", "-2.5", "0", "1000")],
     "score": [0.5, None, 0.1, -1.25, 2.0, 1e18],
@@ -26,13 +26,17 @@ VALUES: dict[str, Sequence[Any]] = {
     "is_open": [True, False],
     "bucket": [0, 1, 2],
     "meta['level']": [1, None, 2, 3],
+    'meta["floor"]': [1, None, 2],
+    "status.lower()": ["open", "paid", "lost", "Lost", ""],
+    "tags.length()": [1, 0, 2, 3],
     "revision": [0, 1, 2],
 }
 """The first values of a field are the most common."""
 
 SCALARS = ("tenant", "id", "parent", "owner", "status", "size", "price", "score", "code")
 FIELDS = (*SCALARS, "weight", "tags", "note", "meta", "until", "revision")
-SORTABLE = (*SCALARS, "bucket", "is_open")
+TERMS = ("status.lower()", "code.casefold()", "tags.length()")
+SORTABLE = (*SCALARS, "bucket", "is_open", *TERMS)
 _LIVES_MS = (None, 3_600_000, -5000, 20, 100, 400, 1500, 5000)
 
 
@@ -87,8 +91,8 @@ class Draw(random.Random):
                 return self.randrange(table.ids)
             case "parent" | "owner":
                 return self._parent_id(table, field)
-            case "code":
-                return None if self.chance(0.2) else f"c{self.randrange(3 * table.ids)}"
+            case "code" | "code.casefold()":
+                return None if self.chance(0.2) else f"{self.choice('cccC')}{self.randrange(3 * table.ids)}"
             case "tags":
                 return [self.skewed(VALUES["tag"]) for _ in range(self.randrange(4))]
             case "meta":

@@ -61,6 +61,9 @@ def _along_a_path(draw: Draw, conditions: Conditions, parts: Sequence[str] = ())
     searched = [draw.choice([conditions.equal, conditions.in_list])(field) for field in fields[:fixed]]
     if fixed < len(fields) and draw.chance(0.6):
         searched.append(conditions.on(fields[fixed]))
+    partial = [index for index in conditions.table.indexes if index.where and index.parts == parts]
+    if partial and draw.chance(0.8):
+        searched.append(conditions.of_index(partial[0]))
     order = _either_direction(draw, parts[draw.choice([0, fixed, fixed]) :]) if draw.chance(0.6) else ()
     return Query(conditions.table, (*searched, *conditions.some(0, 1)), order)
 

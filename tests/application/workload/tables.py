@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import dataclasses
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from tests.application.truth.query import order_source
-from tests.application.truth.schema import Index, Reference, Schema, Table, names_in
-from tests.application.workload.draw import SCALARS, SORTABLE, Draw
+from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS, Index, Reference, Schema, Table, names_in
+from tests.application.workload.draw import SCALARS, SORTABLE, TERMS, Draw
 
 _NAMES = ("customers", "orders", "items")
-_UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"))
+_UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"), ("code.casefold()",))
 
 
 def draw_schema(draw: Draw) -> Schema:
@@ -22,19 +23,32 @@ def draw_schema(draw: Draw) -> Schema:
         references = tuple(_references(draw, name, above))
         is_parent = name != names[-1] or any(one.parent == name for one in references)
         key = _key(draw, references, is_parent)
-        indexes = (*_reference_indexes(draw, references, key), *_indexes(draw))
+        indexes = (*_reference_indexes(draw, references, key), *_with_conditions(draw, _indexes(draw)))
         ids = draw.choice([5, 10, 20] if is_parent else [8, 20, 45])
-        tables[name] = Table(name, key, ids, indexes, references, _options(draw, is_parent))
+        tables[name] = Table(name, key, ids, indexes, references, _options(draw, is_parent), _checks(draw))
     return Schema(tables)
 
 
 def _table_with_text_keys(draw: Draw) -> Table:
     """Such a table has no references, shards or groups. Its ids have one digit, so they sort like their texts."""
-    wanted = [draw.some(["status", "size", "owner", "code", "bucket", "tags"], 1, 2) for _ in range(4)]
+    wanted = [draw.some(["status", "size", "owner", "code", "bucket", "tags", *TERMS], 1, 2) for _ in range(4)]
     indexes = [Index(f"i{number}", fields) for number, fields in enumerate(dict.fromkeys(wanted))]
     options = {"keys": "text", "expires": "until"} if draw.chance(0.3) else {"keys": "text"}
     key = draw.choice([("id",), ("tenant", "id")])
-    return Table(_NAMES[0], key, 10, (Index("u0", ("code",), is_unique=True), *indexes), (), options)
+    indexes = _with_conditions(draw, [Index("u0", ("code",), is_unique=True), *indexes])
+    return Table(_NAMES[0], key, 10, tuple(indexes), (), options, _checks(draw))
+
+
+def _with_conditions(draw: Draw, indexes: Iterable[Index]) -> Iterator[Index]:
+    for index in indexes:
+        if draw.has("stored conditions") and not index.is_partial and draw.chance(0.4):
+            yield dataclasses.replace(index, where=draw.choice(list(INDEX_CONDITIONS)))
+        else:
+            yield index
+
+
+def _checks(draw: Draw) -> tuple[str, ...]:
+    return draw.some(list(CHECKS), 0, 2) if draw.has("checks", 0.4) else ()
 
 
 def _scope(draw: Draw) -> tuple[str, ...]:
@@ -70,6 +84,8 @@ def _indexes(draw: Draw) -> Iterator[Index]:
         wanted.append(draw.choice([("tags",), ("tags", "size"), ("status", "tags")]))
     if draw.has("index without a type", 0.3):
         wanted.append(draw.choice([("weight",), ("weight", "size"), ("status", "weight")]))
+    if _has_nested_index(draw):
+        wanted.append(('meta["floor"]', *draw.some(["size"], 0, 1)))
     for number, fields in enumerate(dict.fromkeys(wanted)):
         is_new = draw.has("new indexes", 0.4) and draw.chance(0.4)
         yield Index(f"i{number}", draw.directed(fields), False, _covering(draw, fields), draw.chance(0.1), is_new)
@@ -78,6 +94,10 @@ def _indexes(draw: Draw) -> Iterator[Index]:
         order = draw.directed(draw.some(["size", "price"], 1, 2))
         for field in draw.some(["status", "owner", "tenant"], 2, 2):
             yield Index(f"twin_{field}", (field, *order))
+
+
+def _has_nested_index(draw: Draw) -> bool:
+    return draw.has("index of a nested value", 0.2)
 
 
 def _covering(draw: Draw, fields: tuple[str, ...]) -> tuple[str, ...]:
@@ -92,6 +112,8 @@ def _options(draw: Draw, is_parent: bool) -> dict[str, Any]:
         options["shards"] = draw.choice([2, 3])
     if draw.chance(0.25):
         options["groups"] = draw.choice([{"text": ["note"]}, {"text": ["note"], "more": ["meta"]}])
+        if _has_nested_index(draw):
+            options["groups"].pop("more", None)
     if draw.chance(0.35):
         options["codec"] = "msgpack"
     if draw.chance(0.1):
@@ -111,6 +133,9 @@ def declaration(table: Table, *, with_new_indexes: bool) -> str:
         f"refs={{{', '.join(map(_reference_source, table.references))}}}",
         *(f"{name}={value!r}" for name, value in table.options.items()),
     ]
+    if table.checks:
+        checks = [f"'k{number}': {check}" for number, check in enumerate(table.checks)]
+        arguments.append(f"checks={{{', '.join(checks)}}}")
     return f"{table.name} = Table({table.name!r}, Row, {', '.join(arguments)}, prefix=prefix)"
 
 
@@ -122,6 +147,8 @@ def _index_source(index: Index) -> str:
         arguments.append(f"covering={index.covering}")
     if index.is_partial:
         arguments.append("where=is_open")
+    if index.where:
+        arguments.append(f"where={index.where}")
     if "tags" in index.fields:
         arguments.append("each='tags'")
     return f"Index({', '.join(arguments)})"

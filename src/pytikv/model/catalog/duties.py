@@ -193,6 +193,9 @@ class Declaration:
     def change(self, row: CatalogRow, name: str) -> str:
         """Describe the difference between a declared index and its stored entries. Empty if none is known."""
         held, declared = row.forms.get(name), self.forms.get(name)
+        # An index with expressions always has a form, unless pytikv 0.1 has built it or rewritten the catalog.
+        if not held and declared and "expressions" in declared and name in row.live():
+            return "the catalog does not have its expressions"
         return self._difference(row, held, declared) if held and declared else ""
 
     def state(self, row: CatalogRow, name: str) -> str:

@@ -68,12 +68,19 @@ class IgnoredRules:
                 is_kept = self._options["revision"] == rule.fields[0]
                 return "" if is_kept else f"version_id_col: add revision={_spec(rule.fields)} to the table"
             case "check":
-                return f"the check {rule.detail!r}: replace it with a validator of the class"
+                return self._of_check(rule)
             case "relationship":
                 return (
                     f"the Relationship {rule.fields[0]!r}, which is neither stored nor loaded: remove it, declare "
                     "refs= in the child's table, and read with select().with_related(...) or with_children(...)"
                 )
+
+    def _of_check(self, rule: Rule) -> str:
+        if rule.name in self._schema.checks:
+            return ""
+        if not rule.name:
+            return f"the check {rule.detail!r}: give it a name, and add a condition of that name to the table's checks"
+        return f"the check {rule.detail!r}: add checks={{{rule.name!r}: ...}} to the table"
 
     def _of_primary_key(self, rule: Rule) -> str:
         # A sequence gives out each id once, whatever else the key has.

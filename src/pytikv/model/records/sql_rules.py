@@ -54,6 +54,8 @@ class Rule(NamedTuple):
     """Whether a unique index has an expression."""
     targets: tuple[str, ...] = ()
     """The columns of the parent that a foreign key refers to."""
+    name: str = ""
+    """The name of a check, if it has one."""
 
 
 def sql_rules(cls: Any) -> list[Rule]:
@@ -135,7 +137,7 @@ def _of_constraint(constraint: Any, fields: tuple[str, ...]) -> Iterator[Rule]:
     elif "CheckConstraint" in kinds:
         # The check that belongs to a type, such as an enumeration, is judged with that type.
         if not is_check_of_sql_type(constraint):
-            yield Rule("check", fields, str(constraint.sqltext))
+            yield Rule("check", fields, str(constraint.sqltext), name=str(constraint.name or ""))
     elif "Computed" in kinds:
         yield Rule("other", fields, f"the computed column {fields[0]!r}: replace it with a property")
     elif kinds & {"Identity", "DefaultGenerator", "FetchedValue"}:

@@ -1,0 +1,168 @@
+"""A table without migrations has an index with expressions, and other declarations and earlier versions use it."""
+
+import dataclasses
+import json
+import subprocess
+import sys
+
+import pytest
+
+from pytikv.model import Index, SchemaError, Table, UniqueViolation, apply, columns, plan
+from pytikv.model.catalog import leases
+from pytikv.model.catalog.row import CatalogRow
+from tests.support.releases import environment_of
+
+
+def class_of(**fields):
+    return dataclasses.make_dataclass(
+        "Row", [("id", int), *((name, hint | None, None) for name, hint in fields.items())]
+    )
+
+
+Row = class_of(email=str, deleted=int)
+c = columns(Row)
+IS_LIVE = c.deleted == None  # noqa: E711
+LOGIN = Index(c.email.lower(), where=IS_LIVE, name="login")
+
+
+def filled(db):
+    users = Table("user", Row, key="id", unique=[LOGIN])
+    users.put_many(db, [Row(1, "Ann"), Row(2, "Bob", 5)])
+    return users
+
+
+def ids_of(db, users, email):
+    return users.select(c.email.lower() == email, IS_LIVE).values("id").all(db)
+
+
+def test_the_stored_form(db):
+    key = filled(db).rows.layout.catalog_key
+    form = json.loads(db.snapshot().get(key))["forms"]["login"]
+    assert form["fields"] == ["email.lower()"]
+    assert form["expressions"] == {
+        "format": 1,
+        "where": {"format": 1, "condition": ["in", "deleted", None]},
+        "names": {"deleted": ["deleted"], "email": ["email"]},
+        "types": {"deleted": "integer", "email": "text"},
+    }
+
+
+def test_a_writer_maintains_an_index_that_it_does_not_declare(db):
+    users, script = filled(db), Table("user", class_of(email=str, deleted=int), key="id")
+    with pytest.raises(UniqueViolation):
+        script.put(db, script.cls(3, "ANN"))
+    script.update(db, 2, deleted=None)
+    script.delete(db, 1)
+    assert (ids_of(db, users, "ann"), ids_of(db, users, "bob")) == ([], [2])
+    assert not users.check(db).problems
+
+
+def test_a_strict_writer_needs_not_all_fields(db):
+    db = db.with_options(strict=True)
+    users, script = filled(db), Table("user", class_of(email=str), key="id")
+    script.update(db, 1, email="Cy")
+    script.update(db, 2, email="CY")
+    assert ids_of(db, users, "cy") == [1]
+    assert not users.check(db).problems
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize("fields", [{"email": str}, {"email": str, "deleted": str}, {"email": int, "deleted": int}])
+def test_a_writer_that_cannot_compute_the_entries_takes_the_index_out_of_use(db, fields):
+    users, script = filled(db), Table("user", class_of(**fields), key="id")
+    script.put(db, script.cls(3))
+    with pytest.raises(SchemaError, match="login"):
+        ids_of(db, users, "ann")
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        Index(c.email.casefold(), where=IS_LIVE, name="login"),
+        Index("email", where=IS_LIVE, name="login"),
+        Index(c.email.lower(), where=~IS_LIVE, name="login"),
+        Index(c.email.lower(), where=lambda row: True, name="login"),
+        Index("email", where=lambda row: True, name="login"),
+    ],
+)
+def test_a_changed_expression_needs_a_build(db, changed):
+    users, later = filled(db), Table("user", Row, key="id", unique=[changed])
+    with pytest.raises(SchemaError, match="its declaration changed"):
+        later.select().using("login").all(db)
+    assert any("expressions: email.lower() where c.deleted == None, now" in str(step) for step in plan(db, [later]))
+    later.put(db, Row(3, "Cy"))
+    assert ids_of(db, users, "cy") == [3]
+
+    later.build_index(db, "login")
+    assert not later.check(db).problems
+
+
+def test_renamed_fields_keep_the_index(db):
+    filled(db)
+    cls = class_of(mail=str, gone=int)
+    new = columns(cls)
+    login = Index(new.mail.lower(), where=new.gone.in_([None]), name="login")
+    later = Table("user", cls, key="id", unique=[login], renamed={"email": "mail", "deleted": "gone"})
+    later.update(db, 2, gone=None)
+    assert later.select(new.mail.lower() >= "a", gone=None).values("id").all(db) == [1, 2]
+    assert not [step for step in plan(db, [later]) if "login" in str(step)]
+
+
+def test_apply_builds_a_new_index(db):
+    Table("user", Row, key="id").put(db, Row(1, "Ann"))
+    users = Table("user", Row, key="id", unique=[LOGIN])
+    apply(db, [users])
+    assert ids_of(db, users, "ann") == [1]
+    assert not plan(db, [users])
+
+
+@pytest.mark.parametrize("edit", [dict.clear, lambda forms: forms["login"]["expressions"].update(format=2)])
+def test_entries_of_an_unknown_form_are_neither_read_nor_maintained(db, edit):
+    users = filled(db)
+    row = CatalogRow.decode(db.snapshot().get(users.rows.layout.catalog_key))
+    edit(row.forms)
+    duty = users.rows.catalog.declaration.duty(row)
+    assert (list(duty.usable), list(duty.blocked)) == ([], ["login"])
+
+
+EARLIER_PROGRAM = """
+import dataclasses, sys, warnings, pytikv
+from pytikv.model import Index, SchemaError, Table
+from pytikv.model.catalog import leases
+leases.LEASE_S = 0.05
+warnings.simplefilter("ignore")
+Row = dataclasses.make_dataclass("Row", [("id", int), ("email", str | None, None), ("deleted", int | None, None)])
+look_alikes = [Index("email", name="part"), Index("email", where=lambda row: True, name="where")]
+with pytikv.TransactionClient.connect(sys.argv[1]) as db:
+    declared = Table("declared", Row, key="id", index=look_alikes)
+    for index in ("part", "where"):
+        try:
+            sys.exit(f"it has read {list(declared.query(db.snapshot(), index=index))}")
+        except SchemaError:
+            pass
+    for table in (declared, Table("undeclared", Row, key="id")):
+        db.run(lambda txn: table.put_many(txn, [Row(1, "Ann", 5), Row(2, "ANN")]))
+"""
+
+
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.parametrize("commit", ["ff8a47f2", "8bcb9f03"])
+def test_an_earlier_version_neither_reads_nor_maintains_such_an_index(new_place, monkeypatch, tmp_path, commit):
+    monkeypatch.setattr(leases, "LEASE_S", 0.05)
+    place = new_place("served v1")
+    indexes = [Index(c.email.lower(), name="part"), Index("email", where=IS_LIVE, name="where")]
+    tables = [Table(name, Row, key="id", index=indexes) for name in ("declared", "undeclared")]
+    with place.connect() as db:
+        for table in tables:
+            table.put(db, Row(1, "Ann"))
+        command = [sys.executable, "-c", EARLIER_PROGRAM, place.url]
+        subprocess.run(command, cwd=tmp_path, env=environment_of(commit, tmp_path), check=True, timeout=120)
+
+        for table in tables:
+            for index, condition, found in [("part", c.email.lower() == "ann", 2), ("where", IS_LIVE, 1)]:
+                with pytest.raises(SchemaError, match="could not maintain"):
+                    table.select(condition).count(db)
+                table.build_index(db, index)
+                assert table.select(condition).count(db) == found
+            assert not table.check(db).problems
