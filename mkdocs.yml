@@ -55,6 +55,7 @@ nav:
       - Query a table: howto/queries.md
       - Totals and groups: howto/totals.md
       - Look at your data: howto/look-at-data.md
+      - Partial indexes and checks: howto/indexes-and-checks.md
       - Upserts and bulk updates: howto/upserts.md
       - Ids and safe saves: howto/ids-and-revisions.md
       - Rows that expire: howto/table-expiry.md

@@ -16,7 +16,7 @@ from sqlalchemy.orm import registry
 from sqlmodel import Field, Relationship, SQLModel
 
 from pytikv.errors import WrongType
-from pytikv.model import Index, Ref, RowError, SchemaError, Sequence, Table, UniqueViolation
+from pytikv.model import Index, Ref, RowError, SchemaError, Sequence, Table, UniqueViolation, columns
 from pytikv.model.bulk import load
 
 
@@ -75,7 +75,7 @@ class Visit(Base, table=True):
 
 
 class Stock(Base, table=True):
-    __table_args__ = (sa.CheckConstraint("count >= 0"),)
+    __table_args__ = (sa.CheckConstraint("count >= 0", name="count"),)
     id: int = Field(primary_key=True)
     count: int = 0
 
@@ -108,7 +108,7 @@ CASES = {
     "onupdate": (Note, "add updated='changed'", {"updated": "changed"}),
     "no table=True": (Plain, "add unique=['email']", {"unique": ["email"], **TO_SITE}),
     "server default": (Visit, "Field(default_factory=lambda: datetime.now(UTC))", None),
-    "check": (Stock, "the check 'count >= 0'", None),
+    "check": (Stock, "the check 'count >= 0'", {"checks": {"count": columns(Stock).count >= 0}}),
     "relationship": (Team, "the Relationship 'players'", None),
 }
 

@@ -16,6 +16,7 @@ from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import ClassView, has_records, kind_of, view_of
 from pytikv.model.records.hints import accepts_aliases, input_names, is_pydantic_dataclass, resolved_hints
 from pytikv.model.records.remaking import RemadeRecords
+from pytikv.model.records.values import NO_TABLE
 
 R = TypeVar("R")
 
@@ -215,10 +216,10 @@ _KINDS: Final = "a dataclass, a msgspec Struct, a pydantic model or a generated 
 def records_of(cls: type[R], table: str, codec: str = "json") -> Records[R]:
     """Return the records of a table's class. Raises SchemaError if it is not of the four kinds."""
     if not isinstance(cls, type):
-        raise SchemaError(f"table {table!r}: cls must be {_KINDS}, not {shown(cls)}")
+        raise SchemaError(f"{_caller(table)}: cls must be {_KINDS}, not {shown(cls)}")
     kind = kind_of(cls)
     if kind not in (*_VIEWS, "pydantic"):
-        raise SchemaError(f"table {table!r}: {cls.__name__} is not {_KINDS}")
+        raise SchemaError(f"{_caller(table)}: {cls.__name__} is not {_KINDS}")
     if kind != "protobuf":
         require_msgspec(f"tables with the codec {codec}")
     if kind in ("dataclass", "struct"):
@@ -233,9 +234,13 @@ def records_of(cls: type[R], table: str, codec: str = "json") -> Records[R]:
     return _VIEWS[view.kind](view, table)
 
 
+def _caller(table: str) -> str:
+    return "columns" if table == NO_TABLE else f"table {table!r}"
+
+
 def _check_class(cls: Any, table: str) -> None:
     if hasattr(cls, "__struct_config__") and cls.__struct_config__.array_like:
-        raise SchemaError(f"table {table!r}: {cls.__name__} is array_like, but tables store fields by name")
+        raise SchemaError(f"{_caller(table)}: {cls.__name__} is array_like, but tables store fields by name")
     try:
         resolved_hints(cls)
     except (NameError, TypeError) as error:

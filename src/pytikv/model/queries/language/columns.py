@@ -65,6 +65,7 @@ _INSTEAD: Final = {
         "asc": "{0} alone, as in order_by({0})",
         "isin is_in": "{0}.in_(values)",
         "not_in notin_": "~{0}.in_(values)",
+        "len char_length": "{0}.length()",
         "any has": "{0}.contains(element)",
     }.items()
     for name in names.split()

@@ -66,7 +66,7 @@ def _family(cls: type) -> type:
     """Return one class for all those whose values can be equal."""
     scalar = scalar_of(cls)
     if scalar is None:
-        return {frozenset: set}.get(cls, cls)
+        return set if cls is frozenset else cls
     if scalar.is_number:
         return float
     return scalar.cls
