@@ -81,6 +81,12 @@ def test_the_results_of_a_subquery_never_choose_a_partial_index(db):
     assert users.select(c.spent.in_(credits), id=1).all(db) == [ANN]
 
 
+def test_a_rule_for_the_live_rows_does_not_compete_with_a_search(db):
+    users = filled(db, unique=[LOGIN], index=["spent", Index("id", where=c.credit > 9, name="rich")])
+    assert "login" not in users.select(IS_LIVE, spent=0).explain()
+    assert "rich" in users.select(c.credit > 9, spent=0).explain()
+
+
 def test_a_union_uses_the_index_of_each_term(db):
     users = filled(db, unique=[LOGIN], index=[Index("id", where=c.spent > 0)])
     query = users.select(((c.email.lower() == "ann@x") & IS_LIVE) | (c.spent > 1))

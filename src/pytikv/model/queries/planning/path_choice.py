@@ -355,7 +355,10 @@ def candidate_paths(
     conditions or more, and have each of its other `_Merits`.
     """
     paths = [_with_order(choice, path) for path in choice.paths()]
-    paths = [path for path in paths if choice.narrows(path) or _may_stop_early(choice, shape, path)]
+    has_equality = any(path.served > path.ends_in_range for path in paths) and not shape.one_of
+    paths = [
+        path for path in paths if _may_be_narrow(shape, path, has_equality) or _may_stop_early(choice, shape, path)
+    ]
     paths.sort(key=choice.rank, reverse=True)
     if fixed is not None:
         paths.insert(0, fixed)
@@ -373,6 +376,17 @@ def candidate_paths(
 
 def _with_order(choice: PathChoice[Any], path: AccessPath) -> AccessPath:
     return choice.ordering.arrange(path) or dataclasses.replace(path, needs_sort=True)
+
+
+def _may_be_narrow(shape: Shape, path: AccessPath, has_equality: bool) -> bool:
+    """Tell whether a path may spare enough rows to be worth a try. `has_equality`: some path searches for values."""
+    if path.served:
+        return True
+    if path.index is None or path.index.name not in shape.implied:
+        return False
+    # A unique index states a rule for most rows, such as all that are not deleted. Trying it would double the cost of
+    # every small query with that condition.
+    return not (path.index.is_unique and has_equality)
 
 
 def _may_stop_early(choice: PathChoice[Any], shape: Shape, path: AccessPath) -> bool:
