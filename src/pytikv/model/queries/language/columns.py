@@ -112,9 +112,9 @@ class Column(Operand, Generic[V_co, A_contra]):
     __slots__ = ("_element", "_is_listed", "_path", "_type")
 
     if TYPE_CHECKING:
-        # These are narrower than those of a formula, whose type is unknown.
-        def __add__(self, other: A_contra | _Summand) -> Formula: ...  # type: ignore[override]
-        def __sub__(self, other: A_contra | _Summand) -> Formula: ...  # type: ignore[override]
+
+        def __add__(self, other: A_contra | _Summand) -> Formula: ...  # type: ignore[override]  # a column has a type
+        def __sub__(self, other: A_contra | _Summand) -> Formula: ...  # type: ignore[override]  # as above
     else:
         # `Generic` would insist on both arguments.
         __class_getitem__ = classmethod(GenericAlias)
