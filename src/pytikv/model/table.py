@@ -41,6 +41,7 @@ from pytikv.model.description.sources import keep_code
 from pytikv.model.description.value import Description
 from pytikv.model.earlier_queries.methods import EarlierQueries
 from pytikv.model.errors import read_only, shown
+from pytikv.model.expressions.nodes import Expression
 from pytikv.model.queries.language.columns import Column, Columns
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Assignments
@@ -60,7 +61,6 @@ from pytikv.model.rows.ids import IdSequence
 from pytikv.model.rows.new_rows import Encoder
 from pytikv.model.rows.row_checks import Checks, RowChecks
 from pytikv.model.rows.updated import Updated
-from pytikv.model.schemas.expressions import Expression
 from pytikv.model.select import Select
 from pytikv.model.storage.dispatch import (
     AsyncReadable,

@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.model.storage.loose import loosely
+from pytikv.model.records.loose import loosely
 
 
 @dataclasses.dataclass

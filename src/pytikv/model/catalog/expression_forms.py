@@ -10,9 +10,9 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.model.description.stored_form import parts_of, without_empty
 from pytikv.model.errors import SchemaError
+from pytikv.model.expressions.expression_json import FORMAT, from_json, to_json
+from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.terms import Term
-from pytikv.model.schemas.expression_json import FORMAT, from_json, to_json
-from pytikv.model.schemas.expressions import Expression
 from pytikv.model.storage.table_schema import Part
 
 _Form = Mapping[str, Any]

@@ -20,13 +20,13 @@ from typing import Any, Final
 from pytikv.model.catalog import expression_forms
 from pytikv.model.description.stored_form import part_texts, parts_of, without_empty
 from pytikv.model.errors import SchemaError
+from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import classes_of, is_flat
 from pytikv.model.records.hints import arms_but_none, class_of
 from pytikv.model.records.renames import names_for
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.records.terms import Term
-from pytikv.model.schemas.expressions import Expression
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 from pytikv.model.storage.text_layout import check_text
 

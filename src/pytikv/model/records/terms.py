@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.records import letter_case
 from pytikv.model.records.fields import kind_of, view_of
 from pytikv.model.records.hints import per_class
-from pytikv.model.storage.loose import Loose
+from pytikv.model.records.loose import Loose
 
 
 class Function(NamedTuple):

@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple, Protocol
 from pytikv.model.errors import RowError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.loose import Loose
 from pytikv.model.storage.layout import Entry, Layout
-from pytikv.model.storage.loose import Loose
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.upgrades import plain_fields

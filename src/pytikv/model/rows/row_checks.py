@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from pytikv.model.errors import CheckViolation, shown
+from pytikv.model.expressions.evaluation import Get, check_test
+from pytikv.model.expressions.nodes import Expression
 from pytikv.model.rows.changes import UPKEEP, Write
 from pytikv.model.rows.participants import Participant
-from pytikv.model.schemas.evaluation import Get, check_test
-from pytikv.model.schemas.expressions import Expression
 from pytikv.model.storage.layout import given_key
 
 

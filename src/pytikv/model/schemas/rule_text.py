@@ -6,8 +6,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.terms import Term
-from pytikv.model.schemas.expressions import Expression
 from pytikv.model.schemas.schema import Reference
 from pytikv.model.schemas.source import QUOTED, Source, call, literal, with_double_quotes
 from pytikv.model.storage.table_schema import IndexSchema, Part, index_name

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.expressions.nodes import Expression
 from pytikv.model.schemas import rules
-from pytikv.model.schemas.expressions import Expression
 from pytikv.model.schemas.fields import Dropped, Field, Record, by_name
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.types import map_records

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from pytikv.model.description.stored_form import checksum, part_texts, parts_of, without_empty
 from pytikv.model.errors import SchemaError
+from pytikv.model.expressions.expression_json import from_json, to_json
 from pytikv.model.schemas import rules
-from pytikv.model.schemas.expression_json import from_json, to_json
 from pytikv.model.schemas.fields import Record
 from pytikv.model.schemas.schema import OPTIONS, Announced, Reference, Schema
 from pytikv.model.storage.place import Place

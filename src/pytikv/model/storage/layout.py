@@ -32,12 +32,12 @@ from typing import Any, ClassVar, Final, NamedTuple
 from pytikv._interrupts import pass_interrupt
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
+from pytikv.model.expressions.evaluation import index_test
+from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.schemas.evaluation import index_test
-from pytikv.model.schemas.expressions import Expression
+from pytikv.model.records.loose import Loose
 from pytikv.model.storage.key_encoding import KeyEncoding, Range, without_desc
-from pytikv.model.storage.loose import Loose
 from pytikv.model.storage.place import GROUPS, NOTES, SWEEPS
 from pytikv.model.storage.table_schema import IndexSchema, TableSchema, verdict
 from pytikv.model.storage.tuple_pages import cut, decode_column

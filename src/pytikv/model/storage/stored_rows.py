@@ -17,8 +17,8 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.loose import Loose, loosely
 from pytikv.model.storage.layout import Entry, Layout, given_key
-from pytikv.model.storage.loose import Loose, loosely
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.upgrades import Upgrades, plain_fields
 

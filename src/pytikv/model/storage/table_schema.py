@@ -20,24 +20,20 @@ import re
 import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv._dates import datetime
 from pytikv._pickles import loads_older_pickles
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
+from pytikv.model.expressions.nodes import Expression, compared_terms
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import has_records
 from pytikv.model.records.hints import arms
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.records.terms import Term
-from pytikv.model.schemas.expressions import Expression, compared_terms
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import Desc
-
-if TYPE_CHECKING:
-    from pytikv.model.queries.language.conditions import Condition
-    from pytikv.model.queries.language.formulas import Operand
 
 FieldSpec = str | Desc
 KeySpec = FieldSpec | tuple[FieldSpec, ...]
@@ -69,6 +65,19 @@ class Part(NamedTuple):
 _field_of: Final = operator.attrgetter("field")
 
 
+class ColumnLike(Protocol):
+    """A `Column`. A table replaces it with a name before this module checks the index."""
+
+    def _subjects(self) -> object: ...
+
+
+class ConditionLike(Protocol):
+    """A `Condition`. A table replaces it with an `Expression` likewise."""
+
+    def subjects(self) -> object:
+        """Return the fields that it reads."""
+
+
 class Index:
     """An index with options, for the lists `index` and `unique` of a table.
 
@@ -90,10 +99,10 @@ class Index:
 
     def __init__(
         self,
-        *parts: FieldSpec | Operand,
+        *parts: FieldSpec | ColumnLike,
         unique: bool = False,
         covering: Sequence[str] = (),
-        where: Condition | Expression | Callable[[Any], bool] | None = None,
+        where: ConditionLike | Expression | Callable[[Any], bool] | None = None,
         each: str | None = None,
         name: str | None = None,
     ) -> None:

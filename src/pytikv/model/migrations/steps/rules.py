@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from typing import Any, TypeVar
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.expressions.expression_json import to_json
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
 from pytikv.model.queries.language.rules import expression_of, index_as_data
 from pytikv.model.schemas import rules
-from pytikv.model.schemas.expression_json import to_json
 from pytikv.model.schemas.rule_text import expression_source, index_arguments, names_source, reference_arguments
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source, call, literal

@@ -7,17 +7,17 @@ from collections.abc import Iterable
 from typing import Any
 
 from pytikv.model.errors import shown
+from pytikv.model.expressions.evaluation import holds
 from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.leaves import are_texts_or_numbers
 from pytikv.model.records.paths import Path
 from pytikv.model.records.scalars import scalar_of
 from pytikv.model.records.values import Subject, ValueType, comparable, names_of
-from pytikv.model.schemas.evaluation import holds
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class FieldComparison(Condition):
-    """`left` and `right` are compared by one of `expressions.COMPARISONS`."""
+    """`left` and `right` are compared by one of `nodes.COMPARISONS`."""
 
     left: Path
     operator: str

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from pytikv.model.errors import SchemaError, shown
+from pytikv.model.expressions.expression_json import stored_constant
+from pytikv.model.expressions.nodes import Comparison, Expression, In, all_of, any_of, negated
 from pytikv.model.queries.language.columns import Column, Columns, FieldTypes, name_of
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.constant_checks import suspect_constant
@@ -30,8 +32,6 @@ from pytikv.model.records.kinds import records_of
 from pytikv.model.records.paths import Path
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import NO_TABLE, Subject, ValueType
-from pytikv.model.schemas.expression_json import stored_constant
-from pytikv.model.schemas.expressions import Comparison, Expression, In, all_of, any_of, negated
 from pytikv.model.storage.table_schema import Index, index_list
 from pytikv.model.storage.tuples import Desc
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Set
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.expressions.implication import implies
+from pytikv.model.expressions.nodes import Expression, all_of
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.rules import expression_of
-from pytikv.model.schemas.expressions import Expression, all_of
-from pytikv.model.schemas.implication import implies
 from pytikv.model.storage.table_schema import TableSchema
 
 

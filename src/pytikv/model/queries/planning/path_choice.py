@@ -27,13 +27,13 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.expressions.nodes import Expression
 from pytikv.model.queries.language.query import spelled_part
 from pytikv.model.queries.planning.access_paths import AccessPath, Ordering, Shape
 from pytikv.model.queries.planning.plans import IndexFacts
 from pytikv.model.queries.planning.searches import EQUAL, Kind
 from pytikv.model.records.classes import Records
 from pytikv.model.records.terms import Term
-from pytikv.model.schemas.expressions import Expression
 from pytikv.model.storage.key_encoding import path_name
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import Index, IndexSchema, Part, index_name, table_schema

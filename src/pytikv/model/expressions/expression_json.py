@@ -11,9 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv._dates import datetime
 from pytikv.model.errors import SchemaError, shown
-from pytikv.model.records.scalars import bytes_of_text, scalar_of
-from pytikv.model.records.terms import Term
-from pytikv.model.schemas.expressions import (
+from pytikv.model.expressions.nodes import (
     COMPARISONS,
     METHODS,
     And,
@@ -26,6 +24,8 @@ from pytikv.model.schemas.expressions import (
     any_of,
     negated,
 )
+from pytikv.model.records.scalars import bytes_of_text, scalar_of
+from pytikv.model.records.terms import Term
 
 FORMAT: Final = 1
 """It fixes the meaning of terms and expressions too, including the version of Unicode (`letter_case`)."""

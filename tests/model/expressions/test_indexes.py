@@ -21,7 +21,7 @@ from pytikv.model import (
     UniqueViolation,
     columns,
 )
-from tests.model.rules.users import ANN, BOB, IS_LIVE, LOGIN, OLD_ANN, USERS, Address, Role, User, c
+from tests.model.expressions.users import ANN, BOB, IS_LIVE, LOGIN, OLD_ANN, USERS, Address, Role, User, c
 
 
 def filled(db, **options):

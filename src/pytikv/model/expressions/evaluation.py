@@ -14,9 +14,9 @@ import operator
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from pytikv.model.expressions.nodes import And, Comparison, Expression, In, Not, Or
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import comparable
-from pytikv.model.schemas.expressions import And, Comparison, Expression, In, Not, Or
 
 Get = Callable[[Any, str], object]
 """Takes a row and the name of a field, and returns the typed value."""

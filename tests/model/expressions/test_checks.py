@@ -6,7 +6,7 @@ import pickle
 import pytest
 
 from pytikv.model import CheckViolation, Ref, SchemaError, Table, bulk
-from tests.model.rules.users import ANN, BOB, IS_LIVE, User, c
+from tests.model.expressions.users import ANN, BOB, IS_LIVE, User, c
 
 CHECKS = {"credit": c.credit >= c.spent, "tags": c.tags.length() <= 2}
 IN_DEBT = User(9, "new", credit=-1)

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from pytikv.model.expressions.evaluation import holds, index_test
+from pytikv.model.expressions.nodes import And, Comparison, Expression, In, Not, Or
 from pytikv.model.records.terms import Term
-from pytikv.model.schemas.evaluation import holds, index_test
-from pytikv.model.schemas.expressions import And, Comparison, Expression, In, Not, Or
 
 _NARROWER: Final = {
     (">", ">"): ">=",
