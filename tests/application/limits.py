@@ -122,6 +122,7 @@ FIXED: dict[str, dict[str, str]] = {
         "jobs": "FORMAT",
         "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
         "model.schemas": "FORMAT WIDTH MAX_RECORDS",
+        "model.expressions": "FORMAT",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
     },
     "it measures time or patience, which the faults vary": {
