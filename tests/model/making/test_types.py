@@ -7,12 +7,14 @@ import enum
 import itertools
 import pathlib
 import uuid
-from typing import Annotated, Any, Generic, Literal, NewType, TypeVar
+from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
 
 import msgspec
 import pydantic
 import pytest
 
+import pytikv
+from pytikv.model import Migrations
 from pytikv.model.migrations import Limits
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.hints import type_of
@@ -59,6 +61,7 @@ class Page(pydantic.BaseModel, Generic[T]):
         (collections.Counter[str], ..., "dict[str, Any]"),
         (Literal["b", 1, "a", None], "a", 'Literal[1] | Literal["a", "b"] | None'),
         (enum.Enum("Days", {"FIRST": DAY}), ..., "date"),
+        (Annotated[datetime.datetime, pydantic.Field(gt=NOON)], ..., "datetime"),
         (Bits, Bits.A | Bits.B, 'IntFlag("Bits", {"A": 1, "B": 2})'),
     ],
 )
@@ -68,6 +71,20 @@ def test_a_type_and_its_default_come_back_from_the_file(folder, hint, default, t
     field = folder.finished["made"].fields["x"]
     assert field == schema_of(declared).fields["x"]
     assert (type_text(field.type), field.is_required) == (text, default is ...)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [(pydantic.AnyUrl, pydantic.AnyUrl("http://127.0.0.1/")), (TypedDict("Labels", {"a.b": int}), {"a.b": 1})],
+)
+def test_a_type_that_descriptions_have_in_another_form_is_adopted(folder, hint, value):
+    declared = table({"x": hint})
+    folder.make(declared)
+    with pytikv.connect("embedded://:memory:") as db:
+        declared.put(db, declared.cls(id=1, x=value))
+        Migrations(folder.path).apply(db, stopped=True)
+        assert declared.get(db, 1).x == value
 
 
 LIMITED = [

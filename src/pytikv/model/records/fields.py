@@ -101,6 +101,20 @@ def view_of(hint: Any) -> ClassView | None:
     return ClassView(kind, cls, tuple(_with_defaults(kind, cls, fields)))
 
 
+def is_optional_key(view: ClassView, field: Field) -> bool:
+    """Tell whether a field is a key that a typed dict need not have."""
+    if view.kind != "typed dict":
+        return False
+    hint = field.hint
+    while typing.get_origin(hint) is typing.Annotated:
+        hint = typing.get_args(hint)[0]
+    # `__optional_keys__` does not see these marks in annotations that are texts.
+    if typing.get_origin(hint) in (typing.Required, typing.NotRequired):
+        return typing.get_origin(hint) is typing.NotRequired
+    cls: Any = view.cls
+    return field.name in cls.__optional_keys__
+
+
 def property_of(cls: type, name: Any) -> tuple[Field, Callable[[Any], Any]] | None:
     """Return a property of a class as a field, and the function that computes it. Return None for other names."""
     if not isinstance(name, str):

@@ -69,6 +69,19 @@ def arms(hint: Any, wrappers: tuple[Any, ...] = _WRAPPERS) -> list[Any]:
     return [unfrozen(hint)]
 
 
+def aliased(hint: Any) -> Any:
+    """Return the type that a NewType, an alias or a type variable stands for, or None."""
+    if isinstance(hint, type):
+        return None
+    if isinstance(hint, typing.TypeVar):
+        return typing.Union[hint.__constraints__] if hint.__constraints__ else hint.__bound__  # noqa: UP007 (from a tuple)
+    meant: Any = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
+    if not typing.get_args(hint) or not getattr(meant, "__parameters__", ()):
+        return meant
+    given = dict(zip(hint.__type_params__, typing.get_args(hint), strict=False))
+    return meant[tuple(given.get(one, one) for one in meant.__parameters__)]
+
+
 def arms_but_none(hint: Any) -> list[Any]:
     """Like `arms`, without None."""
     return [arm for arm in arms(hint) if arm is not type(None)]

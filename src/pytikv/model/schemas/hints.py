@@ -23,7 +23,7 @@ from pytikv.introspection.libraries import is_read_only, is_root_model, pydantic
 from pytikv.model.description.field_types import LIMITS, MEMBERS, NULL
 from pytikv.model.errors import SchemaError
 from pytikv.model.records import fields as classes
-from pytikv.model.records.hints import class_of, is_model, stored_value, wire_names_of
+from pytikv.model.records.hints import aliased, arms, class_of, is_model, stored_value, wire_names_of
 from pytikv.model.records.plain import model_form
 from pytikv.model.records.scalars import scalar_of
 from pytikv.model.schemas.fields import Field, Record, by_name
@@ -117,7 +117,7 @@ class _Translator:
         if typing.get_origin(arm) is typing.Literal:
             return _choice(typing.get_args(arm))
         view = classes.view_of(arm)
-        if view is not None and _is_stored_as_map(view):
+        if view is not None and _has_named_fields(view):
             return self._record(arm, view, around)
         if self._is_endless(arm, around):
             return ANY
@@ -149,7 +149,7 @@ class _Translator:
 
     def _unnamed(self, view: classes.ClassView, around: tuple[Any, ...]) -> Type:
         """Translate a record whose stored form does not have the names of its fields."""
-        if view.kind == "protobuf":
+        if view.kind in ("protobuf", "typed dict"):
             return ANY
         fields = self._members(view, around)
         if view.kind == "pydantic":
@@ -182,13 +182,14 @@ class _Translator:
         return _container(cls, inner, is_fixed=bool(arguments) and ... not in arguments)
 
 
-def _is_stored_as_map(view: classes.ClassView) -> bool:
+def _has_named_fields(view: classes.ClassView) -> bool:
     cls: Any = view.cls
     if view.kind == "struct":
         return not cls.__struct_config__.array_like
     if view.kind == "pydantic":
         return not is_root_model(cls)
-    return view.kind in ("dataclass", "typed dict")
+    # A step could not name a key with a dot, which a typed dict may have.
+    return view.kind in ("dataclass", "typed dict") and all(one.name and "." not in one.name for one in view.fields)
 
 
 def _container(cls: type, inner: list[Type], *, is_fixed: bool) -> Type:
@@ -237,7 +238,7 @@ def _constant_default(cls: type, field: classes.Field) -> tuple[Any, ...]:
             return ()
     info = pydantic_fields(cls).get(field.name)
     view = classes.view_of(field.default if info is None else info.default_factory)
-    if view is None or not _is_stored_as_map(view):
+    if view is None or not _has_named_fields(view):
         return ()
     # The factory is a record's class, so its own defaults make up the value.
     members = tag_of(view.cls)
@@ -249,16 +250,7 @@ def _constant_default(cls: type, field: classes.Field) -> tuple[Any, ...]:
 
 
 def _may_be_absent(view: classes.ClassView, field: classes.Field) -> bool:
-    if view.kind != "typed dict":
-        return any(arm is msgspec.UnsetType for arm, _ in _annotated_arms(field.hint, ()))
-    hint = field.hint
-    while typing.get_origin(hint) is typing.Annotated:
-        hint = typing.get_args(hint)[0]
-    # `__optional_keys__` does not see these marks in annotations that are texts.
-    if typing.get_origin(hint) in (typing.Required, typing.NotRequired):
-        return typing.get_origin(hint) is typing.NotRequired
-    cls: Any = view.cls
-    return field.name in cls.__optional_keys__
+    return classes.is_optional_key(view, field) or msgspec.UnsetType in arms(field.hint)
 
 
 def _annotated_arms(hint: Any, notes: tuple[Any, ...]) -> Iterator[tuple[Any, tuple[Any, ...]]]:
@@ -273,16 +265,3 @@ def _annotated_arms(hint: Any, notes: tuple[Any, ...]) -> Iterator[tuple[Any, tu
         yield from _annotated_arms(meant, notes)
     else:
         yield type(None) if hint is None else hint, notes
-
-
-def aliased(hint: Any) -> Any:
-    """Return the type that a NewType, an alias or a type variable stands for, or None."""
-    if isinstance(hint, type):
-        return None
-    if isinstance(hint, typing.TypeVar):
-        return typing.Union[hint.__constraints__] if hint.__constraints__ else hint.__bound__  # noqa: UP007 (from a tuple)
-    meant: Any = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
-    if not typing.get_args(hint) or not getattr(meant, "__parameters__", ()):
-        return meant
-    given = dict(zip(hint.__type_params__, typing.get_args(hint), strict=False))
-    return meant[tuple(given.get(one, one) for one in meant.__parameters__)]

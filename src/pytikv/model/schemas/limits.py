@@ -59,7 +59,8 @@ _BY_KIND: Final[Mapping[str, tuple[str, ...]]] = {
     "Decimal": (*_BOUNDS, "multiple_of", "max_digits", "decimal_places"),
     "str": (*_LENGTHS, "pattern"),
     "UUID": ("uuid_version",),
-    **dict.fromkeys(("datetime", "time"), (*_BOUNDS, "tz")),
+    # pydantic compares a time that has a zone with a bound that has none, which Python cannot.
+    **dict.fromkeys(("datetime", "time"), ("tz",)),
     **dict.fromkeys(("date", "timedelta"), _BOUNDS),
     **dict.fromkeys(("bytes", "list", "dict"), _LENGTHS),
 }
@@ -153,7 +154,7 @@ def _passes(test: Callable[[Any, Any], object], value: Any, limit: Any) -> bool:
     try:
         return bool(test(value, limit))
     except (TypeError, ValueError, ArithmeticError):
-        # NaN has no order, and a time without a zone cannot be compared with one that has a zone.
+        # NaN has no order and no digits.
         return False
 
 

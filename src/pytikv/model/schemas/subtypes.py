@@ -104,7 +104,7 @@ def _with_members(arm: Type, first: Type, second: Type) -> Type:
 def conflict(stored: Type, declared: Type) -> str:
     """Tell why a type would misread the values of another, or could read none of them. Empty: it does not."""
     olds, news = ([arm for arm in arms_of(one) if arm != NULL] for one in (stored, declared))
-    if ANY in (stored, declared) or not olds or not news:
+    if not olds or not news or "any" in map(kind_of, olds + news):
         return ""
     by_kind: dict[str, list[str]] = {}
     for old in olds:

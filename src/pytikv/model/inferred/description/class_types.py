@@ -39,8 +39,8 @@ from pytikv.model.inferred.description import class_traits
 from pytikv.model.inferred.description.default_trial import default_fault
 from pytikv.model.inferred.description.defaults import factory_of, is_constant
 from pytikv.model.inferred.description.fingerprints import fingerprint
-from pytikv.model.records.fields import ClassView, Field, classes_of, view_of
-from pytikv.model.records.hints import arms, class_of, is_model, stored_value, wire_names_of
+from pytikv.model.records.fields import ClassView, Field, classes_of, is_optional_key, view_of
+from pytikv.model.records.hints import aliased, arms, class_of, is_model, stored_value, wire_names_of
 from pytikv.model.records.plain import Plain, has_nan, model_form
 from pytikv.model.records.scalars import scalar_of
 
@@ -104,9 +104,9 @@ class _ClassTypes:
             schema = {DECLARED: schema}
             code |= {"default": fingerprint(default)} if default else {}
             default = ()
-        is_required = field.is_required and not _is_optional_key(view, field)
+        is_required = field.is_required and not is_optional_key(view, field)
         omits_default = view.kind == "struct" and cls.__struct_config__.omit_defaults and not is_required
-        may_be_absent = omits_default or _is_optional_key(view, field) or msgspec.UnsetType in arms(field.hint)
+        may_be_absent = omits_default or is_optional_key(view, field) or msgspec.UnsetType in arms(field.hint)
         code |= class_traits.field_code(cls, field.name)
         return FieldDescription(field.name, stored_name, schema, is_required, default, 0, may_be_absent, code)
 
@@ -253,26 +253,13 @@ def _annotated_arms(hint: Any, notes: tuple[Any, ...]) -> Iterator[tuple[Any, tu
     elif origin in (*_WRAPPERS, typing.Union, types.UnionType) or is_read_only(origin):
         for part in arguments:
             yield from _annotated_arms(part, notes)
-    elif (meant := _aliased(hint)) is None:
+    elif (meant := aliased(hint)) is None:
         yield type(None) if hint is None else hint, notes
     elif is_library(hint) and not isinstance(hint, typing.TypeVar):
         # The annotations within an alias of a library change with its version.
         yield from ((arm, notes) for arm in arms(meant))
     else:
         yield from _annotated_arms(meant, notes)
-
-
-def _aliased(hint: Any) -> Any:
-    """Return the type that a NewType, an alias or a type variable stands for, or None."""
-    if isinstance(hint, type):
-        return None
-    if isinstance(hint, typing.TypeVar):
-        return typing.Union[hint.__constraints__] if hint.__constraints__ else hint.__bound__  # noqa: UP007 (from a tuple)
-    meant: Any = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
-    if not typing.get_args(hint) or not getattr(meant, "__parameters__", ()):
-        return meant
-    given = dict(zip(hint.__type_params__, typing.get_args(hint), strict=False))
-    return meant[tuple(given.get(one, one) for one in meant.__parameters__)]
 
 
 def _of_unknown(arm: Any) -> Schema:
@@ -325,16 +312,3 @@ def _tag_field(cls: Any) -> FieldDescription | None:
     if config is None or config.tag is None:
         return None
     return FieldDescription(config.tag_field, config.tag_field, {"enum": [config.tag]}, True)
-
-
-def _is_optional_key(view: ClassView, field: Field) -> bool:
-    if view.kind != "typed dict":
-        return False
-    hint = field.hint
-    while typing.get_origin(hint) is typing.Annotated:
-        hint = typing.get_args(hint)[0]
-    # `__optional_keys__` does not see these marks in annotations that are texts.
-    if typing.get_origin(hint) in (typing.Required, typing.NotRequired):
-        return typing.get_origin(hint) is typing.NotRequired
-    cls: Any = view.cls
-    return field.name in cls.__optional_keys__
