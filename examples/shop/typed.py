@@ -229,12 +229,12 @@ else:
     import pytikv.model as _model
     from . import tables as _tables
 
-    CustomersTable = LoginsTable = ProductsTable = OrdersTable = _model.Table
-    CustomersSelect = LoginsSelect = ProductsSelect = OrdersSelect = _model.Select
-    CustomersReturning = LoginsReturning = ProductsReturning = OrdersReturning = _model.Returning
-    CustomersColumns = LoginsColumns = ProductsColumns = OrdersColumns = _model.Columns
-    CustomersFields = LoginsFields = ProductsFields = OrdersFields = dict
-    CustomersChanges = LoginsChanges = ProductsChanges = OrdersChanges = dict
+    _CLASSES = {
+        'CustomersTable': _model.Table, 'CustomersSelect': _model.Select, 'CustomersReturning': _model.Returning, 'CustomersColumns': _model.Columns, 'CustomersFields': dict, 'CustomersChanges': dict,
+        'LoginsTable': _model.Table, 'LoginsSelect': _model.Select, 'LoginsReturning': _model.Returning, 'LoginsColumns': _model.Columns, 'LoginsFields': dict, 'LoginsChanges': dict,
+        'ProductsTable': _model.Table, 'ProductsSelect': _model.Select, 'ProductsReturning': _model.Returning, 'ProductsColumns': _model.Columns, 'ProductsFields': dict, 'ProductsChanges': dict,
+        'OrdersTable': _model.Table, 'OrdersSelect': _model.Select, 'OrdersReturning': _model.Returning, 'OrdersColumns': _model.Columns, 'OrdersFields': dict, 'OrdersChanges': dict,
+    }
 
     def __getattr__(name):
-        return getattr(_tables, name)
+        return _CLASSES.get(name) or getattr(_tables, name)

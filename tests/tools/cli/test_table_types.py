@@ -177,6 +177,18 @@ def test_what_the_checkers_accept_also_runs() -> None:
     assert isinstance(right.adults(), Select)
 
 
+@pytest.mark.long
+def test_an_editor_completes_the_columns(run: Run, out: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Jedi raises the limit when it is imported.
+    limit = sys.getrecursionlimit()
+    jedi = pytest.importorskip("jedi")
+    sys.setrecursionlimit(limit)
+    monkeypatch.setattr(jedi.settings, "cache_directory", str(Path.cwd()))
+    run(*WRITE)
+    script = jedi.Script("from typed_app.typed import users\nusers.c.", environment=jedi.InterpreterEnvironment())
+    assert [one.name for one in script.complete() if not one.name.startswith("_")] == ["age", "id"]
+
+
 def test_annotations_work_at_run_time() -> None:
     hints = [Column[int], Column[int, float], Select[int], Table[int]]
     assert list(map(typing.get_origin, hints)) == [Column, Column, Select, Table]

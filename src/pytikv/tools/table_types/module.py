@@ -41,10 +41,12 @@ else:
     import pytikv.model as _model
     {import_of_source}
 
+    _CLASSES = {{
 {aliases}
+    }}
 
     def __getattr__(name):
-        return getattr(_tables, name)
+        return _CLASSES.get(name) or getattr(_tables, name)
 '''
 
 _METHODS: Final = """\
@@ -138,13 +140,14 @@ class _Module:
 
     def text(self) -> str:
         sections = ["\n".join(self._names.imports()), *self.classes.nested, *self._sections]
-        aliases = [" = ".join([*(own[kind] for own in self._own.values()), to]) for kind, to in _AT_RUN_TIME.items()]
+        # As assignments, these would hide the declarations from editors that use Jedi.
+        aliases = [" ".join(f"{own[kind]!r}: {_AT_RUN_TIME[kind]}," for kind in own) for own in self._own.values()]
         return _MODULE.format(
             mark=MARK,
             exported=sorted(self._own),
             declarations=textwrap.indent("\n\n".join(sections), "    "),
             import_of_source=self._names.import_of_source("_tables"),
-            aliases=textwrap.indent("\n".join(aliases), "    "),
+            aliases=textwrap.indent("\n".join(aliases), " " * 8),
         )
 
     def _declarations(self, variable: str, table: Table[Any]) -> Iterable[str]:

@@ -371,12 +371,13 @@ else:
     import pytikv.model as _model
     from . import declared as _tables
 
-    UsersTable = ParcelsTable = VisitsTable = OddTable = MessagesTable = _model.Table
-    UsersSelect = ParcelsSelect = VisitsSelect = OddSelect = MessagesSelect = _model.Select
-    UsersReturning = ParcelsReturning = VisitsReturning = OddReturning = MessagesReturning = _model.Returning
-    UsersColumns = ParcelsColumns = VisitsColumns = OddColumns = MessagesColumns = _model.Columns
-    UsersFields = ParcelsFields = VisitsFields = OddFields = MessagesFields = dict
-    UsersChanges = ParcelsChanges = VisitsChanges = OddChanges = MessagesChanges = dict
+    _CLASSES = {
+        'UsersTable': _model.Table, 'UsersSelect': _model.Select, 'UsersReturning': _model.Returning, 'UsersColumns': _model.Columns, 'UsersFields': dict, 'UsersChanges': dict,
+        'ParcelsTable': _model.Table, 'ParcelsSelect': _model.Select, 'ParcelsReturning': _model.Returning, 'ParcelsColumns': _model.Columns, 'ParcelsFields': dict, 'ParcelsChanges': dict,
+        'VisitsTable': _model.Table, 'VisitsSelect': _model.Select, 'VisitsReturning': _model.Returning, 'VisitsColumns': _model.Columns, 'VisitsFields': dict, 'VisitsChanges': dict,
+        'OddTable': _model.Table, 'OddSelect': _model.Select, 'OddReturning': _model.Returning, 'OddColumns': _model.Columns, 'OddFields': dict, 'OddChanges': dict,
+        'MessagesTable': _model.Table, 'MessagesSelect': _model.Select, 'MessagesReturning': _model.Returning, 'MessagesColumns': _model.Columns, 'MessagesFields': dict, 'MessagesChanges': dict,
+    }
 
     def __getattr__(name):
-        return getattr(_tables, name)
+        return _CLASSES.get(name) or getattr(_tables, name)
