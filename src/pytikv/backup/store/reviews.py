@@ -11,8 +11,7 @@ from pytikv.backup.spans import Span, of_kind
 from pytikv.backup.store.marking import write_options
 from pytikv.backup.store.stores import Store, patiently, write_all
 from pytikv.client.txn.blocking.client import Transaction
-from pytikv.model.inferred.catalog.restored_reviews import set_aside, with_reviews
-from pytikv.model.upkeep.footprint import Place
+from pytikv.model.upkeep.footprint import Place, is_inferred
 
 
 class Reviews:
@@ -32,6 +31,11 @@ class Reviews:
         def keep(txn: Transaction) -> None:
             for place in places:
                 values = txn.batch_get([place.catalog_key, place.description_key])
+                if not is_inferred(values.get(place.catalog_key)):
+                    continue
+                # A program with only managed tables never imports the inference.
+                from pytikv.model.inferred.catalog.restored_reviews import set_aside
+
                 self._kept[place], changes = set_aside(place, values)
                 # Only the restore of a table leaves its catalog row in place until the end.
                 if self._moves:
@@ -47,6 +51,8 @@ class Reviews:
         """
 
         def add(txn: Transaction) -> None:
+            from pytikv.model.inferred.catalog.restored_reviews import with_reviews
+
             for place, releases in self._kept.items():
                 if releases and (description := txn.get(place.description_key)) is not None:
                     txn.put(place.description_key, with_reviews(place, description, releases))

@@ -7,6 +7,7 @@ maintain.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Hashable, Mapping
 from typing import Any, Final
@@ -24,13 +25,14 @@ from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.stored_links import read_links_to
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.catalog.transitions import Transitions, is_empty
+from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import decode
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.admission import Admission
 from pytikv.model.inferred.catalog.borrowed import with_borrowed_indexes
 from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.inferred.catalog.sharing import Sharing
+from pytikv.model.inferred.catalog.unmanaged import BecameManaged, UnmanagedTransitions, aborted
 from pytikv.model.inferred.catalog.upgrade_proofs import UpgradeProofs
 from pytikv.model.inferred.description.declared import describer
 from pytikv.model.inferred.description.differences import has_same_expiry
@@ -77,7 +79,8 @@ class InferredRules:
         """Create the catalog row or note the declaration in it, and return the row as it is then."""
         leases = Leases.of(backend, self._catalog.key)
         if not self._declaration.is_noted(view.value):
-            await Transitions(self._declaration, backend).introduce()
+            with contextlib.suppress(BecameManaged):
+                await UnmanagedTransitions(self._declaration, backend).introduce()
             view = await leases.read(backend)
         duty = self._catalog.duty_of(view)
         self._catalog.refuse_moved(duty.moved)
@@ -140,10 +143,13 @@ class InferredRules:
     ) -> tuple[View, Duty]:
         """Store the writer's groups, class and references. Return the view and the duty that hold then."""
         if duty.new_groups:
-            await Transitions(self._declaration, backend).add_groups()
+            with contextlib.suppress(BecameManaged):
+                await UnmanagedTransitions(self._declaration, backend).add_groups()
             view = await self._catalog.load(backend)
         if await self.comparisons.settle(backend, view):
             view = await self._catalog.load(backend)
+        if view.row.schema:
+            raise aborted(self._schema.name)
         await self.admission.note_writer(backend, is_upkeep=is_upkeep)
         while (duty := await self._writers_duty(backend, view.row, plain := self._catalog.duty_of(view))).blocked:
             await self.sharing.abandon(backend, duty.blocked)

@@ -9,8 +9,7 @@ import re
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
+from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.description import stored_form
 from pytikv.model.errors import SchemaError
 from pytikv.model.schemas.stored_form import decode as decode_schema
@@ -117,3 +116,8 @@ def sequence_key(name: str, prefix: bytes) -> bytes:
 def later_sequence(one: bytes | None, other: bytes) -> bytes:
     """Return that of two values of a sequence which has handed out more ids."""
     return other if one is None or decode(one)[0] < decode(other)[0] else one
+
+
+def is_inferred(catalog: bytes | None) -> bool:
+    """Tell whether a value is the catalog row of a table without migrations."""
+    return is_catalog(catalog) and not CatalogRow.decode(catalog).schema

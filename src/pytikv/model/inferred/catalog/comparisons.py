@@ -19,7 +19,7 @@ from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.leases import View
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.catalog.transitions import is_empty, is_managed
 from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
@@ -138,6 +138,8 @@ class Comparisons:
     async def _offer(self, txn: AsyncTransaction, *, is_strict: bool) -> bytes | None:
         """Store the description or note the writer, and return the value of the catalog row."""
         declared = self.declared
+        if await is_managed(txn, declared.place):
+            return await txn.get(self._layout.catalog_key)
         try:
             stored = await read_stored(txn, declared.place)
         except SchemaError:

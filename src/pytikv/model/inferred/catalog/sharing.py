@@ -10,11 +10,11 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.admission import Admission
 from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.inferred.catalog.descriptions import edit_row, run_repeatable
+from pytikv.model.inferred.catalog.unmanaged import BecameManaged, UnmanagedTransitions, aborted
 from pytikv.model.inferred.description.changes import Change, Difference
 from pytikv.settings.strictness import Hazard, report
 
@@ -58,7 +58,10 @@ class Sharing:
         def choose(row: CatalogRow) -> dict[str, str]:
             return {name: indexes[name] for name in self._declaration.duty(row).blocked if name in indexes}
 
-        await Transitions(self._declaration, backend).retire(choose)
+        try:
+            await UnmanagedTransitions(self._declaration, backend).retire(choose)
+        except BecameManaged:
+            raise aborted(self._declaration.schema.name) from None
 
     async def require_review(self, backend: TxnBackend, harms: Sequence[Difference]) -> None:
         """Raise SchemaError unless the release was applied, or these `harms` were accepted for it."""
