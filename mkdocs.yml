@@ -115,7 +115,7 @@ nav:
       - Glossary: reference/glossary.md
       - Performance: reference/performance.md
       - Table format: reference/table-format.md
-      - Table changes: reference/table-changes.md
+      - Tables without migrations: reference/table-changes.md
   - Design:
       - Source overview: design/overview.md
       - A raw request: design/request-path.md
@@ -152,4 +152,5 @@ nav:
           - decisions/0019-one-line-calls-save-timestamps.md
           - decisions/0020-serializable-by-reading-again.md
           - decisions/0021-references.md
+          - decisions/0022-stored-schemas.md
   - Changelog: changelog.md

@@ -3,13 +3,14 @@
 import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
 
 from fastapi import FastAPI
 from fastapi.exceptions import RequestValidationError
 
 import pytikv
 from pytikv import AsyncTransaction, AsyncTransactionClient
-from pytikv.model import Sweeper
+from pytikv.model import Migrations, Sweeper
 from pytikv.model.patterns import Adaptive
 
 from . import accounts, reports, sales, web
@@ -17,6 +18,7 @@ from .jobs import confirming_orders
 from .tables import Product
 from .typed import logins, products
 
+migrations = Migrations(Path(__file__).with_name("migrations"))
 SAMPLES = [Product(sku="desk", price_cents=24900, stock=5), Product(sku="lamp", price_cents=3900, stock=1000)]
 
 
@@ -38,9 +40,11 @@ def make_app(connect: Callable[[], AbstractAsyncContextManager[AsyncTransactionC
     @asynccontextmanager
     async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
         with pytikv.logging.json(service="shop", root=True, calls="errors"):
-            async with connect() as db, Sweeper(db, [logins]), confirming_orders(db):
+            async with connect() as db:
+                await migrations.apply(db)
                 await db.run(add_samples)
-                yield {"db": db, "adaptive": Adaptive(db)}
+                async with Sweeper(db, [logins]), confirming_orders(db):
+                    yield {"db": db, "adaptive": Adaptive(db)}
 
     app = FastAPI(title="Shop", lifespan=lifespan)
     app.middleware("http")(web.limit_and_trace)

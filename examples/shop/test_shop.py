@@ -3,6 +3,7 @@
 import asyncio
 import json
 import queue
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from uuid import uuid4
@@ -11,9 +12,10 @@ import pytest
 from fastapi.testclient import TestClient
 
 import pytikv
+from pytikv.model import Migrations, Table
 
-from . import accounts, hashes, jobs, sales, web
-from .app import make_app
+from . import accounts, hashes, jobs, sales, tables, web
+from .app import make_app, migrations
 
 ADA = {"email": "ada@example.org", "password": "analytical engine"}
 
@@ -43,6 +45,12 @@ def buy(shop, sku="desk", quantity=1, id=None):
 
 def stock(shop, sku="desk"):
     return next(product["stock"] for product in shop.get("/products").json()["rows"] if product["sku"] == sku)
+
+
+def test_the_migrations_match_the_tables(tmp_path):
+    copy = Migrations(shutil.copytree(migrations.folder, tmp_path / "migrations"))
+    declared = [one for one in vars(tables).values() if isinstance(one, Table)]
+    assert copy.make(declared, "missing") is None, "run pytikv schema make"
 
 
 def test_an_address_has_one_account(shop):

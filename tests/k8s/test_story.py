@@ -166,10 +166,11 @@ def test_from_an_empty_cluster_to_a_shop_with_backups(real_binaries, tmp_path):
         early_export = Pod(node, "job")
         assert early_export.spawn(early_export.container).wait(PATIENCE_S) != 0
 
+        Pod(node, "apply").complete()
         shop = Pod(node, "deployment").start()
         assert shop.passes("readinessProbe")
         assert shop.passes("livenessProbe")
-        Pod(node, "apply").complete()
+        Pod(node, "finish").complete()
         order = buy_a_desk(shop)
         assert "pytikv_build_info" in shop.scrape()
         collector = Pod(node, "maintain").start()

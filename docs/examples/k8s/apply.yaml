@@ -1,4 +1,4 @@
-# Builds the indexes and migrates the rows that a release needs. Run it once all pods have that release.
+# Adds the tables, fields and indexes that a release needs. Let it complete before the rollout.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -16,6 +16,6 @@ spec:
         - name: apply
           image: registry.example.com/orders-app:1
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          command: [pytikv, table, apply, --tables, shop.tables]
+          command: [pytikv, schema, apply, --folder, shop/migrations]
           env:
             - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}

@@ -17,7 +17,7 @@ from tests.support.paths import ROOT
 
 EXAMPLES = ROOT / "docs" / "examples" / "k8s"
 WHEELS = ROOT / ".cache" / "kube" / f"wheels-{sys.implementation.cache_tag}"
-POD_EXAMPLES = ("apply", "backup", "deployment", "follow", "job", "maintain")
+POD_EXAMPLES = ("apply", "backup", "deployment", "finish", "follow", "job", "maintain")
 
 
 def template_of(name: str) -> dict[str, Any]:
