@@ -29,8 +29,8 @@ from pytikv.model import (
     columns,
 )
 from pytikv.model.bulk import load
-from pytikv.model.managed.tables import table_of
 from pytikv.model.migrations import AddField, AlterField, DropField, RenameField
+from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.steps.fields import DropName
 from pytikv.model.schemas.declared import schema_of
 from tests.model.managed.stores import KINDS, change, create, dataclass, model, stored, struct

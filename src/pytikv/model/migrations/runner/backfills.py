@@ -21,7 +21,7 @@ from pytikv.jobs.slots import Slot
 from pytikv.jobs.stored import cancel_job, free_name
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import checksum
-from pytikv.model.managed.tables import table_of
+from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.runner.tasks import Task
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.job_ledgers import directory_of
