@@ -74,3 +74,20 @@ def test_a_step_whose_outcome_stays_unknown_ends_the_call(store):
         return await table.select().values("raised").all(db)
 
     assert store.run(run(), node) == [1, 1, 0]
+
+
+def test_the_store_is_asked_for_the_id_under_which_the_transaction_has_committed(store):
+    node = store.node(timeout=1)
+    db = client_of(node)
+
+    async def run():
+        # Such a transaction has an id that differs from its start_ts, like one whose commit has withdrawn.
+        txn = await db.begin(start_ts=await db.current_timestamp())
+        await txn.put(b"k", b"v")
+        node.faults.append(Fault("KvPrewrite", "drop answer"))
+        with pytest.raises(CommitUndetermined) as lost:
+            await txn.commit()
+        node.faults.clear()
+        return await walk.was_committed(txn, lost.value), await (await db.snapshot()).get(b"k")
+
+    assert store.run(run(), node) == (True, b"v")

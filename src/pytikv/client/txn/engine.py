@@ -22,7 +22,9 @@ _HOMES: Final = {
     "Pipeline": "pytikv.client.txn.writes.pipelined",
     "SnapshotReader": "pytikv.client.txn.reads.snapshot_reader",
     "SnapshotScan": "pytikv.client.txn.reads.scan",
+    "Visibility": "pytikv.client.txn.gc.visibility",
     "batches": "pytikv.client.txn.backend.sizes",
+    "end_transaction": "pytikv.client.txn.writes.cleanup",
     "refuse_mixed_state": "pytikv.client.txn.writes.giving_up",
     "run_bounded": "pytikv.client.requests.by_region",
 }
@@ -39,8 +41,10 @@ if TYPE_CHECKING:
     from pytikv.client.requests.by_region import run_bounded as run_bounded
     from pytikv.client.txn.backend.background import Background as Background
     from pytikv.client.txn.backend.sizes import batches as batches
+    from pytikv.client.txn.gc.visibility import Visibility as Visibility
     from pytikv.client.txn.reads.scan import SnapshotScan as SnapshotScan
     from pytikv.client.txn.reads.snapshot_reader import SnapshotReader as SnapshotReader
+    from pytikv.client.txn.writes.cleanup import end_transaction as end_transaction
     from pytikv.client.txn.writes.ending import Ending as Ending
     from pytikv.client.txn.writes.giving_up import refuse_mixed_state as refuse_mixed_state
     from pytikv.client.txn.writes.heartbeat import Heartbeats as Heartbeats

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 from pytikv._context_vars import reset_variable
 from pytikv.calls.current import end_of_call
 from pytikv.client.pages import Pair, drain
+from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.interface import shared_service as shared_service
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.factories import PLAIN
 from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as ParallelReads
-from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN as NOT_GIVEN
@@ -39,7 +39,6 @@ from pytikv.client.txn.state.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.state.sharing.callers import count_call
 from pytikv.client.txn.state.sharing.tracker import READS, Intent, TableCall, table_call
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.client.txn.writes.cleanup import end_transaction
 from pytikv.errors import CommitUndetermined, Outcome, TikvError
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.caller import CallerRuntime
@@ -341,14 +340,15 @@ async def was_committed(txn: AsyncTransaction, lost: CommitUndetermined) -> bool
     """End a transaction whose commit has raised `lost`, and ask the store for its outcome. None: it cannot tell."""
     if txn.outcome is not Outcome.UNDETERMINED:
         return txn.outcome is Outcome.APPLIED
-    if lost._primary is None:
+    if lost._primary is None or txn._id is None:
         return None
     backend, call = txn._backend, txn._backend.call()
     try:
-        if await end_transaction(backend, lost._primary, txn.start_ts, call):
+        # A commit that has withdrawn goes on under a new id, which is not its start_ts.
+        if await engine.end_transaction(backend, lost._primary, txn._id, call):
             return True
         # Garbage collection may have removed the record of the commit.
-        await Visibility.of(backend).ensure(txn.start_ts, call.backoffer.deadline)
+        await engine.Visibility.of(backend).ensure(txn._id, call.backoffer.deadline)
     except TikvError:
         return None
     return False
