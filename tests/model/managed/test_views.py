@@ -354,6 +354,20 @@ def test_a_delete_follows_references_that_the_program_does_not_declare(db, on_de
         assert stored(db, posts, 1) == ({} if on_delete == "cascade" else {"id": 1, "author": None, "text": "kept"})
 
 
+def test_a_batch_orders_its_writes_by_references_that_the_program_does_not_declare(db):
+    parents, Note = users(), dataclass("Note", id=int, author=int, text=(str, ""))
+    whole = Table("note", Note, key="id", index=["author"], refs={"author": Ref(parents, "cascade")})
+    create(db, parents, whole)
+    parents.put(db, parents.cls(id=1))
+    whole.put(db, Note(id=1, author=1, text="kept"))
+    parents, notes = users(), Table("note", dataclass("Note", id=int, author=int), key="id")
+    with db.batch() as writer:
+        writer.put(parents, parents.cls(id=2))
+        writer.put(notes, notes.cls(id=1, author=2))
+        writer.delete(parents, 1)
+    assert (writer.result.errors, whole.get(db, 1)) == ({}, Note(id=1, author=2, text="kept"))
+
+
 def test_a_sweep_removes_the_entries_of_all_indexes(db):
     whole = users(dataclass, {"expires": "until", "unique": ["token"]}, until=datetime.datetime, token=str)
     change(db, managed(db, whole, {"until": PAST, "token": "t"}), RenameField("user", "until", "end"))

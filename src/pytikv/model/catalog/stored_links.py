@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader
+from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.storage.place import Place
@@ -52,3 +54,26 @@ async def read_links_to(reader: Reader, parent: Place) -> list[StoredLink]:
     children = await _rows(reader, CatalogRow.decode(await reader.get(parent.catalog_key)).children)
     found = [StoredLink(link, row, True) for child, row in children.items() for link in row.links_of(child)]
     return [one for one in found if one.link.target.place == parent]
+
+
+async def managed_rank(backend: TxnBackend, place: Place) -> int:
+    """Count a managed table and those that it refers to, directly or not. Return 0 if it has no references at all.
+
+    The result for a table without migrations is 0 too, and takes a request only if it was never used.
+    """
+    latest = Leases.of(backend, place.catalog_key).latest
+    if latest.value is not None and not latest.row.schema:
+        return 0
+    row = await _recent_row(backend, place)
+    if not row.schema or not (row.links or row.children):
+        return 0
+    found = [place]
+    for child in found:
+        links = (await _recent_row(backend, child)).links_of(child)
+        found += sorted({link.target.place for link in links}.difference(found))
+    return len(found)
+
+
+async def _recent_row(backend: TxnBackend, place: Place) -> CatalogRow:
+    leases = Leases.of(backend, place.catalog_key)
+    return (leases.recent(backend) or await leases.read(backend)).row

@@ -11,6 +11,7 @@ from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model.catalog.links import Link
+from pytikv.model.catalog.stored_links import managed_rank
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, read_only, shown
 from pytikv.model.rows.bindings import Bindings
@@ -269,9 +270,11 @@ class Writer(Generic[R]):
 
     # --- for batch writers: `record_batches.RowWriter` describes these ------------------------------------------------
 
-    @property
-    def rank(self) -> int:
-        """The number of tables that this one refers to, directly or not, with itself. 0 if it has no references."""
+    async def rank_in(self, backend: TxnBackend) -> int:
+        """Count this table and those that it refers to, directly or not. Return 0 if it has no references at all."""
+        return await managed_rank(backend, self.encoder.schema.place) or self._declared_rank()
+
+    def _declared_rank(self) -> int:
         if not self._declaration.relatives and not self._declaration.children_by_name():
             return 0
         found = [self._declaration]

@@ -106,9 +106,8 @@ class RowWriter(Protocol):
         """Whether a put depends on the row that it replaces."""
         ...
 
-    @property
-    def rank(self) -> int:
-        """0 for a table without references. Otherwise higher for a child than for its parent, except in cycles."""
+    async def rank_in(self, backend: TxnBackend) -> int:
+        """Return 0 for a table without references. A child ranks higher than its parent, except in cycles."""
         ...
 
     def depends_on_others(self, error: TikvError) -> bool:
@@ -236,6 +235,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         self._refused: dict[_Place, TikvError] = {}  # in this flush, by others' unique values or references
         self._lost: Counter[_Place] = Counter()  # in this flush, the undetermined commits of each row
         self._has_released = False  # whether a transaction since then may have removed such a reason
+        self._ranks: dict[RowWriter, int] = {}
         self._related: set[bytes] = set()  # in this flush, the row keys of the puts that may be parents
         self._unwritten: dict[bytes, Item] = {}  # by row key, the open and the failed puts in tables with references
 
@@ -301,10 +301,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         operations = list(map(self._sent.__getitem__, sorted(self._sent)))
         if operations:
             try:
-                early, late = _stages(operations)
-                self._note_unwritten(operations)
-                await self._write_stages(early)
-                await self._write_stages(late)
+                await self._write_all(operations)
             finally:
                 for place, operation in self._sent.items():
                     self.result.note(operation.item, self._refused.get(place) or unanswered(), self._lost[place])
@@ -315,8 +312,28 @@ class AsyncBatchWriter(AsyncWriter[Item]):
                 self._related.clear()
         return self._flushed()
 
+    async def _write_all(self, operations: Sequence[Operation]) -> None:
+        writers = dict.fromkeys(map(_writer_of, operations))
+        try:
+            self._ranks = {writer: await writer.rank_in(self._db._backend) for writer in writers}
+        except TikvError as error:
+            # Any of the tables may have references, so no later cascade may reach the rows of these puts.
+            self._ranks = dict.fromkeys(writers, 1)
+            self._note_unwritten(operations)
+            for operation in operations:
+                self._give_up(operation, error)
+            return
+        early, late = _stages(operations, self._ranks)
+        self._note_unwritten(operations)
+        await self._write_stages(early)
+        await self._write_stages(late)
+
+    def _may_cascade(self, operation: Operation) -> bool:
+        """Tell whether this is a deletion in a table with references. These share no transaction with others."""
+        return operation.row is None and self._ranks[operation.writer] > 0
+
     def _note_unwritten(self, operations: Sequence[Operation]) -> None:
-        related = {writer for writer in set(map(_writer_of, operations)) if writer.rank}
+        related = {writer for writer, rank in self._ranks.items() if rank}
         for operation in operations if related else ():
             if operation.row is None:
                 self._unwritten.pop(operation.row_key, None)
@@ -350,9 +367,9 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         again = [self._sent[place] for place in places]
         for place in places:
             del self._refused[place]
-        if early := [operation for operation in again if not _may_cascade(operation)]:
+        if early := [operation for operation in again if not self._may_cascade(operation)]:
             await self._write(_parents_first(early))
-        if late := list(filter(_may_cascade, again)):
+        if late := list(filter(self._may_cascade, again)):
             await self._write(late)
 
     async def _write(self, operations: Sequence[Operation]) -> None:
@@ -425,7 +442,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         """A load adds a condition to each transaction here."""
 
     async def _run(self, work: _Work, tables: _Tables, operations: Sequence[Operation]) -> None:
-        spared = self._unwritten if _may_cascade(operations[0]) else {}
+        spared = self._unwritten if self._may_cascade(operations[0]) else {}
 
         async def attempt(txn: AsyncTransaction) -> bool:
             await self._begin_attempt(txn)
@@ -441,18 +458,14 @@ class AsyncBatchWriter(AsyncWriter[Item]):
                 if lost == _LOST_COMMITS - 1:
                     raise
             else:
-                self._has_released |= has_released or lost > 0 or any(writer.rank for writer in tables)
+                self._has_released |= has_released or lost > 0 or any(self._ranks[writer] for writer in tables)
                 return
 
 
-def _may_cascade(operation: Operation) -> bool:
-    """Tell whether an operation is a deletion in a table with references. These share no transaction with others."""
-    return operation.row is None and operation.writer.rank > 0
-
-
-def _stages(operations: Sequence[Operation]) -> tuple[list[Sequence[Operation]], list[Sequence[Operation]]]:
+def _stages(
+    operations: Sequence[Operation], ranks: Mapping[RowWriter, int]
+) -> tuple[list[Sequence[Operation]], list[Sequence[Operation]]]:
     """Divide operations into groups to write one after the other: those that cannot cascade, and those that may."""
-    ranks = {writer: writer.rank for writer in set(map(_writer_of, operations))}
     if not any(ranks.values()):
         return [operations], []
     early: dict[int, list[Operation]] = defaultdict(list)
