@@ -56,5 +56,3 @@ before = [
         refs=[Reference("customer", "customer")],
     ),
 ]
-
-after = []

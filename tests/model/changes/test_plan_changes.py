@@ -119,7 +119,8 @@ ARGUMENTS = {
 
 def test_every_argument_of_a_declaration_is_judged():
     arguments = {f"{cls.__name__}.{name}" for cls in (Table, Index) for name in inspect.signature(cls).parameters}
-    assert arguments == ARGUMENTS.keys()
+    # Without migrations, a check is not stored, and binds only the programs that declare it.
+    assert arguments - {"Table.checks"} == ARGUMENTS.keys()
 
 
 def test_every_part_of_a_description_is_compared():

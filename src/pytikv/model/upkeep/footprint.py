@@ -9,7 +9,8 @@ import re
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import CatalogRow, is_catalog
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
 from pytikv.model.description import stored_form
 from pytikv.model.errors import SchemaError
 from pytikv.model.schemas.stored_form import decode as decode_schema

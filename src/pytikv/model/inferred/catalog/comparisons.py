@@ -19,6 +19,7 @@ from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.leases import View
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.transitions import is_empty, is_managed
 from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.description.value import Description
@@ -26,7 +27,6 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.descriptions import (
     edit_row,
     note_writer,
-    read_stored,
     run_repeatable,
     write_description,
 )

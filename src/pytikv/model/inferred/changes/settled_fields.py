@@ -167,7 +167,7 @@ class SettledFields(TableJob):
         for row in await self._stored.whole(txn.batch_get, own):
             if self._is_due(row.values, names):
                 (due if self._fits(row) else left).append(row)
-        left = await self._stored.whole(txn.batch_get, left)
+        left = list(await self._stored.whole(txn.batch_get, left))
         self._warn(_SKIPS, self._present(left, names))
         if any(self._is_due(row.values, {}) for row in left):
             await self._catalog.inferred.sharing.note_gaps(backend, self._filling)
