@@ -5,6 +5,7 @@ import dataclasses
 import datetime
 import decimal
 import enum
+import itertools
 import multiprocessing
 import pickle
 import uuid
@@ -178,12 +179,12 @@ def test_an_omitted_group_stays_until_its_row_is_deleted(db):
 
 
 def test_records_in_containers_keep_their_omitted_fields(db):
-    Line, Seen = dataclass("Line", sku=str, count=int, note=(str, "")), model("Line", sku=str, count=int)
-    lines = [Line(sku=sku, count=1, note=f"of {sku}") for sku in "abc"]
+    Line, Seen = dataclass("Line", id=str, count=int, note=(str, "")), model("Line", id=str, count=int)
+    lines = [Line(id=id, count=1, note=f"of {id}") for id in "abc"]
     whole = users(lines=list[Line], named=dict[str, Line], pair=tuple[int, Line | None])
     managed(db, whole, {"lines": lines, "named": {"x": lines[0]}, "pair": (1, lines[1])})
     script = users(model, lines=list[Seen], named=dict[str, Seen], pair=tuple[int, Seen | None])
-    new, moved, changed = Seen(sku="d", count=1), Seen(sku="c", count=1), Seen(sku="a", count=2)
+    new, moved, changed = Seen(id="d", count=1), Seen(id="c", count=1), Seen(id="a", count=2)
     script.put(db, script.cls(id=1, lines=[new, moved, changed], named={"x": changed, "y": new}, pair=(2, new)))
     row = whole.get(db, 1)
     assert [one.note for one in (*row.lines, *row.named.values(), row.pair[1])] == [
@@ -194,6 +195,22 @@ def test_records_in_containers_keep_their_omitted_fields(db):
         "",
         "of b",
     ]
+
+
+def test_an_omitted_value_of_an_element_without_an_id_is_neither_lost_nor_moved(db):
+    Line, Seen = dataclass("Line", count=int, sku=str, off=(int, 0)), dataclass("Line", count=int, sku=str)
+    whole, script = managed(db, users(lines=list[Line])), users(lines=list[Seen])
+    before = {(1, "tv"): 500, (2, "pen"): 0}
+    for pairs in itertools.permutations([*before, (1, "pen"), (3, "tv")], 2):
+        whole.put(db, whole.cls(id=1, lines=[Line(count=n, sku=sku, off=off) for (n, sku), off in before.items()]))
+        lines = [Seen(count=n, sku=sku) for n, sku in pairs]
+        if (1, "tv") in pairs:
+            script.update(db, 1, lines=lines)
+            assert [line.off for line in whole.get(db, 1).lines] == [before.get(pair, 0) for pair in pairs]
+        else:
+            with pytest.raises(RowError, match=r"lines.*'off'"):
+                script.put(db, script.cls(id=1, lines=lines))
+    script.update(db, 1, lines=[])
 
 
 class Card(msgspec.Struct, tag="card"):
@@ -285,11 +302,14 @@ def test_extra_fields_are_neither_dropped_nor_omitted_fields(db):
 
 def test_entries_come_from_stored_values_and_not_from_a_validator(db):
     whole = managed(db, users(dataclass, {"unique": ["email"]}, email=str, n=(int, 0)), {"email": "A"})
-    lowering = users(model, email=Annotated[str, pydantic.AfterValidator(str.lower)], n=int)
+    lowering = users(model, {"unique": ["email"]}, email=Annotated[str, pydantic.AfterValidator(str.lower)], n=int)
     assert lowering.update(db, 1, n=1).email == "a"
     assert whole.by(db, email="A").n == 1
+    assert [(one.row, "reads with 'a'" in one.reason) for one in lowering.check(db).problems] == [(1, True)]
+    with pytest.raises(SchemaError, match="validator"):
+        lowering.by(db.with_options(strict=True), email="A")
     lowering.put(db, lowering.get(db, 1))
-    assert (whole.by(db, email="a").n, whole.check(db).problems) == (1, [])
+    assert (whole.by(db, email="a").n, lowering.check(db).problems) == (1, [])
 
 
 def test_a_script_keeps_an_index_of_expressions_over_fields_that_it_omits(db):

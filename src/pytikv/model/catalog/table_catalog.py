@@ -287,12 +287,14 @@ class Catalog:
             raise self._not_ready(row, index, _UNMIGRATED)
         doubted = Leases.of(backend, self.key).doubted
         if backend.config.strict or index not in doubted:
-            error = SchemaError(
-                f"index {index!r} of table {self._schema.name!r} has an entry that does not match its row, so queries "
-                "may also miss rows: call table.check(db, repair=True)"
-            )
-            report(Hazard.WRONG_ENTRY, error, strict=backend.config.strict)
+            report(Hazard.WRONG_ENTRY, self._wrong_entry(index), strict=backend.config.strict)
             doubted.add(index)
+
+    def _wrong_entry(self, index: str) -> SchemaError:
+        return SchemaError(
+            f"index {index!r} of table {self._schema.name!r} has an entry that does not match its row, so queries "
+            "may also miss rows: call table.check(db, repair=True)"
+        )
 
     # --- reports ------------------------------------------------------------------------------------------------------
 

@@ -9,7 +9,6 @@ import dataclasses
 from typing import Any
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.index_forms import Form
@@ -154,7 +153,11 @@ class BoundCatalog(Catalog):
     async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
         return False
 
-    async def doubt(self, txn: Reader, index: str) -> None:
-        """See `Catalog`. Entries come from stored values, which the code of a class may read as other ones."""
+    def _wrong_entry(self, index: str) -> SchemaError:
         if not self.declaration.records.runs_code:
-            await super().doubt(txn, index)
+            return super()._wrong_entry(index)
+        return SchemaError(
+            f"index {index!r} of table {self._schema.name!r} has an entry that does not match its record, so queries "
+            "may miss rows. If a validator changes the stored value, store its result with a Backfill. "
+            "table.check(db) lists the rows"
+        )

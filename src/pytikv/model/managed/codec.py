@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from pytikv.model.managed import needs
-from pytikv.model.managed.translation import Context, Members, RecordTranslation, older_names
+from pytikv.model.managed.translation import AmbiguousElementError, Context, Members, RecordTranslation, older_names
 from pytikv.model.records.bodies import Body, body_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
@@ -160,7 +160,15 @@ class TranslatedBody(Body[R]):
 
     def kept(self, old: Members, new: Members) -> list[bytes]:
         """Return the bodies of a row that has the `new` members, and those `old` ones that the class omits."""
-        return self._by_group(self._translation.kept(old, new, keeps_unknown=not self._records.has_extras))
+        try:
+            return self._by_group(self._translation.kept(old, new, keeps_unknown=not self._records.has_extras))
+        except AmbiguousElementError as error:
+            text = (
+                f"has an element with a value in {error.omitted!r}, which the class omits, and this write changes or "
+                f"replaces that element, so the value could be lost: declare {error.omitted!r}, or give the elements "
+                "a field 'id'. To replace the element, remove it in one write and add the new one in another"
+            )
+            raise self._records.error(text, error.field) from None
 
     def filled(self, new: Members) -> list[bytes]:
         """Return the bodies of a new row with the fills of omitted fields."""

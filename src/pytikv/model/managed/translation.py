@@ -4,15 +4,16 @@
     written   class -> stored   the stored names, all declared fields, and the fills of omitted ones
     kept      old, new -> new   a written value with all that the class omits from the old one
 
-Nested records are translated alike. An element of a list keeps its omitted fields if it is unchanged, or if no other
-element has the same first field, such as an `id`. Its position says nothing: the element there may be a new one.
+Nested records are translated alike. An element of a list is recognized if it is unchanged, or by its field `id`. Its
+position says nothing, because the element there may be a new one. If a value of an omitted field could belong to an
+element that is not recognized, the write is refused.
 """
 
 from __future__ import annotations
 
 import collections
 import functools
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -25,6 +26,15 @@ from pytikv.model.schemas.values import typed
 
 Members = dict[str, Any]
 """The members of a record. Those of a row stay undecoded unless they contain records."""
+
+
+class AmbiguousElementError(Exception):
+    """A list has lost an element with a value in an omitted field, and has gained one that may be the same."""
+
+    def __init__(self, omitted: str) -> None:
+        self.omitted = omitted
+        self.field = ""
+        """The field of the row that has the list."""
 
 
 class Context(NamedTuple):
@@ -75,8 +85,10 @@ class RecordTranslation:
         self._inner = {
             one.stored.stored_name: _Nested(one.stored.type, one, context) for one in fit.fields if one.records
         }
-        self.first = next((one.stored.stored_name for one in fit.fields if not _is_tag(one.stored)), "")
-        """The field that identifies the record within a list."""
+        self.id = next(
+            (one.stored.stored_name for one in fit.fields if "id" in (one.stored.name, one.declared.name)), ""
+        )
+        """The stored name of the field that identifies the record within a list, if it has one."""
 
     def _values(self, fields: Iterable[Field], attribute: str) -> Members:
         in_codec = self._context.in_codec
@@ -128,7 +140,7 @@ class RecordTranslation:
         return self.with_older_names(members | self.fills)
 
     def kept(self, old: Members, new: Members, *, keeps_unknown: bool) -> Members:
-        """Return written members with the omitted fields of the old ones, at any depth."""
+        """Return written members with the omitted fields of the old ones. Raises AmbiguousElementError."""
         if self._older:
             old = resolved(dict(old), self._older)
         members, decoded = resolved(dict(new), self._older), self._context.decoded
@@ -140,10 +152,24 @@ class RecordTranslation:
                 members.pop(name, None)
         for name, inner in self._inner.items():
             if name in members:
-                members[name] = inner.kept(decoded(old.get(name, self._missing.get(name))), decoded(members[name]))
+                try:
+                    members[name] = inner.kept(decoded(old.get(name, self._missing.get(name))), decoded(members[name]))
+                except AmbiguousElementError as error:
+                    error.field = inner.field
+                    raise
         if keeps_unknown:
             members |= {name: value for name, value in self.unknown(old).items() if name not in members}
         return self.with_older_names(members)
+
+    def omitted_in(self, stored: Members) -> Iterator[str]:
+        """Yield the omitted fields, at any depth, whose values a new record would not get."""
+        for field in self.fit.omitted:
+            name = field.stored_name
+            # A field with a fill is about to be dropped, which must not stop the release without it.
+            if name in stored and not field.fill and stored[name] != self._missing.get(name, ...):
+                yield field.name
+        for name, inner in self._inner.items():
+            yield from inner.omitted_in(stored.get(name))
 
     def with_older_names(self, members: Members) -> Members:
         """Add the names from an adopted table's `renamed`. Until `finish`, an earlier release may read only these."""
@@ -171,10 +197,6 @@ def _renaming(
     return lambda body: encode(target(*astuple(decode(body))[:count]))
 
 
-def _is_tag(field: Field) -> bool:
-    return len(field.type.get("enum", ())) == 1
-
-
 def _likeness(record: Record, members: Members) -> tuple[int, int] | None:
     """Tell how well some members match one record of a union. None: they cannot belong to it."""
     for field in record.fields.values():
@@ -193,6 +215,7 @@ class _Nested:
         arms, inner = arms_of(type_), functools.partial(_Nested, field=field, context=context)
         maps = [arm for arm in arms if kind_of(arm) in ("record", "dict")]
         names = set(map(record_name, maps))
+        self.field = field.declared.name
         self._context = context
         self._records = [context.of(fit) for fit in field.records if fit.stored.name in names]
         self._is_ambiguous = len(maps) > 1
@@ -222,6 +245,13 @@ class _Nested:
         if record := self._record(value, "declared"):
             return record.written(value)
         return self._each(value, _Nested.written)
+
+    def omitted_in(self, value: Any) -> list[str]:
+        if record := self._record(value, "stored"):
+            return list(record.omitted_in(value))
+        found: list[str] = []
+        self._each(value, lambda inner, one: found.extend(inner.omitted_in(one)))
+        return found
 
     def _each(self, value: Any, translate: Callable[[_Nested, Any], Any]) -> Any:
         if type(value) is dict and self._values:
@@ -260,15 +290,22 @@ class _Nested:
 
     def earlier_forms(self, old: Sequence[Any], new: Sequence[Any]) -> list[Any]:
         """Return the old element that each new element of a list stands for, or None."""
-        unchanged: dict[str, collections.deque[Any]] = collections.defaultdict(collections.deque)
-        for element in old:
-            unchanged[self._content(element)].append(element)
-        found = [same.popleft() if (same := unchanged.get(self._content(element))) else None for element in new]
-        if None in found:
-            old_at, new_at = self._identified(old), self._identified(new)
-            for identity in old_at.keys() & new_at.keys():
-                found[new_at[identity]] = old[old_at[identity]]
-        return found
+        old_ids, new_ids = self._identified(old), self._identified(new)
+        found = {at: old_ids[id] for id, at in new_ids.items() if id in old_ids}
+        unchanged: dict[str, collections.deque[int]] = collections.defaultdict(collections.deque)
+        for at in sorted(set(range(len(old))).difference(found.values())):
+            unchanged[self._content(old[at])].append(at)
+        for at, element in enumerate(new):
+            if at not in found and (same := unchanged.get(self._content(element))):
+                found[at] = same.popleft()
+        lost, gained = set(range(len(old))).difference(found.values()), set(range(len(new))).difference(found)
+        # Elements with different ids are known to be different ones.
+        if gained.issubset(new_ids.values()):
+            lost.difference_update(old_ids.values())
+        for at in sorted(lost) if gained else ():
+            for omitted in self.omitted_in(old[at]):
+                raise AmbiguousElementError(omitted)
+        return [old[found[at]] if at in found else None for at in range(len(new))]
 
     def _content(self, element: Any) -> str:
         """Return a text that is equal for the elements that the class cannot tell apart."""
@@ -276,11 +313,11 @@ class _Nested:
         return repr(record.shown(element) if record else self.shown(element))
 
     def _identified(self, elements: Sequence[Any]) -> Mapping[object, int]:
-        """Return the positions of the records whose first field no other element has, by that field."""
+        """Return the positions of the records whose id no other element has, by their ids."""
         positions = collections.defaultdict(list)
         for at, element in enumerate(elements):
-            if (record := self._record_of_written(element)) and record.first in element:
-                positions[record, repr(element[record.first])].append(at)
+            if (record := self._record_of_written(element)) and element.get(record.id) is not None:
+                positions[record, repr(element[record.id])].append(at)
         return {identity: found[0] for identity, found in positions.items() if len(found) == 1}
 
 

@@ -139,6 +139,17 @@ class Findings:
     doubts_all: bool = False
 
 
+def _require_stored_entries(rows: Rows[Any], row: StoredRow, stored: Sequence[Entry]) -> None:
+    """Raise RowError if a class reads a row with other indexed values than it stores. Its queries would miss it."""
+    keys = {entry.key for entry in stored}
+    for entry in rows.layout.entries(rows.stored.record(row.row_key, row.values), row.encoded_key, row.key):
+        if entry.key not in keys:
+            raise rows.records.error(
+                f"has a row that {rows.records.cls.__name__} reads with {shown(given_key(entry.values))} in index "
+                f"{entry.index_name!r}, but that stores another value: store what the class reads, with a Backfill"
+            )
+
+
 class Check(TableJob):
     """One check of a table."""
 
@@ -150,6 +161,8 @@ class Check(TableJob):
         super().__init__(db, rows, pace, on_progress)
         self._repairs = repair
         self._report = CheckReport()
+        self._of_class: Rows[Any] | None = None
+        """In a managed table, the rows of the caller's class, if its code may read other values than are stored."""
         self._known: set[bytes] = set()  # the first wrong entries, so that they do not count as dangling too
         self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
         self._may_misplace = not rows.schema.is_text and any(map(rows.records.may_misfit, rows.schema.key_fields))
@@ -171,7 +184,10 @@ class Check(TableJob):
 
     async def _prepare(self, finds_orphans: bool) -> dict[str, int]:
         """Return the indexes to check, each with the timestamp from which on it is complete."""
+        declared = self._rows
         await self._follow_schema(needs_all_fields=True)
+        if declared is not self._rows and declared.records.runs_code:
+            self._of_class = await declared.on(self._db.snapshot())
         report, indexes = self._report, self._schema.indexes
         if indexes:
             catalog = (await self._catalog.load(self._backend)).row
@@ -293,6 +309,8 @@ class Check(TableJob):
             try:
                 record = stored.record_of(row)
                 self._rows.check_record(backend_of(txn), row.row_key, row.values, record)
+                if self._of_class is not None:
+                    _require_stored_entries(self._of_class, row, layout.entries(record, row.encoded_key, row.key))
                 entries = layout.entries(record, row.encoded_key, row.key, names)
                 if self._may_misplace and layout.is_former_key(row.key, layout.key_of(record)):
                     reason = "its key has a number of another class than the field declares"
