@@ -12,7 +12,7 @@ from pyarrow import parquet
 from pytikv.model import RowError, Table, apply
 from pytikv.model.export import export
 from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
-from tests.model.changes.test_plan_changes import message
+from tests.model.inferred.changes.test_plan_changes import message
 from tests.support.cases import each_value
 
 UNTIL = ("until", datetime.datetime | None, None)

@@ -19,7 +19,7 @@ from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep.footprint import sequence_key
 from tests.model.catalog.test_memory import release
-from tests.model.changes.test_plan_changes import message
+from tests.model.inferred.changes.test_plan_changes import message
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
 

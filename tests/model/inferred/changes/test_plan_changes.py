@@ -22,8 +22,8 @@ from pytikv.model.inferred.description.misreads import misreads
 from pytikv.model.storage.place import Place
 from tests.model.catalog.links.test_apply import OF_REFERENCES
 from tests.model.catalog.test_memory import OF_THE_PAST
-from tests.model.changes.test_upgrade_trial import OF_UPGRADES
 from tests.model.description.test_meanings import OF_MEANINGS
+from tests.model.inferred.changes.test_upgrade_trial import OF_UPGRADES
 from tests.support.table_changes import (
     BASE,
     CENTS,
@@ -37,7 +37,7 @@ from tests.support.table_changes import (
     releases,
 )
 
-GUIDE = pathlib.Path(__file__).parents[3] / "docs/reference/table-changes.md"
+GUIDE = pathlib.Path(__file__).parents[4] / "docs/reference/table-changes.md"
 NOT_DESCRIBED = (
     *(Change.VALIDATOR_CHANGED, Change.CONVERTED_IN_PLACE, Change.SECRET_CHANGED, Change.DEFAULT_UNUSED),
     *(Change.INDEX_CHANGED, Change.INDEX_ABANDONED, Change.RENAME_REMOVED, Change.UPGRADE_REMOVED),
