@@ -121,6 +121,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn.state.buffer": "MUST_NOT_EXIST LOCKED* ASSERT_* DELETED UNWRITTEN UNCHANGED",
         "jobs": "FORMAT",
         "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
+        "model.migrations.runner": "FORMAT _ERROR_LENGTH",
         "model.schemas": "FORMAT WIDTH MAX_RECORDS",
         "model.expressions": "FORMAT",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
@@ -130,6 +131,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn.retries": "_SPREAD _MORE_EVIDENCE BUSY_PATIENCE _HEAD_START _LAST_LOOK",
         "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
         "model": "*_S _ATTEMPTS _LOST_COMMITS _LOOP_TURNS",
+        "model.migrations.runner": "_REPAIRS _LIFE_IN_LEASES",
     },
     "beyond it, a call fails or a report is cut, but no method changes": {
         "client.txn": "MAX_KEY_BYTES MAX_SIDE_REQUESTS _MAX_CHECKS _MAX_FAILURES",

@@ -16,13 +16,16 @@ the embedded stores have version 2, and the server and the cluster version 1.
 
 With the ini option `pytikv_strict = true`, the clients of `tikv`, `tikv_db` and their asyncio forms are strict.
 
+With the ini option `pytikv_migrations = shop/migrations`, the stores of `tikv_db`, `async_tikv_db` and
+`clean_tikv_server` have the tables of that folder. Override the fixture of the same name to choose other folders.
+
 With `--pytikv-binaries=DIR`, or the ini option `pytikv_binaries`, all these stores are real PD and TiKV.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -34,6 +37,7 @@ import pytikv
 if TYPE_CHECKING:
     from pytikv import AsyncRawClient, AsyncTransactionClient, RawClient, TransactionClient
     from pytikv.cluster import AsyncLocalCluster, LocalCluster
+    from pytikv.model import Migrations
     from pytikv.testing.real_server import RealServer
     from pytikv.testing.real_stores import RealStores
     from pytikv.testing.server import ServerProcess
@@ -44,6 +48,7 @@ _NUMBERS = itertools.count(1)
 _OPTION = "pytikv_api_version"
 _BINARIES = "pytikv_binaries"
 _STRICT = "pytikv_strict"
+_MIGRATIONS = "pytikv_migrations"
 _EMBEDDED_OPTIONS = {"": "", "1": "?api_version=1", "1ttl": "?api_version=1&ttl=true", "2": "?api_version=2"}
 
 
@@ -51,6 +56,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare the options."""
     parser.addini(_OPTION, "API version of the stores in pytikv's fixtures: 1, 1ttl or 2", default="")
     parser.addini(_STRICT, "whether the clients of pytikv's fixtures are strict", type="bool", default=False)
+    parser.addini(_MIGRATIONS, "folders of migrations that pytikv's fixtures apply", type="paths", default=[])
     meaning = "folder with pd-server and tikv-server: the stores in pytikv's fixtures are then real PD and TiKV"
     parser.addini(_BINARIES, meaning, default="")
     parser.getgroup("pytikv").addoption("--pytikv-binaries", metavar="DIR", help=meaning)
@@ -131,15 +137,39 @@ def tikv(_new_url: Callable[[], str], pytestconfig: pytest.Config) -> Iterator[R
 
 
 @pytest.fixture
-def tikv_db(_new_url: Callable[[], str], pytestconfig: pytest.Config) -> Iterator[TransactionClient]:
+def pytikv_migrations(pytestconfig: pytest.Config) -> list[Path]:
+    """The folders of migrations that the transactional fixtures apply, in this order."""
+    return list(pytestconfig.getini(_MIGRATIONS))
+
+
+@pytest.fixture
+def _pytikv_folders(pytikv_migrations: list[Path] | Path | str) -> list[Migrations]:
+    if not pytikv_migrations:
+        return []
+    from pytikv.model import Migrations
+
+    folders = [pytikv_migrations] if isinstance(pytikv_migrations, (str, Path)) else pytikv_migrations
+    return list(map(Migrations, folders))
+
+
+@pytest.fixture
+def tikv_db(
+    _new_url: Callable[[], str], pytestconfig: pytest.Config, _pytikv_folders: list[Migrations]
+) -> Iterator[TransactionClient]:
     """A transactional client on an empty store."""
     with pytikv.TransactionClient.connect(_new_url(), **_client_options(pytestconfig)) as client:
+        for folder in _pytikv_folders:
+            folder.apply(client)
         yield client
 
 
 @asynccontextmanager
-async def _opened(client_type: Any, url: str, config: pytest.Config) -> AsyncIterator[Any]:
+async def _opened(
+    client_type: Any, url: str, config: pytest.Config, migrations: Sequence[Migrations] = ()
+) -> AsyncIterator[Any]:
     async with client_type.connect(url, **_client_options(config)) as client:
+        for folder in migrations:
+            await folder.apply(client)
         yield client
 
 
@@ -151,10 +181,10 @@ def async_tikv(_new_url: Callable[[], str], pytestconfig: pytest.Config) -> Abst
 
 @pytest.fixture
 def async_tikv_db(
-    _new_url: Callable[[], str], pytestconfig: pytest.Config
+    _new_url: Callable[[], str], pytestconfig: pytest.Config, _pytikv_folders: list[Migrations]
 ) -> AbstractAsyncContextManager[AsyncTransactionClient]:
     """A transactional client for asyncio on an empty store. Open it with `async with`."""
-    return _opened(pytikv.AsyncTransactionClient, _new_url(), pytestconfig)
+    return _opened(pytikv.AsyncTransactionClient, _new_url(), pytestconfig, _pytikv_folders)
 
 
 @pytest.fixture(scope="session")
@@ -176,10 +206,15 @@ def tikv_server(pytestconfig: pytest.Config, _real_stores: RealStores | None) ->
 
 
 @pytest.fixture
-def clean_tikv_server(tikv_server: ServerProcess | RealServer) -> ServerProcess | RealServer:
+def clean_tikv_server(
+    tikv_server: ServerProcess | RealServer, pytestconfig: pytest.Config, _pytikv_folders: list[Migrations]
+) -> ServerProcess | RealServer:
     """The session's development server, emptied. It runs, even if an earlier test has paused or killed it."""
     tikv_server.heal()
     tikv_server.clear()
+    for folder in _pytikv_folders:
+        with pytikv.TransactionClient.connect(tikv_server.url, **_client_options(pytestconfig)) as client:
+            folder.apply(client)
     return tikv_server
 
 

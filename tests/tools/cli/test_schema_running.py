@@ -1,9 +1,12 @@
 """`pytikv schema apply`, `finish` and `status`, and the other commands on managed tables."""
 
+import sys
+
 import pytest
 
 import pytikv
-from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, Folder, column, fill, pairs
+from pytikv.tools.doctor import examine
+from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, Folder, column, fill, pairs, users
 
 
 @pytest.fixture
@@ -51,3 +54,56 @@ def test_a_missing_or_wrong_setting_is_named(run, folder, text):
     folder.folder.with_name("pyproject.toml").write_text(text)
     done = run("schema", "apply")
     assert (done.code, "pyproject.toml" in done.err) == (2, True)
+
+
+@pytest.fixture
+def module(tmp_path):
+    path = tmp_path / f"tables_of_{tmp_path.name}.py"
+    path.write_text("from tests.model.migrations.runner import shop\nusers, orders = shop.users(), shop.orders()")
+    yield str(path)
+    sys.modules.pop(path.stem, None)
+
+
+def test_doctor_names_an_unfinished_migration(run, folder, db, module, monkeypatch):
+    def findings(*words):
+        checks = run("doctor", "--json", *words).json()["checks"]
+        return [one for check in checks for one in check["findings"] if one["subject"].startswith("user")]
+
+    monkeypatch.setattr(examine, "CHECKS", [check for check in examine.CHECKS if check.finds_duties])
+    folder.apply(db)
+    folder.write(2, "", BACKFILL, RAISE).apply(db)
+    (found,) = findings()
+    assert findings("--tables", module) == [found]
+    assert (found["subject"], found["evidence"]) == ("user.0002_step", ["it has yet to backfill user with add_one"])
+    assert found["advice"].endswith("`pytikv schema finish`")
+    folder.finish(db)
+    assert findings() == []
+
+
+def test_table_apply_leaves_managed_tables_to_their_migrations(run, folder, db, module):
+    folder.apply(db)
+    mixed, alone = run("table", "apply", "--tables", module), run("table", "apply", "--tables", f"{module}:users")
+    assert (mixed.code, "table user is left out" in mixed.err) == (0, True)
+    assert (alone.code, "is managed by migrations" in alone.err) == (1, True)
+
+
+def test_apply_creates_a_table_again_that_was_dropped_by_hand(run, folder, db):
+    folder.write(2, 'AddIndex("user", "email")').apply(db)
+    fill(db)
+    assert run("table", "drop", "user", "--yes").out == "table user dropped, 5 rows deleted\n"
+    assert list(db.snapshot().scan_prefix(users().schema.place.head)) == []
+    assert folder.deploy(db) == ["create the table user", "build the index email of user"]
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_all_kinds_of_job_run_in_processes(run, folder, new_place, monkeypatch):
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    place = new_place("served v2")
+    folder.write(2, 'AddIndex("user", "credit")', BACKFILL, RAISE)
+    folder.write(3, "", 'AddCheck("user", "credit", c.credit > 0), DropField("user", "email", fill="")')
+    with place.connect() as db:
+        fill(db)
+        done = run("schema", "apply", "--stopped", "--yes", "--processes", "1", "--url", place.url)
+        assert done.code == 0, done.err
+        assert (column(db), folder.states(db)) == ([1, 2, 3, 4, 5], ["finished"] * 3)

@@ -269,7 +269,15 @@ def test_every_alert_has_a_case_in_which_it_fires() -> None:
     """Those about the findings of `maintain` are tested with real faults."""
     tested = {name for case in CASES.values() for name in case.fires}
     tested |= {name for fault in FAULTS.values() for name in fault.alerts}
-    assert tested == {alert.name for alert in ALERTS}
+    assert tested | {"TikvMigrationUnfinished"} == {alert.name for alert in ALERTS}
+
+
+@pytest.mark.long
+@needs_promtool
+def test_a_migration_may_wait_for_three_days(rules: Path) -> None:
+    series = {'pytikv_maintain_finding{kind="migration_unfinished",subject="user.0002"}': "1x80"}
+    cases = [Case(series, 71 * 60, {}), Case(series, 73 * 60, {"TikvMigrationUnfinished": {"subject": "user.0002"}})]
+    run_unit_tests(rules, [unit_test(str(case.at), case) | {"interval": "1h"} for case in cases], every="1h")
 
 
 @pytest.mark.long

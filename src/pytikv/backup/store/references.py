@@ -22,6 +22,11 @@ from pytikv.model.upkeep.footprint import Footprint, Place, footprint
 _EVERYTHING: Final = Span("txn", b"", b"")
 
 _Edit = Callable[[Collection[Pair], Values, int], dict[bytes, bytes]]
+_TABLE_APPLY: Final = "`pytikv table apply`"
+
+
+def _apply_command(table: Footprint) -> str:
+    return "`pytikv schema apply` with its `finish`" if table.is_managed else _TABLE_APPLY
 
 
 class References:
@@ -101,12 +106,13 @@ class References:
 
     def _warnings(self) -> Iterator[str]:
         children = {pair.child for pair in self._pairs}
-        tables = filter(None, (table_at(self._store.scan, place) for place in sorted(children)))
+        tables = list(filter(None, (table_at(self._store.scan, place) for place in sorted(children))))
+        commands = {table.place: _apply_command(table) for table in tables}
         linked = torn_pairs([(table.place, table.catalog) for table in tables], lambda place: False)
         for child, parent in sorted(linked & self._pairs):
             yield (
                 f"table {label(child)} refers to table {label(parent)}, and they were not restored whole from one "
-                "moment, so rows may lack their parents: run `pytikv table apply`, which checks that"
+                f"moment, so rows may lack their parents: run {commands.get(child, _TABLE_APPLY)}, which checks that"
             )
 
     def _removals(self) -> Iterator[str]:
@@ -118,5 +124,5 @@ class References:
                 yield (
                     f"table {label(link.child)} no longer has the reference {link.name!r} to table "
                     f"{label(link.target.place)}, because its source did not have it. A delete may now leave rows "
-                    "without a parent: run `pytikv table apply`, which checks the reference and stores it again"
+                    f"without a parent: run {_apply_command(before)}, which checks the reference and stores it again"
                 )

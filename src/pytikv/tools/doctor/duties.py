@@ -110,8 +110,11 @@ def tables(found: ev.Tables) -> list[Finding]:
 
 def _of_table(table: ev.TableState, module: str) -> Iterator[Finding]:
     label, apply = table.label, _command("table", "apply", "--tables", module)
+    advice = f"{_command('table', 'plan', '--tables', module)} lists the differences"
+    if table.is_managed:
+        apply, advice = _command("schema", "apply"), f"{_command('schema', 'status')} lists the migrations that are due"
+    yield from _of_migrations(table)
     if table.mismatch:
-        advice = f"{_command('table', 'plan', '--tables', module)} lists the differences"
         yield Finding(WARNING, f"table {label!r} cannot be used", (table.mismatch,), advice, Kind.TABLE_MISMATCH, label)
     if table.other_expiry:
         title = f"table {label!r} is not swept, because its declared expiry is not the stored one"
@@ -133,13 +136,25 @@ def _of_table(table: ev.TableState, module: str) -> Iterator[Finding]:
         yield Finding(WARNING, title, shown, advice, Kind.EXPIRED_ROWS, label)
 
 
+def _of_migrations(table: ev.TableState) -> Iterator[Finding]:
+    for file, command in {one.name: one.state for one in table.migrations}.items():
+        title = f"the migration {file} of table {table.label!r} is unfinished"
+        shown = tuple(one.reason for one in table.migrations if one.name == file)[:SHOWN]
+        advice = f"run {_command('schema', command)}"
+        if command == "finish":
+            advice = f"when the release before it has stopped for good, {advice}"
+        yield Finding(WARNING, title, shown, advice, Kind.MIGRATION_UNFINISHED, f"{table.label}.{file}")
+
+
 def _of_index(table: ev.TableState, index: ev.Unready, module: str) -> Finding:
     what, shown = f"index {index.name!r} of table {table.label!r}", (index.reason,)
     drop = _command("table", "drop-index", table.name, index.name, "--tables", module)
     if index.state == "undeclared":
         # This is normal while two releases run, and only costs writes.
         return Finding(INFO, f"{what} is not declared", (), f"when no release uses it, run {drop}")
-    if index.state == "leaving":
+    if table.is_managed:
+        advice = f"unless a migration is running, run {_command('schema', 'status')}, which says what is due"
+    elif index.state == "leaving":
         advice = f"run {drop}"
     else:
         advice = f"unless a build is running, run {_command('table', 'apply', '--tables', module)}"

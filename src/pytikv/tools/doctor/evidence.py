@@ -211,6 +211,7 @@ class TableState(NamedTuple):
         is_written: Whether the table is in the range of an unfinished restore or copy.
         other_expiry: How the expiry of the stored description differs from the declared one.
         ranges: Where its keys are.
+        migrations: What is left of each migration file, with the command for it as its state.
     """
 
     label: str
@@ -224,6 +225,8 @@ class TableState(NamedTuple):
     is_declared: bool = True
     other_expiry: str = ""
     ranges: tuple[tuple[bytes, bytes], ...] = ()
+    is_managed: bool = False
+    migrations: tuple[Unready, ...] = ()
 
 
 class Tables(NamedTuple):

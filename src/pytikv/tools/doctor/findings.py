@@ -38,6 +38,7 @@ class Kind(enum.StrEnum):
     RESTORE_STALLED = "restore_stalled"
     FOLLOWER_BEHIND = "follower_behind"
     BACKUP_OLD = "backup_old"
+    MIGRATION_UNFINISHED = "migration_unfinished"
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Collect evidence about tables: indexes and references that are not ready, and expired rows. Writes nothing.
+"""Collect evidence about tables: unready indexes, references and migrations, and expired rows. Writes nothing.
 
 A table costs some reads of single keys, and at most `PILE` entries of its expiry index. No more than a few rows are
 read. The tables that are not declared are searched for, and judged by their stored descriptions.
@@ -16,14 +16,14 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model import SchemaError, Table
 from pytikv.model.catalog.row import BUILDING, LEAVING, READY, CatalogRow
 from pytikv.model.catalog.stored_links import read_links
-from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.inferred.changes.link_steps import LinkSteps
+from pytikv.model.catalog.transitions import is_empty, is_managed
 from pytikv.model.upkeep.backlog import backlog
 from pytikv.model.upkeep.discovery import StoredTable, stored_tables
 from pytikv.model.upkeep.footprint import TEXT_CATALOGS
 from pytikv.model.upkeep.sweep_guard import SweepGuard
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.figures import seconds_between
+from pytikv.tools.doctor.migrations import unfinished_migrations
 from pytikv.tools.doctor.site import Site
 from pytikv.transfer.escape import escape
 
@@ -76,6 +76,21 @@ async def _search(
 
 
 async def _declared(db: AsyncTransactionClient, label: str, table: Table[Any]) -> ev.TableState:
+    snapshot, place = await db.snapshot(), table.schema.place
+    row = CatalogRow.decode(await snapshot.get(place.catalog_key))
+    if not row.schema:
+        return await _inferred(db, label, table)
+    state = await _described(db, StoredTable(place.name, place.prefix, place.keys, [], row.index_states))
+    try:
+        await table.rows.on(snapshot)
+    except SchemaError as error:
+        state = state._replace(mismatch=str(error))
+    return state._replace(label=label, is_declared=True)
+
+
+async def _inferred(db: AsyncTransactionClient, label: str, table: Table[Any]) -> ev.TableState:
+    from pytikv.model.inferred.changes.link_steps import LinkSteps
+
     state = ev.TableState(label, table.name, ranges=tuple(table.schema.place.ranges(table.schema.indexes)))
     snapshot, catalog, guard = await db.snapshot(), table.rows.catalog, SweepGuard(table.rows)
     try:
@@ -107,10 +122,14 @@ async def _described(db: AsyncTransactionClient, stored: StoredTable) -> ev.Tabl
         for name, state in stored.indexes.items()
         if state != READY
     ]
-    references = await _unchecked_links(await db.snapshot(), stored)
+    snapshot = await db.snapshot()
+    references = await _unchecked_links(snapshot, stored)
     state = ev.TableState(escape(stored.prefix) + stored.name, stored.name, tuple(indexes), references)
     state = state._replace(ranges=tuple(stored.place.ranges(stored.indexes)), is_declared=False)
+    state = state._replace(is_managed=await is_managed(snapshot, stored.place))
     try:
+        if state.is_managed:
+            state = state._replace(migrations=await unfinished_migrations(snapshot, stored.place))
         table = await Table.reflect(db, stored.name, prefix=stored.prefix)
     except SchemaError as error:
         return state._replace(mismatch=str(error))

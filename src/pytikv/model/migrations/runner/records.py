@@ -13,12 +13,18 @@ from typing import Any, Final, NamedTuple, Self, TypeVar
 
 from pytikv.model.description.stored_form import without_empty
 from pytikv.model.errors import SchemaError
+from pytikv.model.storage.layout import object_key
 
 T = TypeVar("T")
 
 FORMAT: Final = 1
 END_OF_ADOPTION: Final = "/adoption"
 """After the name of a file, this is the key of what an adoption leaves to `finish`."""
+
+
+def folder_key(first_table: str, prefix: bytes) -> bytes:
+    """Return the key of a folder's record."""
+    return object_key("migrations", first_table, prefix)
 
 
 def file_of(key: str) -> str:

@@ -8,11 +8,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from pytikv.model.migrations.files import Migration
-from pytikv.model.migrations.runner.records import END_OF_ADOPTION
+from pytikv.model.migrations.runner.records import END_OF_ADOPTION, folder_key
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill
 from pytikv.model.migrations.steps.tables import CreateTable
-from pytikv.model.storage.layout import object_key
 from pytikv.model.storage.place import Place
 
 
@@ -80,7 +79,7 @@ class Folder:
     @property
     def record_key(self) -> bytes:
         """The key of the folder's record."""
-        return object_key("migrations", self.name, self.places[0].prefix)
+        return folder_key(self.name, self.places[0].prefix)
 
     def canceller_of(self, task: Task) -> Task | None:
         """Return the first step of a later file that makes a step needless."""

@@ -12,7 +12,7 @@ from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, for_deleting
-from pytikv.jobs.stored import forget_job
+from pytikv.jobs.stored import forget_job, forget_jobs
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import CatalogRow
@@ -29,6 +29,7 @@ from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.steps.data import Backfill
 from pytikv.model.migrations.steps.rules import AddIndex, AddReference
 from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.builds import Build
@@ -122,6 +123,9 @@ class Work:
             reason = first.reason or f"the entry {escape(first.key)} of index {first.index!r} is a {first.kind}"
             raise SchemaError(f"{reason}. table.check(db) lists all such rows")
         await self._repair()
+        # No call can continue a `migrate` any more.
+        table = table_label(self._schema.place)
+        await forget_jobs(self._db, lambda label: label.table == table and label.kind in ("migrate", "upgrade"))
         return Progress(report.rows, report.repaired, None)
 
     async def _catalog_row(self, place: Place) -> CatalogRow:

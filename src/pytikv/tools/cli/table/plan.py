@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING, Annotated, Literal
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
@@ -15,7 +16,8 @@ from pytikv.tools.cli.table.upkeep import PaceFlags, job_options
 from pytikv.tools.cli.workers import WorkerFlags
 
 if TYPE_CHECKING:
-    from pytikv.model import Progress, Step
+    from pytikv import TransactionClient
+    from pytikv.model import Progress, Step, Table
 
 
 SampleOption = Annotated[int, typer.Option(metavar="ROWS", min=0, help="Rows to read from each table. 0: all.")]
@@ -46,8 +48,9 @@ def plan(
     """
     from pytikv import model
 
-    declared = find_tables(flags.tables).values()
+    declared = list(find_tables(flags.tables).values())
     with flags.connect() as db, output.task("compare"):
+        declared = _unmanaged(db, declared)
         steps = model.plan(db, declared, sample=sample or None)
     named = set(accept or ())
 
@@ -66,6 +69,19 @@ def plan(
         raise typer.Exit(FAILED)
     if not steps and not flags.as_json:
         output.line(f"nothing is due or unsafe in {output.amount(len(declared), 'table')}")
+
+
+def _unmanaged(db: TransactionClient, tables: Collection[Table[Any]]) -> list[Table[Any]]:
+    """Leave out the managed tables of a module that has both kinds. If it has no others, the call refuses them."""
+    from pytikv.model.catalog.transitions import is_managed
+    from pytikv.model.storage.dispatch import in_transaction
+
+    managed = [table for table in tables if in_transaction(db, is_managed, table.schema.place)]
+    if len(managed) == len(tables):
+        return managed
+    for table in managed:
+        output.note(f"table {table.name} is left out, because migrations manage it: see pytikv schema")
+    return [table for table in tables if table not in managed]
 
 
 def _show(step: Step, *, is_accepted: bool, as_json: bool) -> None:
@@ -92,7 +108,7 @@ def accept(names: NamesArgument, sample: SampleOption = 10_000, flags: TableFlag
 
     declared = find_tables(flags.tables).values()
     with flags.connect() as db, output.task("compare"):
-        steps = model.accept(db, declared, names, sample=sample or None)
+        steps = model.accept(db, _unmanaged(db, declared), names, sample=sample or None)
     for step in steps:
         _show(step, is_accepted=True, as_json=flags.as_json)
     for name in sorted(set(names) - {step.subject for step in steps}):
@@ -126,7 +142,7 @@ def apply(
             output.result(record, text, as_json=flags.as_json)
 
         try:
-            done = model.apply(db, declared, sample=sample or None, on_progress=on_progress, **options)
+            done = model.apply(db, _unmanaged(db, declared), sample=sample or None, on_progress=on_progress, **options)
         except model.SchemaError as error:
             raise Failure(str(error)) from error
     described = [step for step in done if step.action == "describe"]

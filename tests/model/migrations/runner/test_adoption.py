@@ -1,0 +1,216 @@
+"""The first file adopts the tables of every earlier version, and its `finish` shuts those versions out."""
+
+import dataclasses
+import json
+import re
+import subprocess
+import sys
+
+import pytest
+
+from pytikv import model
+from pytikv.model import Index, Ref, SchemaError, Table, columns
+from pytikv.model.catalog import leases
+from tests.jobs import test_released_jobs as jobs_0_4
+from tests.jobs.counting import stored_jobs
+from tests.model.description import test_earlier_descriptions
+from tests.model.migrations.runner.shop import ORDER, USER, User, fill, pairs, users
+from tests.strict import test_released_facts as facts_0_4
+from tests.strict import test_released_sample as sample_0_3
+from tests.strict.changed_tables import table
+from tests.support import earlier_release, released_rows, unconverted_rows
+from tests.support.frozen import opened
+from tests.support.paths import ROOT
+from tests.support.releases import RELEASES, environment_of
+
+
+def store_hex(db, stored):
+    db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()}))
+
+
+def adopt(folder, db, tables):
+    """Adopt tables, and assert that their rows keep their bytes and their meaning."""
+
+    def contents():
+        stored = [dict(db.snapshot().scan(*keys)) for one in tables for keys in one.rows.layout.everything()[:2]]
+        return stored, [one.select().allow_scan().all(loose) for one in tables]
+
+    loose = db.with_options(strict=False, isolation="SI")
+    before = contents()
+    folder.make(tables, "initial")
+    for call in (folder.apply, folder.finish):
+        call(db)
+        assert contents() == before
+    assert (folder.states(db), stored_jobs(db)) == (["finished"], [])
+    for one, records in zip(tables, before[1], strict=True):
+        one.put(db, records[0])
+        report = one.check(db)
+        assert (report.problems, report.skipped) == ([], [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", json.loads(released_rows.SAMPLES.read_text()))
+def test_the_rows_of_all_kinds_of_class(folder, db, commit):
+    store_hex(db, json.loads(released_rows.SAMPLES.read_text())[commit])
+    adopt(folder, db, [one for one, _ in released_rows.tables()])
+
+
+@pytest.mark.parametrize("commit", ["e7ed9f8", "447a041"])
+def test_the_first_catalogs(folder, db, commit):
+    stored = json.loads((ROOT / "tests/model/rows/released_tables.json").read_text())[commit]
+    store_hex(db, {key: re.sub(r"\d{18}", "1", value).encode("latin-1").hex() for key, value in stored.items()})
+    cls = dataclasses.make_dataclass("User", [("id", int), ("city", str), ("email", str), ("tags", list[str])])
+    adopt(folder, db, [Table("user", cls, key="id", unique=["email"], index=["city", Index("tags", each="tags")])])
+
+
+def test_keys_with_another_class_of_number(folder, db):
+    store_hex(db, *json.loads(unconverted_rows.SAMPLES.read_text()).values())
+    folder.make([unconverted_rows.tiles, unconverted_rows.hosts, unconverted_rows.routes], "initial")
+    folder.deploy(db)
+    assert unconverted_rows.tiles.get(db, (52, 13)).name == "a"
+    assert unconverted_rows.hosts.get(db, 1) == unconverted_rows.HOST
+
+
+@pytest.mark.long
+def test_the_first_descriptions(folder, db):
+    store_hex(db, json.loads(test_earlier_descriptions.SAMPLE.read_text()))
+    cls = earlier_release.Plain
+    plain = Table("plain", cls, key="id", index=["status", "item", Index("size", where=columns(cls).id > 0)], version=2)
+    adopt(folder, db, [plain, *(one for one, _ in earlier_release.tables()[1:4])])
+
+
+def test_the_references_of_0_3(folder, db):
+    store_hex(db, json.loads(sample_0_3.SAMPLE.read_text()))
+    adopt(folder, db, sample_0_3.release("free"))
+
+
+SAMPLES_0_4 = {
+    facts_0_4.SAMPLES / "lacking": lambda: [table(name=(str, ""), quota=(int, 3))],
+    facts_0_4.SAMPLES / "classes": lambda: [table(name=(str, ""), city=(str, "Oslo"))],
+    facts_0_4.SAMPLES / "lineage": lambda: [table(name=str, nick=str, bio=str, points=int)],
+    facts_0_4.SAMPLES / "unstored": lambda: [table(facts_0_4.Lowered)],
+    jobs_0_4.SAMPLES / "build": lambda: [jobs_0_4.items(index=["shelf"])],
+    jobs_0_4.SAMPLES / "new_version": lambda: [jobs_0_4.items(version=1)],
+    jobs_0_4.SAMPLES / "reference": jobs_0_4.with_reference,
+}
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("path", SAMPLES_0_4, ids=lambda path: path.name)
+def test_the_facts_and_unfinished_jobs_of_0_4(folder, tmp_path, path):
+    with opened(path.with_suffix(".json"), tmp_path) as db:
+        adopt(folder, db, SAMPLES_0_4[path]())
+
+
+def test_text_keys_that_another_program_has_written(folder, db):
+    db.run(lambda txn: txn.batch_put({b"user_1": b'{"id": 1, "email": "a"}', b"idx_email_a": b"1"}))
+    adopt(folder, db, [users(keys="text", unique=["email"])])
+
+
+@pytest.mark.parametrize(
+    ("stored", "file", "reason"),
+    [
+        ({}, (USER % "").replace(' Field("email", str),', ""), "leaves out the field 'email'"),
+        ({}, (USER % "").replace("str", "bytes"), "'email' has the type str"),
+        ({}, USER % ", shards=2", "other shards"),
+        ({"codec": "msgpack"}, USER % "", "codec 'msgpack'"),
+        ({"index": ["email"]}, USER % "", "leaves out the index 'email'"),
+        ({"unique": ["email"]}, USER % ", index=['email']", "'email' is not the stored one"),
+        ({"revision": "credit"}, USER % "", "leaves out revision='credit'"),
+        ({"groups": {"large": ["email"]}}, USER % "", "in the group 'large'"),
+        ({"index": ["credit"], "refs": {"credit": Ref("user")}}, USER % ", index=['credit']", "out the reference"),
+        *(
+            ({"index": [Index("email", where=lambda row: row.id > 0)]}, USER % index, "has other entries")
+            for index in (", index=[Index('email', where=c.id > 1)]", ", index=[Index('email', where=c.id < 9)]")
+        ),
+    ],
+)
+def test_a_file_that_differs_from_the_stored_table_is_refused(folder, db, stored, file, reason, monkeypatch):
+    monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
+    users(**stored).put_many(db, [User(0, "a"), User(1, "b")])
+    before = pairs(db)
+    with pytest.raises(SchemaError, match=f"cannot adopt table 'user'.*{reason}"):
+        folder.write(1, f"{ORDER % ''}, {file}").apply(db)
+    assert pairs(db) == before
+
+
+@pytest.mark.parametrize(
+    ("fields", "options", "file", "reason"),
+    [
+        ([("fax", str, "")], {}, USER % "", "stores the field 'fax'"),
+        ([], {}, (USER % "").replace("=0", "=5"), "needs missing=0"),
+        ([], {"version": 1, "upgrade": {0: dict}}, USER % ", version=1", "needs an upgrade"),
+    ],
+)
+def test_a_file_that_would_misread_a_row_is_refused(folder, db, fields, options, file, reason):
+    old = Table("user", dataclasses.make_dataclass("User", [("id", int), ("email", str), *fields]), key="id")
+    old.put(db, old.cls(71, "a"))
+    if options:
+        fill(db, **options)
+    else:
+        model.apply(db, [users()])
+    with pytest.raises(SchemaError, match=f"the key 71 .*{reason}"):
+        folder.write(1, file).apply(db, dry_run=True)
+
+
+def test_an_adoption_whose_rows_do_not_fit_can_be_corrected(folder, db):
+    fill(db)
+    with pytest.raises(SchemaError, match="the row with the key 0"):
+        folder.write(1, USER % ", checks={'credit': c.credit > 0}").deploy(db)
+    folder.write(1, USER % "").finish(db)
+    fill(db)
+    assert folder.states(db) == ["finished"]
+
+
+OLD_PROGRAM = """
+import dataclasses, json, sys, pytikv
+from pytikv.model import Table, apply
+from pytikv.model.catalog import leases
+leases.LEASE_S = float(sys.argv[2])
+User = dataclasses.make_dataclass("User", [("id", int), ("email", str), ("credit", int, 0)])
+tables = [Table("user", User, key="id", unique=["email"], keys=keys, prefix=keys.encode()) for keys in ("tuple", "text")]
+
+def outcome(call, *arguments):
+    try:
+        call(db, *arguments)
+    except Exception as error:
+        return type(error).__name__
+    return "done"
+
+with pytikv.TransactionClient.connect(sys.argv[1]) as db:
+    for line in sys.stdin:
+        calls = [[(one.put, User(int(line), line)), (apply, [one]), (one.get, 1)] for one in tables]
+        print(json.dumps([[outcome(*call) for call in own] for own in calls]), flush=True)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.own_server("it shortens the leases")
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0"])
+def test_a_running_earlier_version_works_until_finish(folder, new_place, tmp_path, monkeypatch, version):
+    def outcomes(key):
+        print(key, file=old.stdin, flush=True)
+        return json.loads(old.stdout.readline())
+
+    monkeypatch.setattr(leases, "LEASE_S", 0.05)
+    place, environment = new_place("served v2"), environment_of(dict(RELEASES)[version], tmp_path)
+    command = [sys.executable, "-P", "-c", OLD_PROGRAM, place.url, str(leases.LEASE_S)]
+    tables = [users(unique=["email"], keys=keys, prefix=keys.encode()) for keys in ("tuple", "text")]
+    folders = [type(folder)(tmp_path / str(number)) for number in range(2)]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen(command, env=environment, **pipes) as old, place.connect() as db:
+        assert outcomes(1) == [["done"] * 3] * 2
+        for one, its in zip(tables, folders, strict=True):
+            its.make([one], "initial")
+            its.apply(db)
+        assert outcomes(2) == [["done"] * 3] * 2
+        for its in folders:
+            its.finish(db)
+        assert outcomes(3) == [["SchemaError"] * 3] * 2
+
+        assert [one.by(db, email="2\n").id for one in tables] == [2, 2]
+        assert [one.truncate(db).rows for one in tables] == [2, 2]
+        before = pairs(db)
+        assert outcomes(4) == [["SchemaError"] * 3, ["TypeError", "TypeError", "done"]]
+        assert pairs(db) == before

@@ -1,0 +1,124 @@
+"""A step that fails names its rows and stops being enforced. It can then be corrected or cancelled."""
+
+import contextlib
+import dataclasses
+import datetime
+
+import pytest
+
+from pytikv.model import RowError, SchemaError, Table, UniqueViolation
+from tests.jobs.counting import stored_jobs
+from tests.model.migrations.runner.shop import BACKFILL, RAISE, Order, User, column, orders, users
+
+TYPING = "from typing import Annotated"
+RULES = {
+    "index": ('AddIndex("user", "credit", unique=True)', 'DropIndex("user", "credit")'),
+    "check": ('AddCheck("user", "low", c.credit < 9)', 'DropCheck("user", "low")'),
+    "type": ('AlterField("user", "credit", Annotated[int, Limits(lt=9)])', 'AlterField("user", "credit", int)'),
+    "reference": ('AddReference("order", "user", "user")', 'DropReference("order", "user")'),
+}
+FAILS_AT_3 = RAISE.replace("+ 1", '+ 1 // (row["id"] != 3)')
+
+
+def break_rules(db, *keys):
+    users().put_many(db, [User(key, "", 9) for key in keys])
+    orders().put_many(db, [Order(key, -1) for key in keys])
+
+
+def interrupt(call, db):
+    def stop(step, progress):
+        if progress.rows:
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        call(db, batch=2, on_progress=stop)
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_a_rule_that_rows_break_is_taken_back_until_they_are_corrected(shop, db, rule):
+    break_rules(db, 71, 72)
+    with pytest.raises(SchemaError, match=r"0002_step failed to .*71.*72"):
+        shop.write(2, "", RULES[rule][0], TYPING).deploy(db, batch=2)
+    ((step,), jobs) = shop.status(db)[1].steps, stored_jobs(db)
+    assert (step.state, "71" in step.error, jobs) == ("failed", True, [])
+    break_rules(db, 73)
+    assert shop.apply(db) == []
+
+    for table in (users(), orders()):
+        table.delete_many(db, [71, 72, 73])
+    shop.finish(db)
+    with pytest.raises((RowError, UniqueViolation)):
+        break_rules(db, 71, 72)
+
+
+@pytest.mark.parametrize(("rule", "when"), [("index", "before"), *((rule, "after") for rule in RULES)])
+def test_a_later_file_cancels_a_rule(shop, db, rule, when):
+    break_rules(db, 71, 72)
+    added, dropped = RULES[rule]
+    shop.write(2, **{when: added}, code=TYPING).write(3, "", dropped).apply(db)
+    assert shop.release(2).deploy(db) == []
+    shop.finish(db)
+    assert [step.state for file in shop.status(db)[1:] for step in file.steps] == ["skipped", "done"]
+    break_rules(db, 73)
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_an_interrupted_rule_is_taken_back_when_its_file_loses_it(shop, db, rule):
+    orders().put(db, Order(1, 1))
+    interrupt(shop.write(2, "", RULES[rule][0], TYPING).deploy, db)
+    assert (shop.apply(db), shop.status(db)[1].steps[0].state) == ([], "running")
+    shop.write(2).deploy(db)
+    break_rules(db, 71, 72)
+    assert stored_jobs(db) == list(db.snapshot().scan_prefix(users().schema.place.index_head("credit"))) == []
+
+
+def test_a_file_whose_first_step_has_failed_can_be_replaced(shop, db):
+    break_rules(db, 71, 72)
+    with pytest.raises(SchemaError):
+        shop.write(2, RULES["index"][0]).apply(db)
+    assert shop.release(1).states(db) == ["finished"]
+    shop.write(2, 'AddIndex("user", "credit")', name="plain").deploy(db)
+    assert users(index=["credit"]).select(credit=9).count(db) == 2
+
+
+@pytest.mark.parametrize("batch", [2, 100])
+def test_a_corrected_backfill_changes_each_row_once(shop, db, batch):
+    with pytest.raises(ZeroDivisionError) as raised:
+        shop.write(2, "", BACKFILL, FAILS_AT_3).deploy(db, batch=batch)
+    assert "the key 3" in shop.status(db)[1].steps[0].error
+    assert "0002_step failed to backfill" in raised.value.__notes__[-1]
+    with pytest.raises(SchemaError, match="Keep the name") if batch == 2 else contextlib.nullcontext():
+        shop.write(2, "", BACKFILL.replace("add_one", "other"), RAISE.replace("add_one", "other")).apply(db)
+    shop.write(2, "", BACKFILL, RAISE).finish(db)
+    assert column(db) == [1, 2, 3, 4, 5]
+
+
+def test_a_cancelled_backfill_leaves_no_job(shop, db):
+    interrupt(shop.write(2, "", BACKFILL, RAISE).deploy, db)
+    shop.write(3, 'Cancel("0002_step", "add_one")').deploy(db)
+    assert (column(db), stored_jobs(db), shop.states(db)) == ([1, 2, 2, 3, 4], [], ["finished"] * 3)
+
+
+def test_a_backfill_ends_after_a_truncation(shop, db):
+    interrupt(shop.write(2, "", BACKFILL, RAISE).deploy, db)
+    users().truncate(db)
+    shop.finish(db)
+    assert shop.states(db) == ["finished"] * 2
+
+
+def test_a_backfill_must_return_what_it_changes(shop, db):
+    code = "def add_one(row):\n    row['credit'] += 1\n"
+    with pytest.raises(SchemaError, match="add_one has changed its row"):
+        shop.write(2, "", BACKFILL, code).deploy(db)
+    shop.write(2, "", BACKFILL, code + "    return row").finish(db)
+    assert column(db) == [1, 2, 3, 4, 5]
+
+
+def test_an_expired_row_does_not_hold_up_a_check(folder, db):
+    cls = dataclasses.make_dataclass("Login", [("id", int), ("until", datetime.datetime)])
+    logins = Table("login", cls, key="id", expires="until")
+    folder.make([logins], "initial")
+    folder.apply(db)
+    logins.put(db, cls(-1, datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)))
+    folder.write(2, "", 'AddCheck("login", "id", c.id > 0)').deploy(db)
+    assert logins.check(db).rows == 0

@@ -1,0 +1,198 @@
+"""A run ends with the same data after a kill at any commit, beside other runs, and after it was overtaken."""
+
+import asyncio
+import itertools
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import pytikv
+from pytikv.client.txn.for_tables.access import has_writes
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import DeadlineExceeded, TikvError
+from pytikv.model import SchemaError, Table
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.migrations.runner import lock
+from tests.jobs.counting import stored_jobs
+from tests.model.migrations.runner.shop import (
+    BACKFILL,
+    ORDER,
+    RAISE,
+    USER,
+    Order,
+    User,
+    column,
+    fill,
+    orders,
+    pairs,
+    texts,
+    users,
+)
+from tests.support import model_simulation
+
+STRIDE = 1
+SEEDS = 4
+COUNT = """
+async def count(db):
+    async with db.begin() as txn:
+        await txn.put(b"calls", (await txn.get(b"calls") or b"") + b"+")
+"""
+
+
+@pytest.fixture
+def history(folder):
+    """A folder with every kind of work."""
+    folder.write(1, f"{USER % ''}, {ORDER % ''}")
+    before = 'AddIndex("user", "email", unique=True), AddIndex("user", "credit"), AddReference("order", "user", "user")'
+    folder.write(2, before, f'Run(count, ["user", "order"]), {BACKFILL}', RAISE + COUNT)
+    after = 'AddCheck("user", "some", c.credit > 0), DropIndex("user", "email"), DropField("user", "email", fill="")'
+    return folder.write(3, "", f'{after}, DropTable("order")')
+
+
+def fill_unmanaged(db):
+    fill(db, 3)
+    orders().put(db, Order(1, 1))
+
+
+def outcome(db):
+    """Return all that is stored for the tables, except timestamps."""
+    place = users().schema.place
+    stored = {key: value for key, value in pairs(db).items() if key[:1] == b"\x02"}
+    row = CatalogRow.decode(stored.pop(place.catalog_key))
+    stored = {key: value for key, value in stored.items() if not key.startswith(place.jobs_head)}
+    return stored, row.indexes, row.children, row.schema, row.lockout, stored_jobs(db)
+
+
+def at_commits(patch, callback):
+    """Call a function before each commit that writes, and the function that it returns afterwards."""
+    commit = AsyncTransaction.commit
+
+    async def noting(txn):
+        after = callback(txn) if has_writes(txn) else None
+        await commit(txn)
+        if after:
+            after()
+
+    patch.setattr(AsyncTransaction, "commit", noting)
+
+
+def store_with(stored):
+    db = pytikv.connect("embedded://:memory:")
+    db.run(lambda txn: txn.batch_put(stored))
+    return db
+
+
+@pytest.mark.long
+@pytest.mark.own_server("it copies the store after each commit")
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_kill_after_any_commit(history, db, monkeypatch, is_new):
+    if not is_new:
+        fill_unmanaged(db)
+    moments = []
+    with monkeypatch.context() as patch:
+        at_commits(patch, lambda txn: lambda: moments.append(txn.commit_ts))
+        history.apply(db, stopped=not is_new, batch=2)
+    assert (len(moments) > 30, column(db)) == (True, [] if is_new else [1, 2, 3])
+    wanted = outcome(db)
+    for number, ts in enumerate(moments):
+        with store_with(dict(db.snapshot(ts).scan())) as survivor:
+            history.apply(survivor, stopped=not is_new)
+            assert outcome(survivor) == wanted, number
+
+
+@pytest.mark.long
+@pytest.mark.own_server("it suspends a call within the process")
+def test_a_suspended_run_that_has_lost_the_lock_changes_nothing(history, db, monkeypatch):
+    def overtake(txn):
+        if threading.current_thread() is threading.main_thread() and next(commits) == suspended_at:
+            lock._in_process.clear()
+            # A pessimistic transaction would keep the other run waiting until its locks expire.
+            if not txn.is_pessimistic:
+                pool.submit(history.apply, store, stopped=True).result()
+
+    fill_unmanaged(db)
+    start, commits, suspended_at = pairs(db), itertools.count(), -1
+    at_commits(monkeypatch, overtake)
+    history.apply(db, stopped=True, batch=2)
+    wanted, count = outcome(db), next(commits)
+    with ThreadPoolExecutor(1) as pool:
+        for suspended_at in range(2, count, STRIDE):
+            commits = itertools.count()
+            with store_with(start) as store:
+                history.apply(store, stopped=True, batch=2)
+                assert outcome(store) == wanted, suspended_at
+
+
+@pytest.mark.long(on_tikv=True)
+def test_ten_replicas_do_each_step_once(history, db):
+    fill_unmanaged(db)
+    start = threading.Barrier(10)
+
+    def replica(_):
+        start.wait(60)
+        return texts(history.apply(db, stopped=True, batch=2)), column(db)
+
+    with ThreadPoolExecutor(10) as pool:
+        results = list(pool.map(replica, range(10)))
+    steps = [step for done, _ in results for step in done]
+    assert (len(steps), db.snapshot().get(b"calls")) == (len(set(steps)), b"+")
+    assert [credits for _, credits in results] == [[1, 2, 3]] * 10
+
+
+def test_a_replica_waits_only_for_the_steps_that_it_needs(shop, db):
+    def replica():
+        with pytest.raises(DeadlineExceeded), pytikv.deadline(0.05):
+            shop.finish(db)
+        return shop.apply(db)
+
+    def meanwhile(step, progress):
+        if not results:
+            results.append(pool.submit(replica).result())
+
+    results = []
+    shop.write(2, "", BACKFILL, RAISE).apply(db)
+    with ThreadPoolExecutor(1) as pool:
+        shop.finish(db, batch=2, on_progress=meanwhile)
+    assert (results, column(db)) == ([[]], [1, 2, 3, 4, 5])
+
+
+class Replicas(model_simulation.Work):
+    def __init__(self, folder):
+        self.folder = folder
+
+    async def prepare(self, db):
+        await users().put_many(db, [User(at, str(at), at) for at in range(5)])
+        await orders().put(db, Order(1, 1))
+
+    async def client(self, db, name, rt, rng):
+        try:
+            await self.folder.apply(db, stopped=True, batch=2)
+        except SchemaError:
+            raise
+        except TikvError:
+            return
+
+    async def finish(self, db):
+        await self.folder.apply(db, stopped=True)
+        found = await (await Table.reflect(db, "user")).select().order_by("credit").all(db)
+        assert found == [{"id": at, "credit": at + 1} for at in range(5)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_replicas_that_die_in_a_cluster_with_faults(history, seed):
+    assert model_simulation.run(seed, Replicas(history))
+
+
+def test_an_asyncio_caller_runs_both_kinds_of_function(folder, new_place):
+    async def main():
+        async with await pytikv.connect_async(new_place().url) as db:
+            with pytest.raises(ZeroDivisionError):
+                await folder.write(1, USER % "", steps, code + "; 1 / 0").apply(db)
+            await folder.write(1, USER % "", steps, code).apply(db)
+            return await db.snapshot().batch_get([b"calls", b"plain"]), (await folder.status(db))[0].state
+
+    steps = 'Run(count, "user"), Run(plain, "user")'
+    code = COUNT + "def plain(db): db.run(lambda txn: txn.put(b'plain', b'+'))"
+    assert asyncio.run(main()) == ({b"calls": b"+", b"plain": b"+"}, "finished")

@@ -1,0 +1,107 @@
+"""The record of steps is a part of its table, so `apply` and `finish` also bring a restored store up to date."""
+
+import pytest
+
+from pytikv.backup import backup, copy, restore
+from pytikv.model import ReferenceViolation, SchemaError, Table
+from pytikv.model.catalog import leases
+from tests.model.migrations.runner.shop import (
+    BACKFILL,
+    RAISE,
+    USER,
+    Order,
+    User,
+    column,
+    fill,
+    orders,
+    rows,
+    texts,
+    users,
+)
+from tests.model.migrations.runner.test_failures import interrupt
+
+pytestmark = pytest.mark.own_server("it shortens the leases")
+
+
+@pytest.fixture
+def saved(tmp_path, monkeypatch):
+    monkeypatch.setattr(leases, "LEASE_S", 0.02)
+    return tmp_path / "saved"
+
+
+def test_only_the_steps_of_a_restored_table_run_again(shop, db, saved):
+    backup(db, saved, kind="txn")
+    shop.write(2, 'AddField("order", "note", str | None)', BACKFILL, RAISE).deploy(db)
+    shop.write(3, 'AddIndex("user", "credit")', 'DropField("user", "email", fill="")').deploy(db)
+    restore(saved, db, tables=["user"], replace=True)
+    assert shop.states(db) == ["finished", "applied", "pending"]
+    shop.write(2, 'AddField("order", "note", str | None)', BACKFILL, RAISE.replace("1", "10"))
+    assert texts(shop.apply(db)) == ["backfill user with add_one", "build the index credit of user"]
+    assert users().get(db, 1) == User(1, "1@shop", 11)
+    shop.finish(db)
+    assert rows(db)[1] == {"id": 1, "credit": 11}
+
+
+@pytest.mark.parametrize("way", ["all", "table", "prepared table", "copy"])
+def test_a_backfill_continues_in_another_store(shop, db, saved, new_place, way):
+    interrupt(shop.write(2, "", BACKFILL, RAISE).deploy, db)
+    backup(db, saved, kind="txn")
+    with new_place().connect() as other:
+        if way == "prepared table":
+            shop.apply(other)
+        if way == "copy":
+            copy(db, other, kind="txn")
+        else:
+            restore(saved, other, tables=None if way == "all" else ["user"])
+        shop.deploy(other)
+        assert (column(other), shop.states(other)) == ([1, 2, 3, 4, 5], ["finished"] * 2)
+
+
+def test_a_step_over_several_tables_is_refused_for_one_of_them(shop, db, saved):
+    backup(db, saved, kind="txn")
+    shop.write(2, 'Run(move, ["user", "order"])', code="def move(db): pass").deploy(db)
+    restore(saved, db, tables=["user"], replace=True)
+    with pytest.raises(SchemaError, match=r"finished for table 'order', but not for 'user'.*--skip 0002_step.move"):
+        shop.apply(db)
+    shop.apply(db, skip=["0002_step.move"])
+    assert shop.deploy(db) == []
+
+
+def test_a_table_from_before_its_adoption_is_adopted_again(folder, db, saved):
+    fill(db)
+    backup(db, saved, kind="txn")
+    folder.write(1, USER % "").write(2, "", BACKFILL, RAISE).apply(db, stopped=True)
+    restore(saved, db, tables=["user"], replace=True)
+    assert folder.deploy(db)[0] == "adopt the table user"
+    assert column(db) == [1, 2, 3, 4, 5]
+
+
+def test_apply_checks_the_references_to_a_restored_table(shop, db, saved, caplog):
+    backup(db, saved, kind="txn")
+    shop.write(2, 'AddReference("order", "user", "user")').deploy(db)
+    fill(db, 8)
+    orders().put(db, Order(71, 7))
+    restore(saved, db, tables=["user"], replace=True)
+    assert "pytikv schema apply" in caplog.text
+    with pytest.raises(SchemaError, match="the row 71 has 7"):
+        shop.apply(db)
+    orders().update(db, 71, user=1)
+    assert shop.deploy(db) == ["complete the indexes and references of order"]
+    with pytest.raises(ReferenceViolation):
+        users().delete(db, 1)
+
+
+@pytest.mark.parametrize("keys", ["tuple", "text"])
+def test_a_copy_under_another_name_has_the_schema_and_can_come_back(folder, db, saved, keys):
+    folder.write(1, USER.replace("credit", "points") % f", unique=['email'], keys={keys!r}")
+    folder.write(2, 'RenameField("user", "points", "credit")').apply(db)
+    fill(db, keys=keys)
+    backup(db, saved / "1", kind="txn")
+    restore(saved / "1", db, tables=["user"], rename={"user": "copy"})
+    assert Table("copy", User, key="id", keys=keys).update(db, 3, email="new") == User(3, "new", 3)
+    assert (folder.deploy(db), users(keys=keys).check(db).problems) == ([], [])
+
+    backup(db, saved / "2", kind="txn")
+    restore(saved / "2", db, tables=["copy"], rename={"copy": "user"}, replace=True)
+    folder.deploy(db)
+    assert users(keys=keys, unique=["email"]).by(db, email="new").credit == 3
