@@ -168,7 +168,7 @@ from pytikv.model import Table, apply
 from pytikv.model.catalog import leases
 leases.LEASE_S = float(sys.argv[2])
 User = dataclasses.make_dataclass("User", [("id", int), ("email", str), ("credit", int, 0)])
-tables = [Table("user", User, key="id", unique=["email"], keys=keys, prefix=keys.encode()) for keys in ("tuple", "text")]
+tables = [Table("user", User, key="id", unique=["email"], keys=one, prefix=one.encode()) for one in ("tuple", "text")]
 
 def outcome(call, *arguments):
     try:

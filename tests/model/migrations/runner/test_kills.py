@@ -35,8 +35,10 @@ STRIDE = 1
 SEEDS = 4
 COUNT = """
 async def count(db):
-    async with db.begin() as txn:
+    async def add(txn):
         await txn.put(b"calls", (await txn.get(b"calls") or b"") + b"+")
+
+    await db.run(add)
 """
 
 

@@ -9,11 +9,11 @@ A step without work on the rows is completed at once. All such steps in a row sh
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 from pytikv.model.migrations.runner.history import is_ahead
-from pytikv.model.migrations.runner.records import Position, Running, TableRecord
+from pytikv.model.migrations.runner.records import Position, Running, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.data import Run
@@ -72,6 +72,10 @@ def withdrawn(state: State, task: Task) -> State:
     """Return the state in which no step is running on the tables of a task."""
     for place in task.places:
         state = state.with_schema(schema_before(state, place)).with_record(place, running=None)
+    files, applied, _ = state.folder.position
+    if state.files_with_effect().isdisjoint(files[applied:]):
+        # The store is no longer ahead of the release before, and the file may be replaced.
+        return _moved(state, lambda position: position._replace(files=position.files[: max(applied, position.applied)]))
     return state
 
 
@@ -94,7 +98,7 @@ def completed(folder: Folder, state: State, task: Task) -> State:
         case Kind.MARK_APPLIED:
             return _advanced(folder, state, task.file, applied=task.file + 1)
         case Kind.MARK_FINISHED:
-            return _advanced(folder, state, task.file, applied=task.file + 1, finished=task.file + 1)
+            return _finished(folder, state, task.file)
         case Kind.END_ADOPTION:
             return state.with_record(task.place, running=None, failed={}, adoption="")
         case Kind.REPAIR:
@@ -112,11 +116,21 @@ def completed(folder: Folder, state: State, task: Task) -> State:
 
 
 def _advanced(folder: Folder, state: State, file: int, *, applied: int = 0, finished: int = 0) -> State:
-    def moved(position: Position) -> Position:
-        return position.reaching(folder.names[: file + 1], applied=applied, finished=finished)
+    files = folder.names[: file + 1]
+    return _moved(state, lambda position: position.reaching(files, applied=applied, finished=finished))
 
+
+def _finished(folder: Folder, state: State, file: int) -> State:
+    for place, record in state.records.items():
+        # A step that has failed may have been removed since.
+        later = {key: error for key, error in record.failed.items() if file_of(key) in folder.names[file + 1 :]}
+        state = state.with_record(place, failed=later)
+    return _no_longer_new(_advanced(folder, state, file, applied=file + 1, finished=file + 1))
+
+
+def _moved(state: State, moved: Callable[[Position], Position]) -> State:
     records = {place: record.replace(position=moved(record.position)) for place, record in state.records.items()}
-    return _no_longer_new(state.replace(records=records).with_folder(position=moved(state.folder.position)))
+    return state.replace(records=records).with_folder(position=moved(state.folder.position))
 
 
 def _no_longer_new(state: State) -> State:

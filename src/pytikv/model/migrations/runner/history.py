@@ -49,7 +49,7 @@ def _check_owner(folder: Folder, place: Place, record: TableRecord) -> None:
 def _check_files(folder: Folder, state: State) -> None:
     records = state.records.values()
     # A file that has left no trace may be replaced.
-    used = {file_of(key) for record in records for key in (*record.done, *record.backfills)}
+    used = state.files_with_effect()
     for position in (state.folder.position, *(record.position for record in records)):
         for number, (stored, own) in enumerate(zip(position.files, folder.names, strict=False)):
             if stored != own and (number < position.applied or stored in used):

@@ -216,9 +216,8 @@ class Runner:
 
     async def _withdraw(self, state: State, task: Task, reason: str) -> State:
         await Work(self._db, state, task, self._options.pace, None).withdraw()
-        failed = effects.failed(state, task, reason)
-        if task.job and await BackfillJob(self._db, task).forget_if_unused():
-            failed = effects.without_backfill(failed, task)
+        is_unused = task.job and await BackfillJob(self._db, task).forget_if_unused()
+        failed = effects.failed(effects.without_backfill(state, task) if is_unused else state, task, reason)
         await self._commit(state, failed)
         if failed.records[task.place].needs_wait:
             await self._outwait(failed)

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
-from pytikv.model.migrations.runner.records import FolderRecord, TableRecord
+from pytikv.model.migrations.runner.records import FolderRecord, TableRecord, file_of
 from pytikv.model.migrations.runner.tasks import Task
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.place import Place
@@ -56,6 +56,11 @@ class State:
     def is_unmanaged(self, place: Place) -> bool:
         """Tell whether the store has a table that no migration has created or adopted."""
         return place in self.existing and place not in self.records
+
+    def files_with_effect(self) -> set[str]:
+        """Return the files of which a step has changed a table for good."""
+        records = (*self.records.values(), *self.folder.dropped.values())
+        return {file_of(key) for record in records for key in (*record.done, *record.backfills)}
 
     def replace(self, **changes: Any) -> State:
         """Return a state with other attributes."""
