@@ -21,11 +21,12 @@ from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.description.matching import TOP
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, shown
-from pytikv.model.managed.binding import rows_of
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
 from pytikv.model.migrations.runner.scans import Scan
+from pytikv.model.migrations.runner.schema_rows import shared_rows
+from pytikv.model.records.framing import Framing
 from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.schema import FIELD_OPTIONS, Schema
 from pytikv.model.schemas.subtypes import conflict
@@ -57,7 +58,7 @@ async def check_adoption(db: AsyncTransactionClient, schema: Schema, file: str, 
     if not reason:
         scan = Scan(db, schema, functools.partial(EarlierRows, schema, past), pace, None)
         reason = await scan.faults_in([prefix_range(schema.place.rows_head)])
-    reason = reason or await _CodedIndexes(db, rows_of(schema), pace, None).difference(past.row)
+    reason = reason or await _CodedIndexes(db, shared_rows(schema), pace, None).difference(past.row)
     if reason:
         raise SchemaError(
             f"{file} cannot adopt table {schema.name!r}, which is unchanged: {reason}. The file must describe the "
@@ -81,7 +82,7 @@ def _differences(schema: Schema, past: Past) -> Iterator[str]:
 
 
 def _of_keys(schema: Schema, row: CatalogRow) -> Iterator[str]:
-    declaration = rows_of(schema).catalog.declaration
+    declaration = shared_rows(schema).catalog.declaration
     compare = functools.partial(difference, has_field=schema.fields.__contains__, renamed=row.renamed)
     if row.rows and (change := compare(row.rows, declaration.rows)):
         yield f"it has another key or other shards ({change})"
@@ -145,7 +146,7 @@ class EarlierRows:
     def __init__(self, schema: Schema, past: Past, *, is_final: bool = False) -> None:
         row, described = past
         self._schema = schema
-        self._rows = rows_of(schema)
+        self._rows = shared_rows(schema)
         self._constraints = Constraints(schema) if is_final else None
         self._knows_key = bool(row.rows)
         self._known = names_in(schema.record).union(schema.tag, (one.stored_name for one in schema.dropped))
@@ -160,7 +161,8 @@ class EarlierRows:
     def __call__(self, row: StoredRow) -> None:
         """Raise RowError for a row that fails."""
         codec = self._rows.codec
-        if codec.version_of(row.values[0]) <= self._last_upgraded:
+        # The codec of a managed table hides the stored version.
+        if Framing.version_of(codec, row.values[0]) <= self._last_upgraded:
             raise RowError("it needs an upgrade function: first run pytikv table apply with the release that has it")
         members = plain_fields(codec, self._rows.records, row.values)
         for name in self._unknown(members):

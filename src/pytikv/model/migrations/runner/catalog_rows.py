@@ -16,8 +16,8 @@ from pytikv.model.catalog.links import Link, Target
 from pytikv.model.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.catalog.shared_indexes import claim
 from pytikv.model.catalog.stored_schema import write_schema
-from pytikv.model.managed.binding import rows_of
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, TableRecord
+from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.storage.place import Place
@@ -70,7 +70,7 @@ class CatalogEdit:
         if schema == old.schemas.get(place) and before is not None and not before.adoption:
             return
         row = self._rows[place] = await self._row(place)
-        declaration = rows_of(schema).catalog.declaration
+        declaration = shared_rows(schema).catalog.declaration
         if place not in old.existing:
             await claim(self._txn, declaration.schema, schema.indexes)
             row.indexes, self._created[place] = dict.fromkeys(schema.indexes, READY), schema

@@ -16,8 +16,8 @@ from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
 from pytikv.jobs.parts import Label, Part
 from pytikv.model.errors import RowError, SchemaError, shown
-from pytikv.model.managed.binding import rows_of
 from pytikv.model.migrations.runner.members import nested_records, surplus_in
+from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
@@ -51,7 +51,7 @@ class Scan(TableJob):
         pace: Pace,
         on_progress: OnProgress | None,
     ) -> None:
-        super().__init__(db, rows_of(schema), pace, on_progress)
+        super().__init__(db, shared_rows(schema), pace, on_progress)
         self._make_test = make_test
 
     @functools.cached_property
@@ -114,7 +114,7 @@ class Purge(TableJob):
     """Deletes the values of dropped fields. No program reads them, so revisions and `updated` stay as they are."""
 
     def __init__(self, db: AsyncTransactionClient, schema: Schema, pace: Pace, on_progress: OnProgress | None) -> None:
-        super().__init__(db, rows_of(schema), pace, on_progress)
+        super().__init__(db, shared_rows(schema), pace, on_progress)
         self._dropped = {one.stored_name for one in schema.dropped}
         self._nested = {
             name: field.type

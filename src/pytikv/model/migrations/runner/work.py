@@ -17,13 +17,13 @@ from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.errors import SchemaError
-from pytikv.model.managed.binding import rows_of
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.adoption import EarlierRows, read_past
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import link_of, parent_of
 from pytikv.model.migrations.runner.effects import schema_before
 from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label
+from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.steps.data import Backfill
@@ -60,7 +60,7 @@ class Work:
         self._before = schema_before(state, task.place)
         self._record = state.records[task.place]
         self._since = self._record.running.since if self._record.running else 0
-        self.rows = rows_of(self._schema)
+        self.rows = shared_rows(self._schema)
 
     async def run(self) -> Progress:
         """Do the work. Raises SchemaError, RowError or UniqueViolation if the rows do not allow it."""
