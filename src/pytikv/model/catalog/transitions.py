@@ -54,6 +54,12 @@ async def refuse_managed(reader: Reader, place: Place, operation: str) -> None:
         )
 
 
+def require_own_schema(declaration: Declaration, row: CatalogRow) -> None:
+    """Stop the step of a migration that another program or a restore has overtaken."""
+    if declaration.digest not in ("", row.schema):
+        raise SchemaError(f"the schema of table {declaration.schema.name!r} has changed meanwhile: run again")
+
+
 class Transitions:
     """Changes the catalog row of one declared table, in transactions of its own."""
 
@@ -78,7 +84,7 @@ class Transitions:
                 async with OwnTransaction(self._backend, TxnOptions(pessimistic=attempt > 2)) as txn:
                     value = await (txn.get_for_update(self._key) if txn.is_pessimistic else txn.get(self._key))
                     row = CatalogRow.decode(value)
-                    self._require_own_schema(row)
+                    require_own_schema(self._declaration, row)
                     before = row.encode()
                     if value is None:
                         row = await self._first_row(txn)
@@ -93,11 +99,6 @@ class Transitions:
             finally:
                 if is_written or attempt > 1:
                     self._leases.revoke()
-
-    def _require_own_schema(self, row: CatalogRow) -> None:
-        """Stop the step of a migration that another program or a restore has overtaken."""
-        if self._declaration.digest not in ("", row.schema):
-            raise SchemaError(f"the schema of table {self._declaration.schema.name!r} has changed meanwhile: run again")
 
     async def _first_row(self, txn: AsyncTransaction) -> CatalogRow:
         """Return the row for a table that has none. Nothing needs to wait, because every writer creates it first."""

@@ -33,7 +33,7 @@ from pytikv.model.storage.job_ledgers import emptying, table_label
 from pytikv.model.storage.walk import Found, OnProgress, Pace, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
 from pytikv.model.upkeep.referred import links_in_use
-from pytikv.model.upkeep.table_job import TableJob, require
+from pytikv.model.upkeep.table_job import TableJob
 
 LastChange = Callable[[AsyncTransaction], Awaitable[object]]
 
@@ -116,9 +116,8 @@ class _Drop(TableJob):
             )
 
     async def _delete_rows(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-        if digest := self._declaration.digest:
-            # A later migration may have created the table again.
-            await require(self._catalog, txn, lambda row: row.schema == digest)
+        # A later migration may have created the table again.
+        await self._require_schema(txn)
         await txn.batch_delete([key for key, _ in found])
         return len(found)
 

@@ -19,7 +19,7 @@ from pytikv.jobs.crews import check_workers
 from pytikv.model.catalog.leases import LeasedCondition, Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.catalog.transitions import Transitions
+from pytikv.model.catalog.transitions import Transitions, require_own_schema
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.place import Place
@@ -82,6 +82,12 @@ class TableJob:
     def _walker(self, on_progress: OnProgress | None = None, *, related: Collection[Place] = ()) -> Walk:
         place, calls_program = self._schema.place, self._layout.sees_records
         return Walk(self._db, self._pace, on_progress, place=place, related=related, calls_program=calls_program)
+
+    async def _require_schema(self, txn: AsyncTransaction) -> None:
+        """In a managed table, let a step that deletes commit only under the job's schema. Raises SchemaError."""
+        if digest := self._declaration.digest:
+            require_own_schema(self._declaration, CatalogRow.decode(await txn.get(self._catalog.key)))
+            await require(self._catalog, txn, lambda row: row.schema == digest)
 
     async def _check_workers(self, function: object = None) -> None:
         """Raise InvalidArgument if the executor cannot run this job. Call this before the catalog is changed."""

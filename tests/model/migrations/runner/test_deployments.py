@@ -73,6 +73,30 @@ def test_a_new_store_runs_everything(folder, db):
     assert column(db) == [1, 2]
 
 
+def test_a_store_is_still_new_after_a_query(folder, db):
+    newest = users(index=["email"])
+    assert newest.select(email="1@shop").all(db) == users(index=["credit"]).select(credit=1).all(db) == []
+    folder.write(1, USER % "").write(2, 'AddIndex("user", "email")', BACKFILL, RAISE).apply(db)
+    fill(db)
+    assert (folder.states(db), newest.select(email="1@shop").count(db)) == (["finished"] * 2, 1)
+
+
+@pytest.mark.parametrize("after", ["", BACKFILL])
+def test_a_backfill_that_misses_the_writes_of_the_old_release_warns(shop, db, after, caplog):
+    shop.write(2, BACKFILL, after, RAISE).apply(db)
+    assert ("misses what the old release writes" in caplog.text) == (not after)
+
+
+def test_the_advice_after_an_abandoned_drop_keeps_the_values(shop, db):
+    shop.write(2, "", 'DropField("user", "credit")').apply(db)
+    with pytest.raises(SchemaError, match="empty its `after`"):
+        shop.release(1).write(2, NOTE, name="other").apply(db)
+    with pytest.raises(SchemaError, match="to keep them, remove the drop"):
+        shop.write(3, 'AddField("user", "credit", int, missing=0)').apply(db)
+    shop.write(2).write(3).deploy(db)
+    assert column(db) == [0, 1, 2, 3, 4]
+
+
 def test_a_dry_run_and_a_current_store_write_nothing(shop, db):
     before = pairs(db)
     assert shop.deploy(db) == []
@@ -95,7 +119,7 @@ def test_a_dry_run_and_a_current_store_write_nothing(shop, db):
 def test_apply_does_not_pass_a_data_step_or_a_step_on_the_same_field(shop, db, after, later, caplog):
     shop.write(2, NOTE, after, RAISE).write(3, later)
     before = pairs(db)
-    with pytest.raises(SchemaError, match=r"First deploy the release with 0002_step.*--stopped"):
+    with pytest.raises(SchemaError, match=r"irst deploy the release with 0002_step.*--stopped"):
         shop.apply(db)
     assert pairs(db) == before
     shop.release(2).apply(db)

@@ -82,7 +82,7 @@ def test_a_file_whose_first_step_has_failed_can_be_replaced(shop, db):
 
 
 @pytest.mark.parametrize("batch", [2, 100])
-def test_a_corrected_backfill_changes_each_row_once(shop, db, batch):
+def test_a_corrected_backfill_changes_each_row_once(shop, db, batch, caplog):
     with pytest.raises(ZeroDivisionError) as raised:
         shop.write(2, "", BACKFILL, FAILS_AT_3).deploy(db, batch=batch)
     assert "the key 3" in shop.status(db)[1].steps[0].error
@@ -91,6 +91,8 @@ def test_a_corrected_backfill_changes_each_row_once(shop, db, batch):
         shop.write(2, "", BACKFILL.replace("add_one", "other"), RAISE.replace("add_one", "other")).apply(db)
     shop.write(2, "", BACKFILL, RAISE).finish(db)
     assert column(db) == [1, 2, 3, 4, 5]
+    for text in (raised.value.__notes__[-1], caplog.text):
+        assert ("does not visit those rows again" in text) == (batch == 2)
 
 
 def test_a_cancelled_backfill_leaves_no_job(shop, db):

@@ -62,7 +62,8 @@ async def check_adoption(db: AsyncTransactionClient, schema: Schema, file: str, 
     if reason:
         raise SchemaError(
             f"{file} cannot adopt table {schema.name!r}, which is unchanged: {reason}. The file must describe the "
-            "table as it is, for all its services. Leave changes to a later file"
+            "table as it is, for all its services. Leave changes to a later file. If a program has only created "
+            "the table by starting before `apply`, and its rows are not needed, remove it with pytikv table drop"
         )
 
 

@@ -73,7 +73,9 @@ class CatalogEdit:
         declaration = shared_rows(schema).catalog.declaration
         if place not in old.existing:
             await claim(self._txn, declaration.schema, schema.indexes)
-            row.indexes, self._created[place] = dict.fromkeys(schema.indexes, READY), schema
+            # A query may have left a row for another declaration.
+            row = self._rows[place] = CatalogRow(dict.fromkeys(schema.indexes, READY), {}, children=row.children)
+            self._created[place] = schema
         elif place.is_text and await self._txn.get(place.catalog_key) is None:
             # Programs that wrote text keys without pytikv's tables have kept their indexes.
             row.indexes = dict.fromkeys(schema.indexes, READY)

@@ -55,8 +55,8 @@ def _check_files(folder: Folder, state: State) -> None:
             if stored != own and (number < position.applied or stored in used):
                 raise SchemaError(
                     f"the store has applied the migration {stored} where this folder has {own}. If that file was "
-                    f"renamed or removed, put it back. Otherwise table {folder.name!r} belongs to another folder. "
-                    + _ONE_OWNER
+                    f"renamed or removed, put it back as the parent of {own}, and empty its `after` if its release "
+                    f"was abandoned. Otherwise table {folder.name!r} belongs to another folder. " + _ONE_OWNER
                 )
 
 

@@ -19,6 +19,7 @@ from pytikv.model.catalog import leases
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.adoption import check_adoption
+from pytikv.model.migrations.runner.advice import after_failure, warnings_for
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
@@ -83,8 +84,8 @@ class Runner:
         """Raise what can be known before the first change. Return whether there is work to do."""
         options, (state, tasks) = self._options, await self._plan()
         steps = steps_of(self._folder, state, tasks)
-        if options.command == "finish":
-            _report_unapplied(self._folder.names[state.folder.position.applied :], has_work=bool(tasks))
+        for text in warnings_for(self._folder, state, tasks, options.command):
+            logger.warning("%s", text)
         if options.on_plan is not None:
             options.on_plan(steps)
         if options.dry_run:
@@ -198,17 +199,19 @@ class Runner:
     async def _fail(self, state: State, task: Task, error: Exception) -> None:
         """Take a failed step back. Then raise its error, unless a later file cancels the step."""
         is_refusal, name = isinstance(error, _REFUSALS), self._folder.names[task.file]
-        if not task.key or not (is_refusal or (task.is_data and not isinstance(error, TikvError))):
+        if not is_refusal and (not task.is_data or isinstance(error, TikvError)):
             raise error
         # The error may only show that another runner has gone further.
         if await read_state(await self._db.snapshot(), self._folder) != state:
             raise StateChanged
+        if not task.key:
+            raise error
         cause = str(error) if is_refusal else f"{type(error).__name__}: {error}"
         reason = " ".join([f"{cause.rstrip('.')}.", *getattr(error, "__notes__", ())[:1]])
         failed = await self._withdraw(state, task, reason[:_ERROR_LENGTH])
         if self._options.command != "finish" and is_cancelled(self._folder, failed, task, len(self._folder.names)):
             return
-        advice = "Correct the rows or the step, and run the command again"
+        advice = after_failure(failed, task)
         if is_refusal and not isinstance(error, JobCancelled):
             raise SchemaError(f"{name} failed to {task}: {reason} {advice}") from error
         error.add_note(f"{name} failed to {task}. {advice}.")
@@ -243,12 +246,3 @@ class Runner:
             self.steps.append(step)
             if self._options.on_progress is not None:
                 self._options.on_progress(step, progress)
-
-
-def _report_unapplied(names: Sequence[str], *, has_work: bool) -> None:
-    if not names:
-        return
-    text = f"{names[0]} is not applied, so finish leaves it out: run pytikv schema apply, and deploy its release first"
-    if not has_work:
-        raise SchemaError(text)
-    logger.warning("%s", text)

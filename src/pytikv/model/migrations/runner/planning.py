@@ -144,6 +144,12 @@ def _blocked(folder: Folder, state: State, waiting: Task, blocked: int) -> Schem
         first = f"When the release with {name} runs everywhere, run pytikv schema finish"
     else:
         first = f"First deploy the release with {name}, with its apply and finish"
+    if isinstance(waiting.step, (DropField, DropTable)):
+        # After a rollback, the later file may only be meant to take the drop back.
+        first = (
+            "That deletes the values for good: to keep them, remove the drop and the step that adds the name again "
+            f"from their files. To go on: {first[0].lower()}{first[1:]}"
+        )
     return SchemaError(
         f"{folder.names[blocked]} cannot be applied, because {name} has yet to {waiting}. {first}. Or {_STOPPED}"
     )

@@ -25,7 +25,7 @@ from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans
-from pytikv.model.upkeep.table_job import TableJob, require
+from pytikv.model.upkeep.table_job import TableJob
 
 _ROWS_SHOWN: Final = 10
 
@@ -137,7 +137,7 @@ class Purge(TableJob):
         changes = {key: purged for key, value in found if (purged := self._purged(value)) != value}
         if changes:
             # A restore may have brought the fields back.
-            await require(self._catalog, txn, lambda row: row.schema == self._declaration.digest)
+            await self._require_schema(txn)
             await write_all(txn, changes)
         return len(changes)
 

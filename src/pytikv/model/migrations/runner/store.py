@@ -40,8 +40,7 @@ async def read_state(reader: Reader, folder: Folder) -> State:
     rows = {at: CatalogRow.decode(values[at.catalog_key]) for at in folder.places if at.catalog_key in values}
     found = {place: record for place, row in rows.items() if (record := _table_record(place, row, values))}
     schemas = {place: stored_form.decode(values[place.schema_key], place) for place in found}
-    # The first release wrote no catalog row for a table without indexes.
-    existing = [at for at in folder.places if at in rows or not await is_empty(reader, [prefix_range(at.rows_head)])]
+    existing = [place for place in folder.places if await _exists(reader, place, rows.get(place))]
     incomplete = [place for place in found if not is_complete(schemas[place], found[place], rows)]
 
     if folder.record_key in values:
@@ -49,6 +48,14 @@ async def read_state(reader: Reader, folder: Folder) -> State:
     else:
         own = _first_record(folder, existing, found)
     return State(own, found, schemas, restored, frozenset(existing), frozenset(incomplete))
+
+
+async def _exists(reader: Reader, place: Place, row: CatalogRow | None) -> bool:
+    """A catalog row alone does not count, because a query leaves one. A writer first stores a description."""
+    if row is not None and (row.schema or row.description):
+        return True
+    # The first releases stored no descriptions.
+    return not await is_empty(reader, [prefix_range(place.rows_head)])
 
 
 def _table_record(place: Place, row: CatalogRow, values: Mapping[bytes, bytes]) -> TableRecord | None:

@@ -1,0 +1,61 @@
+"""Warnings and advice about steps that may be right, but need a second look. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner.planning import Command
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+
+_PASSED_ROWS = (
+    "keeps what it has changed, and does not visit those rows again, even if they are written meanwhile. To redo "
+    "them, add a second Backfill after it"
+)
+
+
+def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: Command) -> Iterator[str]:
+    """Yield the warnings about a plan. Raises SchemaError if `finish` was called in place of `apply`."""
+    unapplied = folder.names[state.folder.position.applied :]
+    if command == "finish" and unapplied:
+        text = (
+            f"{unapplied[0]} is not applied, so finish leaves it out: run pytikv schema apply, and deploy its release"
+        )
+        if not tasks:
+            raise SchemaError(text)
+        yield text
+    for task in tasks:
+        if task.kind is not Kind.STEP or not task.job:
+            continue
+        subject = f"`{task}` of {folder.names[task.file]}"
+        if _has_changed_rows(state, task) and not state.is_running(task):
+            yield f"{subject} continues where it has stopped. It {_PASSED_ROWS}"
+        if command == "apply" and _misses_old_release(folder, state, task):
+            yield (
+                f"{subject} is in `before`, so it misses what the old release writes from now on. Unless that release "
+                "keeps the result up to date, also list a Backfill in `after`"
+            )
+
+
+def _has_changed_rows(state: State, task: Task) -> bool:
+    return task.place in state.records and task.job in state.records[task.place].backfills
+
+
+def _misses_old_release(folder: Folder, state: State, task: Task) -> bool:
+    has_old_release = task.file >= max(state.folder.initial, state.folder.position.finished)
+    if task.is_after or task.place not in state.existing or not has_old_release:
+        return False
+    return not any(
+        one.job and one.is_after and (one.file, one.place) == (task.file, task.place) for one in folder.tasks
+    )
+
+
+def after_failure(state: State, task: Task) -> str:
+    """Return what to do about a step that has failed and was taken back."""
+    advice = "Correct the rows or the step, and run the command again"
+    if _has_changed_rows(state, task):
+        return f"{advice}. The backfill {_PASSED_ROWS}"
+    if task.kind is Kind.STEP and not task.is_data:
+        return f"{advice}. A Backfill that corrects them must stand before this step, in the same file"
+    return advice
