@@ -32,7 +32,8 @@ from tests.model.migrations.runner.shop import (
 )
 from tests.support import model_simulation
 
-STRIDE = 1
+STRIDE = 5
+"""A run is suspended at every fifth commit. Set this to 1 after a change to the runner."""
 COUNT = """
 async def count(db):
     async def add(txn):

@@ -110,7 +110,7 @@ class Runner:
                         return call
             elif not await self._lock.acquire():
                 if pause_s < _LAST_POLL_S <= 2 * pause_s:
-                    logger.info("waiting for another program that runs the migrations")
+                    logger.warning("waiting for another program that runs the migrations")
                 await backend_of(self._db).rt.sleep(pause_s)
                 pause_s = min(2 * pause_s, _LAST_POLL_S)
 
