@@ -22,7 +22,7 @@ PYTHON_TESTS := $(addprefix tests/,test_*.py introspection rt wire embedded call
                   client/connections client/raw/test_raw_served.py client/txn/test_*.py client/txn/backend client/txn/batches \
                   client/txn/retries client/txn/state client/watch/test_lifetime.py \
                   model/making/test_files.py model/making/test_types.py model/queries model/expressions model/records/test_hints.py model/description/test_class_types.py \
-                  strict/test_beside_transactions.py)
+                  strict/test_beside_transactions.py strict/test_right_programs.py)
 # The runtimes of protobuf differ in the values that they accept, in their errors and in their reference cycles.
 PROTOBUF_TESTS := $(addprefix tests/client/,test_every_write.py test_iterables.py test_no_cycles.py test_long_scans.py \
                     pd/test_unreadable_responses.py raw/test_raw_remote.py regions/test_request_forms.py \
@@ -81,7 +81,7 @@ kube: $(HAS)-base ## Install a Kubernetes API server and TiDB Operator's CRDs, w
 	$(BIN)/python tools/kube.py
 
 demo: $(HAS)-demo ## Load a month of real flights, query them and sell seats (ARGS=--compare compares locking strategies)
-	$(BIN)/pytikv demo --days 31 $(ARGS)
+	$(BIN)/pytikv demo --days 31 --seats 240 $(ARGS)
 
 test: $(HAS)-test ## Run the quick tests on all cores (ARGS="-k raw" selects some and runs them in one process; WORKERS=2)
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal $(PRESET) $(ARGS)

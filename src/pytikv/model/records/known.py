@@ -49,9 +49,9 @@ _BASES: Final = _names(
 _METHODS: Final = _names(
     "__init__ __repr__ __str__ __format__ __eq__ __ne__ __hash__ __lt__ __le__ __gt__ __ge__ __bool__ __len__ "
     "__iter__ __contains__ __getitem__ __copy__ __deepcopy__ __replace__ __getstate__ __setstate__ __delattr__ "
-    "__init_subclass__ __class_getitem__ __annotate__ __annotate_func__ __signature__"
+    "__init_subclass__ __class_getitem__ __annotate__ __annotate_func__ __signature__ __doc__"
 )
-"""The special methods that a read does not call."""
+"""The special methods that a read does not call. From Python 3.15 on, the `__doc__` of a dataclass looks like one."""
 
 _COMMON_KEYS: Final = _names(
     "type ref metadata serialization strict ge gt le lt multiple_of min_length max_length pattern regex_engine"
