@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import pytikv
+from pytikv.settings.disk_support import require_disk_support
 
 PROGRAM = """
 import asyncio, os, sys, threading
@@ -95,6 +96,9 @@ sys.kept = list(sys.modules.values())
 
 
 def run(code: str, url: str) -> str:
+    if url.startswith("embedded:///"):
+        # A program whose thread cannot open the store would wait until the time limit.
+        require_disk_support()
     program = subprocess.run([sys.executable, "-c", code, url], capture_output=True, text=True, timeout=60, check=False)
     assert (program.returncode, program.stderr) == (0, "")
     return program.stdout

@@ -214,7 +214,9 @@ def _module_of(function: types.FunctionType) -> _Module:
     if _is_in_own_file(function) and (kept := kept_source(function.__globals__)) is not None:
         return parsed(kept)
     linecache.checkcache(path)
-    return parsed("".join(linecache.getlines(path, function.__globals__)))
+    # Python 3.15 warns if it is asked for the loader of a module that has none.
+    namespace = function.__globals__ if function.__globals__.get("__loader__") else None
+    return parsed("".join(linecache.getlines(path, namespace)))
 
 
 def _is_in_own_file(function: types.FunctionType) -> bool:

@@ -7,6 +7,8 @@ import os
 import sys
 import threading
 import types
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.util import module_from_spec
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -33,7 +35,8 @@ class ModuleSource(NamedTuple):
             return sys.modules.get(self.name) or self._run()
 
     def _run(self) -> types.ModuleType:
-        module = types.ModuleType(self.name)
+        # Python 3.15 warns at each traceback through a module that has no loader.
+        module = module_from_spec(ModuleSpec(self.name, SourceFileLoader(self.name, self.path)))
         vars(module).update({"__file__": self.path, _ATTRIBUTE: self})
         IMPORT_LOG.add(self.name, self.path, self.source)
         sys.modules[self.name] = module
