@@ -26,7 +26,8 @@ import pydantic
 from google.protobuf import descriptor_pb2, struct_pb2
 from typing_extensions import ReadOnly, TypeAliasType, TypedDict
 
-from pytikv.model.inferred.description import class_types, message_types
+from pytikv.model.description import message_types
+from pytikv.model.inferred.description import class_types
 from pytikv.model.records.fields import view_of
 from tests.model.description.built import BYTES, INT, NULL, TEXT, either, many, ref
 
