@@ -5,9 +5,11 @@ from __future__ import annotations
 import collections
 import contextlib
 import dataclasses
+import tempfile
 from collections.abc import Iterator, Mapping
 
 from pytikv import AsyncTransactionClient
+from pytikv.model import Migrations
 from pytikv.model.storage.tuples import encode
 from tests.application import limits
 from tests.application.client import CONFLICTS, Client, Runtime
@@ -19,7 +21,7 @@ from tests.application.witness import Witness
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, index_builds
 from tests.application.workload.reads import all_of
-from tests.application.workload.tables import declaration, draw_schema
+from tests.application.workload.tables import declaration, draw_schema, is_managed
 from tests.application.workload.writes import first_rows
 
 _PIECES_OF_WORK = 60
@@ -38,10 +40,11 @@ class Application:
         self._expected_errors = expected_errors
         self._record_class = draw.choice(RECORD_CLASSES)
         self._builds = index_builds(draw)
+        self._is_managed = is_managed(draw)
         self._work_left = _PIECES_OF_WORK
 
     def __str__(self) -> str:
-        return f"limits: {self.limits}\n{self._declarations(with_new_indexes=True)}"
+        return f"managed: {self._is_managed}, limits: {self.limits}\n{self._declarations(with_new_indexes=True)}"
 
     def _declarations(self, *, with_new_indexes: bool) -> str:
         tables = [declaration(table, with_new_indexes=with_new_indexes) for table in self.schema.tables.values()]
@@ -74,6 +77,10 @@ class Application:
     async def fill(self, client: Client) -> None:
         """Write the first rows with the release that lacks the new indexes, and split some regions."""
         self.witness.latest_ts = await client.db.current_timestamp()
+        if self._is_managed:
+            with tempfile.TemporaryDirectory() as folder:
+                Migrations(folder).make([self._program.names[name] for name in self.schema.tables], "initial")
+                await Migrations(folder).apply(client.db)
         old_client = dataclasses.replace(client, program=self._old_program)
         for call in first_rows(client.draw):
             await old_client.single(call)

@@ -14,6 +14,11 @@ _NAMES = ("customers", "orders", "items")
 _UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"), ("code.casefold()",))
 
 
+def is_managed(draw: Draw) -> bool:
+    """Tell whether a migration creates the tables of a seed."""
+    return draw.has("migrations", 0.5)
+
+
 def draw_schema(draw: Draw) -> Schema:
     if draw.has("text keys", 0.1):
         return Schema({_NAMES[0]: _table_with_text_keys(draw)})
@@ -31,7 +36,8 @@ def draw_schema(draw: Draw) -> Schema:
 
 def _table_with_text_keys(draw: Draw) -> Table:
     """Such a table has no references, shards or groups. Its ids have one digit, so they sort like their texts."""
-    wanted = [draw.some(["status", "size", "owner", "code", "bucket", "tags", *TERMS], 1, 2) for _ in range(4)]
+    indexable = _indexable(draw, ["status", "size", "owner", "code", "bucket", "tags", *TERMS])
+    wanted = [draw.some(indexable, 1, 2) for _ in range(4)]
     indexes = [Index(f"i{number}", fields) for number, fields in enumerate(dict.fromkeys(wanted))]
     options = {"keys": "text", "expires": "until"} if draw.chance(0.3) else {"keys": "text"}
     key = draw.choice([("id",), ("tenant", "id")])
@@ -39,9 +45,16 @@ def _table_with_text_keys(draw: Draw) -> Table:
     return Table(_NAMES[0], key, 10, tuple(indexes), (), options, _checks(draw))
 
 
+def _indexable(draw: Draw, names: Iterable[str]) -> list[str]:
+    """A stored schema has no properties."""
+    return [name for name in names if name not in ("bucket", "is_open") or not is_managed(draw)]
+
+
 def _with_conditions(draw: Draw, indexes: Iterable[Index]) -> Iterator[Index]:
     for index in indexes:
-        if draw.has("stored conditions") and not index.is_partial and draw.chance(0.4):
+        if index.is_partial and is_managed(draw):
+            yield dataclasses.replace(index, is_partial=False, where="c.status == 'open'")
+        elif draw.has("stored conditions") and not index.is_partial and draw.chance(0.4):
             yield dataclasses.replace(index, where=draw.choice(list(INDEX_CONDITIONS)))
         else:
             yield index
@@ -79,7 +92,7 @@ def _reference_indexes(draw: Draw, references: tuple[Reference, ...], key: tuple
 def _indexes(draw: Draw) -> Iterator[Index]:
     for number, fields in enumerate(draw.some(_UNIQUE, 0, 2)):
         yield Index(f"u{number}", draw.directed(fields), True, _covering(draw, fields), draw.chance(0.2))
-    wanted = [draw.some(SORTABLE, 1, draw.choice([1, 2, 3])) for _ in range(draw.randint(1, 5))]
+    wanted = [draw.some(_indexable(draw, SORTABLE), 1, draw.choice([1, 2, 3])) for _ in range(draw.randint(1, 5))]
     if draw.has("index of elements"):
         wanted.append(draw.choice([("tags",), ("tags", "size"), ("status", "tags")]))
     if draw.has("index without a type", 0.3):
@@ -87,7 +100,7 @@ def _indexes(draw: Draw) -> Iterator[Index]:
     if _has_nested_index(draw):
         wanted.append(('meta["floor"]', *draw.some(["size"], 0, 1)))
     for number, fields in enumerate(dict.fromkeys(wanted)):
-        is_new = draw.has("new indexes", 0.4) and draw.chance(0.4)
+        is_new = draw.has("new indexes", 0.4) and draw.chance(0.4) and not is_managed(draw)
         yield Index(f"i{number}", draw.directed(fields), False, _covering(draw, fields), draw.chance(0.1), is_new)
     # A union over these two has an order, like that of the messages that somebody has sent or received.
     if draw.has("twin indexes", 0.3):
