@@ -25,7 +25,8 @@ def no_index(link: Link) -> SchemaError:
     """A parent row is deleted, and its children cannot be found."""
     return SchemaError(
         f"rows of table {link.target.place.name!r} cannot be deleted, because {_reference(link)} has no index that "
-        "is ready: run pytikv table apply. If the reference has a new field, do so when the old release has stopped"
+        "is ready: run pytikv table apply, or with migrations pytikv schema apply. If the reference has a new field, "
+        "do so when the old release has stopped"
     )
 
 
@@ -49,5 +50,5 @@ def parent_in_use(link: Link, done: str) -> SchemaError:
     first = "delete the children" if link.child == link.target.place else f"empty table {child!r}"
     return ParentInUse(
         f"table {parent!r} was not {done}, because {_reference(link)} refers to its rows: first {first}, set "
-        f"{link.name!r} to None in its rows, or remove the reference and run pytikv table apply"
+        f"{link.name!r} to None in its rows, or remove the reference, with a migration or pytikv table apply"
     )

@@ -12,7 +12,16 @@ from typing import Any, Generic, TypeVar, cast
 
 from pytikv._dates import datetime
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import Part, Reader, backend_of, existence, is_serializable, part_reader
+from pytikv.client.txn.for_tables.access import (
+    Part,
+    Reader,
+    backend_of,
+    existence,
+    is_serializable,
+    part_reader,
+    read_ts,
+    reads_newest,
+)
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
@@ -102,6 +111,18 @@ class Rows(Generic[R]):
     def _bound(self, schema: object) -> Rows[R]:
         return self if schema is None or self.bind is None else self.bind(schema)
 
+    async def _readable(self, txn: Reader) -> Rows[R]:
+        """Like `on`, followed by `require_table`. For a table without migrations, it costs only the latter."""
+        if not self.bindings.has_schemas:
+            if self.catalog.may_read(txn):
+                return self
+            # A new snapshot has had no timestamp yet.
+            if not reads_newest(txn) and await read_ts(txn) and self.catalog.may_read(txn):
+                return self
+        rows = await self.on(txn)
+        await rows.catalog.require_table(txn)
+        return rows
+
     def _new_expiry(self, encoder: Encoder[R], field: str) -> Expiry:
         return Expiry(field, encoder.stored, self._delete_expired)
 
@@ -136,9 +157,9 @@ class Rows(Generic[R]):
         value = await txn.get(row_key)
         if not self.catalog.may_read(txn):
             # Asking this only now costs the reads of a table without migrations nothing.
-            if (rows := await self.on(txn)) is not self:
+            rows = await self._readable(txn)
+            if rows is not self:
                 return await rows.get(txn, key)
-            await self.catalog.require_table(txn)
         if value is None:
             return None
         if self._expiry is not None:
@@ -203,7 +224,7 @@ class Rows(Generic[R]):
         """Return the rows of encoded keys, None if missing. A query passes its own `read`."""
         if not encoded_keys:
             return []
-        if (rows := self.bindings.known(txn) or await self.on(txn)) is not self:
+        if (rows := await self._readable(txn)) is not self:
             return await rows.load(txn, encoded_keys, read)
         records = await self._load(txn, read or txn.batch_get, encoded_keys)
         if self._expiry is not None and read is None and is_serializable(txn):
@@ -211,7 +232,6 @@ class Rows(Generic[R]):
         return records
 
     async def _load(self, txn: Reader, read: Read, encoded_keys: Sequence[bytes]) -> list[R | None]:
-        await self.catalog.require_table(txn)
         row_keys = self.layout.row_keys(encoded_keys)
         if self.schema.groups or self._expiry is not None:
             rows = list(zip(row_keys, await self._values(read, encoded_keys), strict=True))
@@ -247,7 +267,7 @@ class Rows(Generic[R]):
             rows = await self.load(txn, encoded)
             await txn.lock_keys([self.layout.row_key(key) for key in encoded], wait=wait)
             return rows
-        if (bound := self.bindings.known(txn) or await self.on(txn)) is not self:
+        if (bound := await self._readable(txn)) is not self:
             return await bound.get_for_update(txn, keys, wait)
         rows = await self._load(txn, functools.partial(txn.batch_get_for_update, wait=wait), encoded)
         if self._expiry is not None and is_serializable(txn):
@@ -258,7 +278,7 @@ class Rows(Generic[R]):
         """Return some fields of rows, and read only the values that contain them."""
         self.records.check_fields(fields)
         encoded = await self._encoded(txn, keys)
-        if (rows := self.bindings.known(txn) or await self.on(txn)) is not self:
+        if (rows := await self._readable(txn)) is not self:
             return await rows.get_fields(txn, keys, fields)
         if self.has_exact_fields:
             if self._expiry is not None and is_serializable(txn):
@@ -399,7 +419,7 @@ class Rows(Generic[R]):
     async def exists(self, txn: Reader, key: Any) -> bool:
         """Tell whether the row exists."""
         row_key = self.layout.row_key((await self._encoded(txn, [key]))[0])
-        if (bound := self.bindings.known(txn) or await self.on(txn)) is not self:
+        if self.bindings.has_schemas and (bound := await self.on(txn)) is not self:
             return await bound.exists(txn, key)
         read: Read = txn.batch_get
         if is_serializable(txn):
@@ -407,7 +427,8 @@ class Rows(Generic[R]):
             value = (await read([row_key])).get(row_key)
         else:
             value = await txn.get(row_key)
-        await self.catalog.require_table(txn)
+        if (bound := await self._readable(txn)) is not self:
+            return await bound.exists(txn, key)
         if value is None or self._expiry is None:
             return value is not None
         rows = self.stored.all_at({row_key: value})

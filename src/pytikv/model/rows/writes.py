@@ -67,16 +67,21 @@ class Way:
         """Make a write, and return its new rows. One `within` another call leaves the last step to that call."""
         if not write.rows and not write.records:
             return []
-        writer = (self._bindings.known(txn) or await self._bindings.on(txn)).writer
-        if writer.encoder is not write.encoder:
-            writer.take_over(write)
-        way: Way = writer.way
+        way: Way = self
+        duty, replaces = None, write.kind in (PUT, INSERT)
+        # What a table without migrations must ask anyway also tells that it still has none.
+        if self._bindings.has_schemas:
+            way = await self._way_for(txn, write)
+        elif replaces:
+            if (duty := self._catalog.known_duty(txn)) is None:
+                way = await self._way_for(txn, write)
+        elif not self._catalog.may_read(txn):
+            way = await self._way_for(txn, write)
         pending = within or Pending(txn)
         catalog, steps = way._catalog, way.steps
         write.start_ts, write.is_pessimistic = txn.start_ts, txn.is_pessimistic
         write.is_strict = backend_of(txn).config.strict
 
-        replaces = write.kind in (PUT, INSERT)
         if write.records:
             for record in write.records if write.is_strict else ():
                 write.encoder.records.report_subclass(record, write.is_strict)
@@ -89,7 +94,7 @@ class Way:
         if not write.rows:
             return []
 
-        write.duty = catalog.known_duty(txn) or await catalog.duty(txn)
+        write.duty = duty or catalog.known_duty(txn) or await catalog.duty(txn)
         steps = way._steps_for(write.duty)
         if replaces:
             if not write.records:
@@ -116,6 +121,16 @@ class Way:
             await pending.apply()
         return new_rows
 
+    async def _way_for(self, txn: AsyncTransaction, write: Write[R]) -> Way:
+        """Return the way that serves the store of a transaction, and adapt a write to it; see `bindings`."""
+        rows = self._bindings.known(txn) or await self._bindings.on(txn)
+        if rows.writer.encoder is not write.encoder:
+            rows.writer.take_over(write)
+        if write.kind not in (PUT, INSERT):
+            await rows.catalog.require_table(txn)
+        way: Way = rows.writer.way
+        return way
+
     def first_keys(self, txn: AsyncTransaction, write: Write[R]) -> list[bytes]:
         """Return the keys that a write will probably read first, so that a caller can read them with its own."""
         write.is_pessimistic, write.is_serializable = txn.is_pessimistic, is_serializable(txn)
@@ -136,8 +151,6 @@ class Way:
             await pending.fetch(write, keys)
             write.find_old_rows()
         replaces = write.kind in (PUT, INSERT)
-        if not replaces and not self._catalog.may_read(pending.txn):
-            await self._catalog.require_table(pending.txn)
         for examine in steps.examine:
             await examine(write, pending)
 
