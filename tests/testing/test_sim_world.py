@@ -461,3 +461,32 @@ def test_close_of_a_process_ends_its_tasks(caplog: pytest.LogCaptureFixture) -> 
         with caplog.at_level(logging.ERROR):
             world.run(scenario())
         assert "unseen" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "wait",
+    [
+        lambda rt: rt.sleep(1),
+        lambda rt: rt.wait(rt.create_future(), None),
+        lambda rt: rt.gather(rt.sleep(1)),
+        lambda rt: rt.with_deadline(rt.sleep(1), rt.now() + 2),
+    ],
+)
+def test_every_wait_in_the_clean_up_of_a_crashing_process_is_refused(wait):
+    errors = []
+
+    async def work(rt):
+        try:
+            await rt.sleep(10)
+        finally:
+            try:
+                await wait(rt)
+            except Exception as error:
+                errors.append(str(error))
+
+    with World(1) as world:
+        rt = world.process("client")
+        rt.spawn(work(rt), name="work")
+        world.run(world.process("main").sleep(1))
+        world.crash("client")
+    assert errors == ["the process client has crashed"]

@@ -155,6 +155,9 @@ class SimRuntime(Loop, WithoutLeases):
         return await gather(self, coroutines)
 
     async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
+        if self.dead:
+            coroutine.close()
+            raise self._crashed()
         return await with_deadline(self, coroutine, deadline, extend)
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> LoopTask[Any]:
