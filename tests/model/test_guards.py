@@ -408,7 +408,7 @@ def test_an_empty_list_for_a_list_field_is_unclear(db, given):
     [
         ({"key": ["id", "email"]}, r"the key is a list: write a tuple, \('id', 'email'\)"),
         ({"index": [["id", "email"]]}, "an index is a list: write a tuple"),
-        ({"index": [Index("email", where=users.c.id > 0)]}, "where= must be a function of a record"),
+        ({"index": [Index("email", where="id > 0")]}, "where= must be a function of a record"),
         ({"index": [Index("email", covering="name")]}, "contains 'name', but"),
         ({"groups": ["tags"]}, "groups must be a dict"),
     ],
