@@ -276,7 +276,9 @@ def test_every_alert_has_a_case_in_which_it_fires() -> None:
 @needs_promtool
 def test_a_migration_may_wait_for_three_days(rules: Path) -> None:
     series = {'pytikv_maintain_finding{kind="migration_unfinished",subject="user.0002"}': "1x80"}
-    cases = [Case(series, 71 * 60, {}), Case(series, 73 * 60, {"TikvMigrationUnfinished": {"subject": "user.0002"}})]
+    gone = {"TikvClientGone": {}, "TikvMaintainGone": {}}
+    overdue = {"TikvMigrationUnfinished": {"subject": "user.0002"}}
+    cases = [Case(series, 71 * 60, gone), Case(series, 73 * 60, gone | overdue)]
     run_unit_tests(rules, [unit_test(str(case.at), case) | {"interval": "1h"} for case in cases], every="1h")
 
 

@@ -1,8 +1,11 @@
 """The record of steps is a part of its table, so `apply` and `finish` also bring a restored store up to date."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from pytikv.backup import backup, copy, restore
+from pytikv.jobs import JobCancelled
 from pytikv.model import ReferenceViolation, SchemaError, Table
 from pytikv.model.catalog import leases
 from tests.model.migrations.runner.shop import (
@@ -55,6 +58,21 @@ def test_a_backfill_continues_in_another_store(shop, db, saved, new_place, way):
             restore(saved, other, tables=None if way == "all" else ["user"])
         shop.deploy(other)
         assert (column(other), shop.states(other)) == ([1, 2, 3, 4, 5], ["finished"] * 2)
+
+
+def test_a_restore_during_a_backfill_takes_its_position_back(shop, db, saved):
+    def meanwhile(step, progress):
+        if progress.rows == 2 and not restores:
+            restores.append(pool.submit(restore, saved, db, tables=["user"], replace=True).result())
+
+    restores = []
+    shop.write(2, "", BACKFILL, RAISE).apply(db)
+    backup(db, saved, kind="txn")
+    with ThreadPoolExecutor(1) as pool, pytest.raises(JobCancelled, match="restored"):
+        shop.finish(db, batch=2, on_progress=meanwhile)
+    assert column(db) == [0, 1, 2, 3, 4]
+    shop.finish(db)
+    assert column(db) == [1, 2, 3, 4, 5]
 
 
 def test_a_step_over_several_tables_is_refused_for_one_of_them(shop, db, saved):

@@ -124,7 +124,8 @@ def _finished(folder: Folder, state: State, file: int) -> State:
     for place, record in state.records.items():
         # A step that has failed may have been removed since.
         later = {key: error for key, error in record.failed.items() if file_of(key) in folder.names[file + 1 :]}
-        state = state.with_record(place, failed=later)
+        if later != record.failed:
+            state = state.with_record(place, failed=later)
     return _no_longer_new(_advanced(folder, state, file, applied=file + 1, finished=file + 1))
 
 

@@ -70,7 +70,8 @@ class Runner:
         self._folder = folder
         self._options = options
         self._lock = FolderLock(db, folder.record_key)
-        self._adoptable: set[tuple[Task, int]] = set()
+        self._restored: int | None = None
+        self._adoptable: set[Task] = set()
         self._repairs = Counter[Task]()
         self.close = self._lock.release
         self.steps: list[StepStatus] = []
@@ -78,6 +79,11 @@ class Runner:
 
     async def _plan(self) -> tuple[State, list[Task]]:
         state = await read_state(await self._db.snapshot(), self._folder)
+        if self._restored is None:
+            self._restored = state.restored
+        # The restore may be meant to undo these very steps.
+        if state.restored != self._restored:
+            raise JobCancelled("the migrations have stopped, because a table was restored meanwhile: run them again")
         return state, plan(self._folder, state, self._options.command, self._options.skip)
 
     async def start(self) -> bool:
@@ -131,10 +137,10 @@ class Runner:
 
     async def _check_adoptions(self, state: State, tasks: Sequence[Task]) -> None:
         for task in tasks:
-            is_due = task.kind is Kind.ADOPT and (task, state.restored) not in self._adoptable
+            is_due = task.kind is Kind.ADOPT and task not in self._adoptable
             if is_due and isinstance(task.step, CreateTable) and task.place in state.existing:
                 await check_adoption(self._db, task.step.schema, task.step.migration, self._options.pace)
-                self._adoptable.add((task, state.restored))
+                self._adoptable.add(task)
 
     async def _commit(self, old: State, new: State) -> None:
         await commit(self._db, self._folder, old, effects.announced(self._folder, new))

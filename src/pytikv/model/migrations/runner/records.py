@@ -87,7 +87,8 @@ class TableRecord:
 
     def replace(self, **changes: Any) -> Self:
         """Return a record with other attributes."""
-        return dataclasses.replace(self, **changes)
+        # This is several times faster than `dataclasses.replace`, and each file changes the records of all tables.
+        return type(self)(**vars(self) | changes)
 
     def has_passed(self, key: str) -> bool:
         """Tell whether a step is done or skipped."""
