@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of, read_ts, reads_before, reads_newest
 from pytikv.model.catalog.leases import Leases, View
+from pytikv.model.catalog.tombstones import TOMBSTONE, dropped_table
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 
@@ -62,7 +63,7 @@ class Bindings(Generic[T]):
             moment = await read_ts(txn)
             view = leases.cached(moment) or await leases.view(backend, moment)
         try:
-            rows = self._by_digest.get(view.row.schema) or await self._bound(backend, view)
+            rows = await self._bound(backend, view)
         except SchemaError:
             # The migration that the class needs may be younger than the view.
             view = await leases.read(backend)
@@ -71,6 +72,10 @@ class Bindings(Generic[T]):
         return rows
 
     async def _bound(self, backend: TxnBackend, view: View) -> T:
+        if view.value == TOMBSTONE or view.row.dropping:
+            raise dropped_table(self._place.name)
+        if (rows := self._by_digest.get(view.row.schema)) is not None:
+            return rows
         schema = None
         if view.row.schema:
             # The import is here because many programs have no managed table.

@@ -9,7 +9,8 @@ that still run, and after an interruption:
 3. Delete groups, entries and notes. Each transaction first checks that there is no row that could own them.
 4. Delete the description or schema and the catalog row, and wait until no program trusts its copy of that row.
 
-A table is created by its first use, so a program that goes on using it creates it again. That is reported.
+A table is created by its first use, so a program that goes on using it creates it again. That is reported. The
+drop of a migration stops such programs instead; see `catalog.tombstones`.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.catalog.shared_indexes import sharers
+from pytikv.model.catalog.tombstones import TOMBSTONE
 from pytikv.model.catalog.transitions import is_empty, is_managed
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
@@ -44,7 +46,7 @@ async def drop_table(
     """Drop a table. Return the number of its rows, or None if the store has no such table.
 
     Raises SchemaError if rows of another table refer to it, or if a program uses it meanwhile. The sequence of its ids
-    stays, since others may share it. A migration passes `last`, which begins the transaction that deletes the catalog.
+    stays, since others may share it. A migration passes `last`, which replaces the catalog row by a tombstone.
     """
     place, snapshot = rows.schema.place, await db.snapshot()
     if last is None and await is_managed(snapshot, place):
@@ -79,6 +81,8 @@ class _Drop(TableJob):
             if link.child != self._place:
                 raise link_refusals.parent_in_use(link, "dropped")
         await self._linking.remove_all()
+        if last is not None:
+            await self._stop_programs()
         await self._transitions.retire(_live_indexes)
         async with emptying(self._db, self._place):
             deleted = await self._walker(self._on_progress).run(self._row_ranges, self._delete_rows)
@@ -90,18 +94,32 @@ class _Drop(TableJob):
         await repeatable(self._db, self._delete_catalog, removed, last)
         leases = Leases.of(self._backend, self._catalog.key)
         await leases.outwait(self._backend)
-        if not await self._is_gone():
+        if not await self._is_gone(TOMBSTONE):
             await repeatable(self._db, self._restore_catalog, removed)
             raise self._in_use()
         leases.last_value = None
         return deleted.rows
 
+    async def _stop_programs(self) -> None:
+        """Wait until all programs refuse the table, so that none reads a part of its rows, or adds to them."""
+
+        async def mark(txn: AsyncTransaction, row: CatalogRow) -> None:
+            row.dropping = True
+
+        leases = Leases.of(self._backend, self._catalog.key)
+        # Until they know that the links are gone, the deletes of parents still come here.
+        await leases.outwait(self._backend)
+        await self._transitions.change(mark)
+        await leases.outwait(self._backend)
+
     async def _footprint(self) -> Footprint:
         return footprint(self._place, await (await self._db.snapshot()).get(self._catalog.key))
 
-    async def _is_gone(self) -> bool:
+    async def _is_gone(self, allowed: bytes | None = None) -> bool:
         stored = await self._footprint()
-        return stored.catalog is None and await is_empty(await self._db.snapshot(), [*stored.data, *stored.notes])
+        if stored.catalog not in (None, allowed):
+            return False
+        return await is_empty(await self._db.snapshot(), [*stored.data, *stored.notes])
 
     async def _refuse_shared_entries(self) -> None:
         """Raise SchemaError if the entries of a table with text keys lie among those of another table."""
@@ -128,17 +146,17 @@ class _Drop(TableJob):
     async def _delete_catalog(
         self, txn: AsyncTransaction, removed: dict[bytes, bytes], last: LastChange | None
     ) -> None:
+        removed.update(await txn.batch_get(self._last_keys))
         if last is not None:
             await last(txn)
         await self._require_no_rows(txn)
-        removed.update(await txn.batch_get(self._last_keys))
         # The first write of an empty child may have stored its link again.
         await self._linking.sever(txn, CatalogRow.decode(removed.get(self._catalog.key)))
-        await txn.batch_delete(self._last_keys)
+        await txn.batch_delete([key for key in self._last_keys if last is None or key != self._catalog.key])
 
     async def _restore_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
         """Give rows that were written under a lease on the deleted catalog row that row back."""
-        if await txn.get(self._catalog.key) is None:
+        if await txn.get(self._catalog.key) in (None, TOMBSTONE):
             await txn.batch_put(removed)
 
     async def _require_no_rows(self, txn: AsyncTransaction) -> None:

@@ -7,6 +7,9 @@ import pytest
 from pytikv import model
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import CheckViolation, ReferenceViolation, SchemaError, Table, UniqueViolation, columns
+from pytikv.model.storage.dispatch import in_client
+from pytikv.model.upkeep.discovery import stored_tables
+from pytikv.model.upkeep.dropping import drop_table
 from tests.model.migrations.runner.shop import (
     BACKFILL,
     ORDER,
@@ -195,12 +198,23 @@ def test_a_table_may_refer_to_one_of_another_folder(folder, db, tmp_path):
     assert rows(db, "order") == []
 
 
-def test_a_dropped_table_leaves_no_keys_and_stays_dropped(shop, db):
+def test_a_dropped_table_is_refused_until_its_name_is_freed(shop, db, new_place):
     orders().put(db, Order(1, 1))
     shop.write(2, 'AddReference("order", "user", "user")').write(3, "", 'DropTable("order")').deploy(db)
     assert shop.deploy(db) == shop.release(2).deploy(db) == []
-    assert list(db.snapshot().scan_prefix(orders().schema.place.head)) == []
+    table = orders()
+    assert [key for key, _ in db.snapshot().scan_prefix(table.schema.place.head)] == [table.schema.place.catalog_key]
     assert users().delete(db, 1)
+    assert [one.name for one in in_client(db, stored_tables)[0]] == ["user"]
+    with new_place().connect() as new:
+        shop.apply(new)
+        for store in (db, new):
+            for call, argument in ((table.get, 1), (table.put, Order(2, 2))):
+                with pytest.raises(SchemaError, match="was dropped by a migration"):
+                    call(store, argument)
+    assert in_client(db, drop_table, table.rows) == 0
+    table.put(db, Order(2, 2))
+    assert (shop.deploy(db), table.get(db, 2)) == ([], Order(2, 2))
 
 
 def test_nested_and_grouped_values_are_purged(folder, db):

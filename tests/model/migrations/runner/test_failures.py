@@ -4,6 +4,7 @@ import contextlib
 import dataclasses
 import datetime
 
+import pydantic
 import pytest
 
 from pytikv.model import RowError, SchemaError, Table, UniqueViolation
@@ -95,6 +96,17 @@ def test_a_corrected_backfill_changes_each_row_once(shop, db, batch, caplog):
         assert ("does not visit those rows again" in text) == (batch == 2)
 
 
+def test_nobody_reads_a_table_that_is_half_dropped(shop, db):
+    orders().put(db, Order(1, 1))
+    shop.write(2, 'AddReference("order", "user", "user")').write(3, "", 'DropTable("order")').apply(db)
+    interrupt(shop.finish, db)
+    shop.write(4, 'AddIndex("user", "credit")').apply(db)
+    with pytest.raises(SchemaError, match="was dropped"):
+        orders().get(db, 1)
+    assert users().delete(db, 1)
+    assert shop.deploy(db) == ["drop the table order"]
+
+
 def test_a_cancelled_backfill_leaves_no_job(shop, db):
     interrupt(shop.write(2, "", BACKFILL, RAISE).deploy, db)
     shop.write(3, 'Cancel("0002_step", "add_one")').deploy(db)
@@ -116,11 +128,34 @@ def test_a_backfill_must_return_what_it_changes(shop, db):
     assert column(db) == [1, 2, 3, 4, 5]
 
 
-def test_an_expired_row_does_not_hold_up_a_check(folder, db):
+@pytest.mark.parametrize("result", ["None", "{'credit': 1}"])
+def test_a_backfill_must_return_what_it_changes_in_place(shop, db, result):
+    code = f"def add_one(row): row['tags'][0].append(1); return {result}"
+    with pytest.raises(SchemaError, match="add_one has changed"):
+        shop.write(2, 'AddField("user", "tags", list[list[int]], missing=[[]])', BACKFILL, code).deploy(db)
+
+
+def test_extra_members_must_fit_the_field_that_takes_their_name(folder, db):
+    class Loose(pydantic.BaseModel, extra="allow"):
+        id: int
+
+    table = Table("user", Loose, key="id")
+    folder.make([table], "initial")
+    folder.apply(db)
+    table.put(db, Loose(id=71, color=5))
+    with pytest.raises(SchemaError, match=r"the key 71.*'color'"):
+        folder.write(2, 'AddField("user", "color", str | None)').apply(db)
+    table.put(db, Loose(id=71, color="red"))
+    folder.apply(db)
+    assert column(db, "color") == ["red"]
+
+
+@pytest.mark.parametrize("step", ['AddCheck("login", "id", c.id > 0)', 'AlterTable("login", expires=None)'])
+def test_an_expired_row_neither_fails_a_check_nor_comes_back(folder, db, step):
     cls = dataclasses.make_dataclass("Login", [("id", int), ("until", datetime.datetime)])
     logins = Table("login", cls, key="id", expires="until")
     folder.make([logins], "initial")
     folder.apply(db)
     logins.put(db, cls(-1, datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)))
-    folder.write(2, "", 'AddCheck("login", "id", c.id > 0)').deploy(db)
-    assert logins.check(db).rows == 0
+    folder.write(2, "", step).deploy(db)
+    assert list(db.snapshot().scan_prefix(logins.schema.place.rows_head)) == []

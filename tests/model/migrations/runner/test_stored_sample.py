@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pytikv.model import CheckViolation, ReferenceViolation
+from pytikv.model import CheckViolation, ReferenceViolation, SchemaError, Table
 from tests.model.migrations.runner.shop import (
     BACKFILL,
     ORDER,
@@ -66,6 +66,8 @@ def test_an_interrupted_finish_continues(tmp_path):
             fill(db, shards=2)
         with pytest.raises(ReferenceViolation):
             orders().put(db, Order(1, 7))
+        with pytest.raises(SchemaError, match="was dropped"):
+            Table("log", Order, key="id").get(db, 1)
 
 
 if __name__ == "__main__":

@@ -33,6 +33,14 @@ Function = Callable[[dict[str, Any]], Any]
 _PLAIN_NAME: Final = re.compile(r"[\w.-]{0,80}")
 
 
+def _copied(value: Any) -> Any:
+    """A quick deep copy for the values of generated structs, in which only containers can change."""
+    kind = type(value)
+    if kind is dict:
+        return {key: _copied(one) for key, one in value.items()}
+    return kind(map(_copied, value)) if kind in (list, tuple, set) else value
+
+
 class _OnDicts:
     """Gives the generated structs of a table to a function that takes dicts."""
 
@@ -42,12 +50,19 @@ class _OnDicts:
 
     def __call__(self, record: msgspec.Struct) -> Any:
         stored = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not msgspec.UNSET}
-        row = dict(stored)
+        row = _copied(stored)
         changes = self._function(row)
+        # Once the step is recorded, it is too late to correct the function.
         if changes is None and row != stored:
             raise WrongType(f"{self._function.__name__} has changed its row, which is not stored: return the changes")
         if not isinstance(changes, Mapping):
             return changes
+        for name in row.keys() - changes.keys():
+            if row[name] is not stored.get(name) and row[name] != stored.get(name):
+                raise WrongType(
+                    f"{self._function.__name__} has changed {name!r} in its row, which is not stored: return it too, "
+                    "or work on a copy"
+                )
         # The function may return the whole row.
         return {name: value for name, value in changes.items() if name not in self._fixed or value != stored[name]}
 

@@ -40,6 +40,8 @@ def link_of(schema: Schema, ref: Reference, parent: CatalogRow | None = None) ->
 def is_complete(schema: Schema, record: TableRecord, rows: Mapping[Place, CatalogRow]) -> bool:
     """Tell whether the catalog has exactly the indexes and references of a schema, and all are ready."""
     row = rows[schema.place]
+    if row.dropping:
+        return True
     links = row.links_of(schema.place)
     for ref in schema.refs:
         stored, parent = link_of(schema, ref).among(links), rows.get(parent_of(schema, ref))

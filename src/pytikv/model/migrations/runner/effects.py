@@ -16,10 +16,11 @@ from pytikv.model.migrations.runner.history import is_ahead
 from pytikv.model.migrations.runner.records import Position, Running, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Run
-from pytikv.model.migrations.steps.fields import DropField
+from pytikv.model.migrations.steps.fields import AddField, DropField
 from pytikv.model.migrations.steps.rules import AddIndex, AddReference, DropIndex, DropReference
-from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.schemas import stored_form
 from pytikv.model.schemas.evolution import check_schema
 from pytikv.model.schemas.schema import Schema
@@ -39,9 +40,21 @@ def has_work(state: State, task: Task) -> bool:
     # Nobody can write a table before the transaction that creates it.
     if task.place not in state.existing:
         return False
-    if step.scans:
-        return step.enforce(state.schemas[task.place]) != state.schemas[task.place]
-    return step.is_data or isinstance(step, (AddIndex, AddReference, DropIndex, DropReference, DropTable))
+    schema = state.schemas[task.place]
+    if isinstance(step, AlterTable):
+        # Expired rows would come back, unless they are swept first.
+        return schema.expires not in (None, step.apply(schema).expires)
+    if step.is_data or isinstance(step, (AddIndex, AddReference, DropIndex, DropReference, DropTable)):
+        return True
+    return _enforced(step, schema) != schema
+
+
+def _enforced(step: MigrationStep, schema: Schema) -> Schema:
+    """Return the schema while a step works on the rows."""
+    # Rows may already have a new field as an extra one, with any type.
+    if isinstance(step, (AddIndex, AddReference)) or (isinstance(step, AddField) and schema.has_extras):
+        return step.apply(schema)
+    return step.enforce(schema)
 
 
 def begun(folder: Folder, state: State, task: Task, now: int) -> State:
@@ -55,10 +68,8 @@ def begun(folder: Folder, state: State, task: Task, now: int) -> State:
         if task.step is None:
             # Earlier versions are shut out, which they notice within a lease.
             state = state.with_record(place, needs_wait=True)
-        elif isinstance(task.step, (AddIndex, AddReference)):
-            state = state.with_schema(task.step.apply(schema))
         else:
-            state = state.with_schema(task.step.enforce(schema))
+            state = state.with_schema(_enforced(task.step, schema))
     return state
 
 
@@ -149,7 +160,7 @@ def _after_step(folder: Folder, state: State, task: Task) -> State:
         return _recorded(state, task, "skipped")
     if isinstance(step, CreateTable):
         return _recorded(_created(folder, state, task).with_schema(step.schema), task, "done")
-    schema = step.apply(state.schemas[task.place])
+    schema = step.apply(schema_before(state, task.place))
     check_schema(schema)
     state = without_backfill(_recorded(state.with_schema(schema), task, "done"), task)
     if isinstance(step, DropField) and task.place in state.existing:

@@ -12,6 +12,7 @@ from pytikv.jobs.errors import RestoreUnfinished
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.tombstones import TOMBSTONE
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner import records
@@ -90,7 +91,7 @@ async def commit(db: AsyncTransactionClient, folder: Folder, old: State, new: St
 
 
 async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: State) -> None:
-    """Like `commit`, within a transaction. Whoever drops a table deletes its keys."""
+    """Like `commit`, within a transaction. Whoever drops a table deletes its other keys."""
     present = await read_state(txn, folder)
     if present.replace(existing=new.existing) == new:
         # The response to an earlier attempt was lost.
@@ -106,3 +107,6 @@ async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: St
             await txn.put(place.migrations_key, records.encode(record))
             await catalogs.update(old, new, place)
     await catalogs.write()
+    for place in set(folder.places) - new.records.keys():
+        if new.folder.dropped.get(place.name) != old.folder.dropped.get(place.name) and not old.is_unmanaged(place):
+            await txn.put(place.catalog_key, TOMBSTONE)

@@ -27,7 +27,9 @@ from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.steps.data import Backfill
+from pytikv.model.migrations.steps.fields import AddField
 from pytikv.model.migrations.steps.rules import AddIndex, AddReference
+from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.place import Place
@@ -36,6 +38,7 @@ from pytikv.model.upkeep.builds import Build
 from pytikv.model.upkeep.maintenance import Maintenance
 from pytikv.model.upkeep.named_checks import NamedCheck
 from pytikv.model.upkeep.orphans import LinkCheck, link_label
+from pytikv.model.upkeep.sweep import Sweep
 from pytikv.transfer.escape import escape
 
 NO_ROWS: Final = Progress(0, 0, None)
@@ -85,7 +88,9 @@ class Work:
         if isinstance(step, Backfill):
             job = BackfillJob(self._db, self._task)
             return await job.run(self._schema, step.function, self._pace, self._on_progress)
-        if step.scans:
+        if isinstance(step, AlterTable):
+            return await Sweep(self._db, self.rows, Pace(self._pace.batch), self._on_progress).run(full=True)
+        if step.scans or isinstance(step, AddField):
             test = functools.partial(_constraints_of, self._schema)
             return await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
         if isinstance(step, AddIndex):
