@@ -10,7 +10,8 @@ from pytikv.model.catalog.families import first_rows
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.stored_schema import read_schema, write_schema
-from pytikv.model.managed.binding import link_of, rows_of
+from pytikv.model.managed.binding import rows_of
+from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.storage.dispatch import in_client
 
@@ -21,7 +22,8 @@ def create(db, *tables):
     catalogs = {name: rows_of(schema).catalog for name, schema in schemas.items()}
     for name, schema in schemas.items():
         for ref in schema.refs:
-            catalogs[name].add_link(link_of(schema, ref, schemas[ref.parent]), catalogs[ref.parent])
+            parent = catalogs[ref.parent]
+            catalogs[name].add_link(link_of(schema, ref, CatalogRow({}, {}, rows=parent.declaration.rows)), parent)
 
     async def store(txn):
         rows = first_rows({one.place: catalogs[name].declaration for name, one in schemas.items()}, txn.start_ts)

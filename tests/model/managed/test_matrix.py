@@ -285,7 +285,7 @@ def test_each_write_keeps_the_schema(world):
             world.reset()
     for way, insert in INSERTS.items():
         with named(way):
-            with pytest.raises(TikvError, match="unique index 'mail'"):
+            with pytest.raises(TikvError, match="unique index 'email'"):
                 insert(world, world.User(id=3, email="a1", address=world.address()))
             # The expired row gives way, and the new one inherits nothing.
             insert(world, world.User(id=3, email="a2", address=world.Address(town="Rome")))

@@ -9,7 +9,7 @@ import itertools
 import multiprocessing
 import pickle
 import uuid
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 import pydantic
@@ -17,6 +17,7 @@ import pytest
 
 from pytikv.errors import TransactionAborted
 from pytikv.model import (
+    CheckViolation,
     Has,
     Index,
     Ref,
@@ -30,7 +31,7 @@ from pytikv.model import (
     columns,
 )
 from pytikv.model.bulk import load
-from pytikv.model.migrations import AddField, AlterField, DropField, RenameField
+from pytikv.model.migrations import AddCheck, AddField, AlterField, AlterTable, DropField, RenameField
 from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.steps.fields import DropName
 from pytikv.model.schemas.declared import schema_of
@@ -278,7 +279,7 @@ def test_a_table_from_a_schema_has_typed_values_and_changes_no_others(db, codec)
     assert declared.check(db).problems == []
 
 
-def test_extra_fields_are_neither_dropped_nor_omitted_fields(db):
+def test_extra_fields_show_omitted_fields_but_no_dropped_ones(db):
     class Open(pydantic.BaseModel, extra="allow"):
         id: int
 
@@ -293,11 +294,50 @@ def test_extra_fields_are_neither_dropped_nor_omitted_fields(db):
     )
     change(db, whole, DropField("user", "fax"))
     closed.put(db, closed.cls(id=1))
-    assert script.get(db, 1) == Open(id=1, pet="cat")
+    assert script.get(db, 1) == Open(id=1, pet="cat", token="t")
     with pytest.raises(RowError, match="token"):
         script.put(db, Open(id=1, token=5))
     script.put(db, Open(id=1, car="old"))
     assert stored(db, whole, 1) == {"id": 1, "token": "t", "car": "old"}
+    script.put(db, Open(id=1, token="put"))
+    assert stored(db, whole, 1) == {"id": 1, "token": "put"}
+    script.update(db, 1, token="updated")
+    assert stored(db, whole, 1) == {"id": 1, "token": "updated"}
+    with pytest.raises(RowError, match="fax"):
+        script.put(db, Open(id=1, fax="f"))
+
+
+def test_a_class_keeps_its_own_rules_before_finish(db):
+    fields = {"n": int, "version": (int, 0)}
+    old = managed(db, users(**fields), {"n": -1}, {"n": 1})
+    change(db, old, AddCheck("user", "n", old.c.n >= 0).announce, AlterTable("user", revision="version").announce)
+    new = Table("user", old.cls, key="id", checks={"n": old.c.n >= 0}, revision="version")
+    with pytest.raises(CheckViolation):
+        new.update(db, 2, n=-1)
+    assert len(load(db, new, [new.cls(id=3, n=-1)], max_errors=1).errors) == 1
+    assert old.update(db, 2, n=-1).version == 0
+    assert new.put(db, new.cls(id=1, n=-1)).version == 1
+    with pytest.raises(StaleRow):
+        new.put(db, new.cls(id=1, n=1))
+
+
+def test_a_release_that_declares_restrict_does_not_cascade(db):
+    old, new, Pet = users(), users(), dataclass("Pet", id=int)
+    pets = [Table("pet", Pet, key="id", refs={"id": ref}) for ref in (Ref(old, "cascade"), Ref(new))]
+    create(db, old, pets[0])
+    old.put(db, old.cls(id=1))
+    pets[0].put(db, Pet(id=1))
+    with pytest.raises(ReferenceViolation):
+        new.delete(db, 1)
+    assert old.delete(db, 1)
+
+
+def test_a_field_without_a_type_shows_no_dropped_member(db):
+    whole = managed(db, users(struct, paid=Card), {"paid": Card("1", "Ann")})
+    assert users(paid=Any).get(db, 1).paid["holder"] == "Ann"
+    change(db, whole, DropField("user", "paid.holder"))
+    with pytest.raises(SchemaError, match="declare their class"):
+        users(paid=Any).get(db, 1)
 
 
 def test_entries_come_from_stored_values_and_not_from_a_validator(db):

@@ -10,7 +10,6 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog.leases import Leases
-from pytikv.model.managed.catalog import link_of
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.encoders import indexed_fields
 from pytikv.model.managed.recoding import recoder_of
@@ -26,16 +25,15 @@ from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.stored_form import digest_of
 from pytikv.model.storage.place import Place
 
-__all__ = ["bound", "indexed_rows", "link_of", "rows_of"]
-
 R = TypeVar("R")
 
 
 def bound(relations: Relations, options: Mapping[str, Any], schema: Schema) -> Rows[Any]:
     """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit."""
     declared = relations.rows
-    view = fit(declared_schema(declared.schema, declared.records, options), schema)
-    rows = BoundRows(declared.records, declared.schema.indexes, schema, view, declared.bindings, options["ids"])
+    own = declared_schema(declared.schema, declared.records, options)
+    view = fit(own, schema)
+    rows = BoundRows(declared.records, own, schema, view, declared.bindings, options["ids"])
     rows.catalog.ignored = declared.catalog.ignored
     rows.catalog.declaration.children = declared.catalog.declaration.children
     rows.origin = lambda: (_bound_again, (declared, schema))
@@ -77,7 +75,7 @@ def rows_of(schema: Schema, fields: Collection[str] | None = None) -> Rows[Any]:
         if stored is None:
             raise schema.error("it is no longer managed, because it was dropped or restored meanwhile")
         view = fit(declared, stored)._replace(indexes={name: name for name in schema.indexes})
-        rows = _StructRows(records, schema.indexes, stored, view, bindings)
+        rows = _StructRows(records, declared.replace(indexes=schema.indexes), stored, view, bindings)
         rows.origin = lambda: (rows_of, (schema, fields))
         return _with_references(rows, {})
 

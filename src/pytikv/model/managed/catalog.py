@@ -13,29 +13,16 @@ from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.catalog.leases import View
-from pytikv.model.catalog.links import Link, Target
+from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.rules import Rules
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.new_rows import Encoder
-from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.fit import Fit
-from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.stored_form import digest_of
 from pytikv.model.storage.layout import Layout
-
-
-def link_of(child: Schema, ref: Reference, parent: Schema) -> Link:
-    """Return a reference of a schema as the catalog has it."""
-    names = tuple(tuple(_stored_names(child.fields[field])) for field in ref.fields)
-    target = Target(parent.place, tuple(part.is_descending for part in parent.key), parent.shards)
-    return Link(child.place, ref.fields, names, target, ref.on_delete)
-
-
-def _stored_names(field: Field) -> list[str]:
-    # Its name is left out, because a later field may get it.
-    return sorted((field.stored_name, *field.older_stored_names))
 
 
 class BoundDeclaration(Declaration):
@@ -48,14 +35,15 @@ class BoundDeclaration(Declaration):
         self._encoder = encoder
         self._index_names = fit.indexes
         self._fields = {own: schema.fields[name] for own, name in fit.names.items()}
-        self.all_names = {name for field in self._fields.values() for name in _stored_names(field)}
+        self.all_names = {name for field in self._fields.values() for name in field.stored_names}
         self.rows = self._with_stored_names(self.rows)
         self.forms = {name: self._with_stored_names(form) for name, form in self.forms.items()}
 
     def _with_stored_names(self, form: Form) -> Form:
+        # The name of a field is left out, because a later field may get it.
         fields = [self._fields.get(part.removeprefix("-")) for part in form["fields"]]
         pairs = zip(fields, form["fields"], strict=True)
-        return {**form, "names": [_stored_names(field) if field else [part] for field, part in pairs]}
+        return {**form, "names": [sorted(field.stored_names) if field else [part] for field, part in pairs]}
 
     def moved(self, row: CatalogRow) -> str:
         """Return an empty text: `fit` has compared the keys."""
@@ -104,7 +92,7 @@ class BoundDeclaration(Declaration):
     def _own_link(self, link: Link) -> Link | None:
         """Return a link with the names that its fields have in the index entries. None: it is of a later schema."""
         fields = self._fields if self._encoder.is_direct else self.stored_schema.fields
-        own = {name: key for key, field in fields.items() for name in _stored_names(field)}
+        own = {name: key for key, field in fields.items() for name in field.stored_names}
         found = tuple(next((own[name] for name in names if name in own), "") for names in link.names)
         return link._replace(fields=found) if all(found) else None
 

@@ -30,9 +30,9 @@ class TranslatedBody(Body[R]):
         self.split: Callable[[bytes], Members] = self.library.Decoder(dict[str, msgspec.Raw]).decode
         self.join: Callable[[Members], bytes] = self.library.Encoder().encode
         has_extras = may_have_extras(records.cls)
-        self._translation = RecordTranslation(
-            fit.record, Context(self.library, has_extras or records.runs_code, has_extras, {})
-        )
+        context = Context(self.library, has_extras or records.runs_code, has_extras, {})
+        self._as_extras = set(needs.shown_as_extras(records, fit))
+        self._translation = RecordTranslation(fit.record, context, self._as_extras)
         self._own = body_of(records, schema.codec)
         self._records = records
         self._tag = dict(schema.tag)
@@ -124,7 +124,7 @@ class TranslatedBody(Body[R]):
         if names is None:
             return self.written(body)
         members = self._translation.written(self.split(body))
-        unwanted = self._group_of.keys() - map(self._stored_names.get, names)
+        unwanted = self._group_of.keys() - map(self._stored_names.get, names) - self._as_extras
         return self.join(
             {name: members[name] for name in sorted(members) if self._older.get(name, name) not in unwanted}
         )

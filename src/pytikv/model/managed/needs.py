@@ -86,7 +86,14 @@ def nested_in(fit: Fit) -> list[RecordFit]:
 def unproven_fields(records: Records[Any], fit: Fit) -> list[str]:
     """Return the fields of the schema that a row may break although the class has accepted its record."""
     omitted = [field.name for field in fit.record.omitted if _may_break(field)]
+    omitted += shown_as_extras(records, fit)
     return [*(field.stored.name for field in fit.record.fields if not _is_proven(records, field)), *omitted]
+
+
+def shown_as_extras(records: Records[Any], fit: Fit) -> list[str]:
+    """Return the omitted fields that a class has as extra fields, as it may have had before they were added."""
+    fields = fit.record.omitted if records.has_extras else []
+    return [one.name for one in fields if one.stored_names == (one.name,) and not one.fill and not one.group]
 
 
 def _may_break(omitted: Field) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pytikv._dates import datetime
-from pytikv.model.errors import RowError
+from pytikv.model.errors import CheckViolation, RowError
 from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.translation import Members
@@ -15,6 +15,8 @@ from pytikv.model.rows.changes import PUT, UPDATE, UPKEEP, Write
 from pytikv.model.rows.expiry import Expiry
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.rows.updated import time_of_write
 from pytikv.model.schemas.fields import Field
 from pytikv.model.storage.layout import given_key
@@ -109,7 +111,7 @@ class OmittedStamps(Participant):
 
 
 def _under_all_names(field: Field, value: object) -> Members:
-    return dict.fromkeys((field.stored_name, *field.older_stored_names), value)
+    return dict.fromkeys(field.stored_names, value)
 
 
 class OmittedExpiry(Expiry):
@@ -145,3 +147,34 @@ class Validation(Participant):
             except RowError as error:
                 error.key = given_key(new.key)
                 raise
+
+
+class DeclaredCheck(Participant):
+    """Keeps a class from breaking a check of its own that the schema does not have yet, or not any more.
+
+    Another release may have stored a row that fails it. That row stays writable, or it would stop this release.
+    """
+
+    def __init__(self, check: RowChecks) -> None:
+        self._check = check
+
+    def _passes(self, record: object) -> bool:
+        try:
+            self._check.enforce(record)
+        except CheckViolation:
+            return False
+        return True
+
+    def may_skip_read(self, write: Write[Any]) -> bool:
+        """See `Participant`."""
+        return all(self._passes(new.record) for _, new in write.written())
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        """See `Participant`. It reads only for a record that fails."""
+        stored = write.encoder.stored
+        for row, new in write.written() if write.source != UPKEEP else ():
+            if self._passes(new.record):
+                continue
+            old = await pending.read(stored.places(row.encoded_key))
+            if row.row_key not in old or row.is_expired or self._passes(stored.record(row.row_key, [*old.values()])):
+                self._check.enforce(new.record, given_key(new.key))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
 from pytikv._dates import datetime
@@ -12,18 +12,18 @@ from pytikv.model.managed.catalog import BoundCatalog, BoundDeclaration
 from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.encoders import encoder_of, layout_of
-from pytikv.model.managed.participants import OmittedExpiry, OmittedFields, OmittedStamps, Validation
+from pytikv.model.managed.participants import DeclaredCheck, OmittedExpiry, OmittedFields, OmittedStamps, Validation
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import Expiry, is_expired, time_of
 from pytikv.model.rows.new_rows import Encoder
 from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.rows.updated import Updated
-from pytikv.model.schemas.fit import Fit
+from pytikv.model.schemas.fit import Fit, in_names_of
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.table_schema import IndexSchema
 
 R = TypeVar("R")
 
@@ -33,7 +33,8 @@ class BoundRows(Rows[R]):
 
     Args:
         records: The records of the class.
-        indexes: The indexes that it declares, which its queries can use. Its writes maintain all.
+        declared: What it declares. Its queries use only these indexes. It keeps these checks, this revision and this
+            time of the last write even while the schema does not ask for them.
         schema: The stored schema.
         fit: How the class shows it.
         bindings: Those of the declaration, which choose other rows when the schema has changed.
@@ -43,7 +44,7 @@ class BoundRows(Rows[R]):
     def __init__(
         self,
         records: Records[R],
-        indexes: Mapping[str, IndexSchema],
+        declared: Schema,
         schema: Schema,
         fit: Fit,
         bindings: Bindings[Rows[R]],
@@ -52,22 +53,24 @@ class BoundRows(Rows[R]):
         self.stored_schema = schema
         self.managed_codec = codec = ManagedCodec(records, schema, fit)
         encoder = encoder_of(records, codec, schema, fit)
+        encoder.declared_indexes = {name: own for own, name in fit.indexes.items()}
         layout = encoder.layout
-        if indexes != layout.schema.indexes:
-            layout = layout_of(records, codec, schema, fit, indexes)
+        if declared.indexes != layout.schema.indexes:
+            layout = layout_of(records, codec, schema, fit, declared.indexes)
             layout.store_indexes_as(fit.indexes)
         self._own_names: dict[str | None, str] = {name: own for own, name in fit.names.items()}
         self.omits_expiry = schema.expires is not None and schema.expires not in self._own_names
         catalog = BoundCatalog(BoundDeclaration(layout, encoder, schema, fit), encoder)
-        super().__init__(encoder, catalog, ids, self._own_names.get(schema.revision), bindings)
+        self._revision = self._own_names.get(schema.revision, declared.revision)
+        super().__init__(encoder, catalog, ids, self._revision, bindings)
         self.layout, self.schema = layout, layout.schema
-        for participant in self._participants(fit):
+        for participant in self._participants(declared, fit):
             self.writer.add(participant)
 
-    def _participants(self, fit: Fit) -> Iterator[Participant]:
-        schema, records, own = self.stored_schema, self.records, self._own_names
-        if schema.updated in own:
-            yield Updated(own[schema.updated], self.schema, records, own.get(schema.revision))
+    def _participants(self, declared: Schema, fit: Fit) -> Iterator[Participant]:
+        schema, records = self.stored_schema, self.records
+        if time := self._own_names.get(schema.updated, declared.updated):
+            yield Updated(time, self.schema, records, self._revision)
         if needs.omits_fields(records, fit, schema):
             yield OmittedFields(self.managed_codec)
         omitted = {field.name: field for field in fit.record.omitted}
@@ -77,6 +80,9 @@ class BoundRows(Rows[R]):
         unproven = needs.unproven_fields(records, fit)
         if unproven or schema.checks:
             yield Validation(Constraints(schema, unproven))
+        for name, check in in_names_of(declared, schema).checks.items():
+            if check not in schema.checks.values():
+                yield DeclaredCheck(RowChecks(schema.name, {name: declared.checks[name]}, records.get))
 
     # --- a class without the field by which rows expire ---------------------------------------------------------------
 

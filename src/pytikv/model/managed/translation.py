@@ -67,9 +67,9 @@ def older_names(record: Record) -> dict[str, str]:
 
 
 class RecordTranslation:
-    """Translates one record. Immutable."""
+    """Translates one record. Immutable. `as_extras` has omitted fields that the class may use as extra fields."""
 
-    def __init__(self, fit: RecordFit, context: Context) -> None:
+    def __init__(self, fit: RecordFit, context: Context, as_extras: Collection[str] = ()) -> None:
         context.translations[fit] = self
         self.fit = fit
         self._context = context
@@ -77,7 +77,7 @@ class RecordTranslation:
         self._older = older_names(fit.stored)
         fields = {field.stored_name: field for field in fit.stored.fields.values()}
         self._omitted = [field.stored_name for field in fit.omitted]
-        self._taken = {*fields, *self._older, *(one.stored_name for one in fit.stored.dropped)}
+        self._taken = {*fields, *self._older, *(one.stored_name for one in fit.stored.dropped)}.difference(as_extras)
         """The stored names that no extra field can have."""
         self._missing = self._values(fields.values(), "missing")
         self.fills = self._values(fit.omitted, "fill")
@@ -145,6 +145,9 @@ class RecordTranslation:
             old = resolved(dict(old), self._older)
         members, decoded = resolved(dict(new), self._older), self._context.decoded
         for name in self._omitted:
+            if name in members and name not in self._taken:
+                # The class has written it as an extra field.
+                continue
             if name in old:
                 members[name] = old[name]
             elif name in self._missing:

@@ -107,7 +107,8 @@ class Cascade:
         if referrer.is_managed:
             rows = await table.managed_rows(self._txn, place)
             # The fields may have been renamed since the link was stored.
-            link = referrer.link.among((await rows.catalog.duty(self._txn)).links) or referrer.link
+            present = referrer.link.among((await rows.catalog.duty(self._txn)).links) or referrer.link
+            link = referrer.link._replace(fields=present.fields)
             return _Search(dataclasses.replace(referrer, link=link), rows, keys)
         child = (table.children.get(place) or declared_at(place)) if referrer.is_declared else None
         if child is None:

@@ -15,6 +15,7 @@ other rows do not touch it.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import operator
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
@@ -159,7 +160,8 @@ class UniqueValues(Participant):
             for entry in row.claims:
                 is_taken = write.seen and entry.key not in freed and write.is_foreign(entry, row)
                 if is_taken or owners.setdefault(entry.key, row.encoded_key) != row.encoded_key:
-                    raise violation(write.encoder.schema.name, entry)
+                    name = write.encoder.declared_indexes.get(entry.index_name, entry.index_name)
+                    raise violation(write.encoder.schema.name, dataclasses.replace(entry, index_name=name))
 
 
 class UncheckedValues(Participant):

@@ -96,6 +96,8 @@ class Encoder(Generic[R]):
         self.stored = stored
         self.is_direct = True
         """Whether index entries are computed from the records; see `managed.encoders`."""
+        self.declared_indexes: Mapping[str, str] = {}
+        """The names that the class has for the indexes of a stored schema."""
         self.entry_layout = layout
         self.entry_rows: StoredRows[Any] = stored
         """Decodes the objects from which entries are computed."""

@@ -4,6 +4,8 @@ All changes of a call are decided before the first one is made. If a record is r
 except for locks of a pessimistic one.
 """
 
+# ruff: noqa: SLF001 (a write continues on the way that serves its store)
+
 from __future__ import annotations
 
 import copy
@@ -229,4 +231,6 @@ async def _is_newer(txn: AsyncTransaction, write: Write[Any], error: RowExists |
         return True
     if isinstance(error, RowExists):
         return False
-    return write.owner(error.index, key, newest) != write.owner(error.index, key, at_start)
+    # The error has the class's name for the index, which may not be the stored one.
+    index = next((one.index_name for row in write.rows for one in row.claims if one.key == key), error.index)
+    return write.owner(index, key, newest) != write.owner(index, key, at_start)

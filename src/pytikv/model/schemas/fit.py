@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from pytikv.model.schemas import rules
-from pytikv.model.schemas.fields import Field, Record
+from pytikv.model.schemas.fields import Field, Record, definitions_in, records_in
 from pytikv.model.schemas.pairing import field_for, paired_records
 from pytikv.model.schemas.paths import resolved
 from pytikv.model.schemas.rule_text import key_source
@@ -19,7 +19,7 @@ from pytikv.model.schemas.schema import FIELD_OPTIONS, Schema
 from pytikv.model.schemas.source import one_line
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.type_text import type_text
-from pytikv.model.schemas.types import Type, record_name
+from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, record_name
 from pytikv.model.schemas.values import Scope
 
 _MIGRATE: Final = "run pytikv schema make and pytikv schema apply"
@@ -148,9 +148,27 @@ class _Matcher:
         if reason and (field.announced is None or conflict(field.announced, own.type)):
             types = f"has the type {type_text(field.type)}, but is declared as {type_text(own.type)}"
             raise self._schema.error(f"the field {path!r} {types}: {reason}")
+        if (
+            not records_in(own.type)
+            and any(map(_hides_members, definitions_in(field.type).values()))
+            and _takes_maps(own.type)
+        ):
+            raise self._schema.error(
+                f"the field {path!r} has records with renamed or dropped fields: declare their class"
+            )
         if own.group not in (None, field.group):
             raise self._schema.error(f"the field {path!r} is not stored in the group {own.group!r}")
         return field
+
+
+def _hides_members(arm: Type) -> bool:
+    record = Record.of(arm)
+    return bool(record.dropped) or any(field.retired_names for field in record.fields.values())
+
+
+def _takes_maps(type_: Type) -> bool:
+    """Tell whether a type would show a record as it is stored."""
+    return type_ == ANY or any(_takes_maps(inner) for arm in arms_of(type_) for inner in inner_types(arm))
 
 
 def _why_unknown(name: str, record: Record) -> str:

@@ -38,7 +38,7 @@ class Reference(NamedTuple):
 
 @dataclasses.dataclass(frozen=True)
 class Announced:
-    """The rules that `finish` will bring. Classes may declare them already, but they bind nobody."""
+    """The rules that `finish` will bring. Classes may declare them already, but they bind no others."""
 
     checks: tuple[Expression, ...] = ()
     refs: tuple[Reference, ...] = ()
