@@ -20,6 +20,7 @@ from pytikv.model import (
     CheckViolation,
     Has,
     Index,
+    Migrations,
     Ref,
     ReferenceViolation,
     RowError,
@@ -319,6 +320,21 @@ def test_a_class_keeps_its_own_rules_before_finish(db):
     assert new.put(db, new.cls(id=1, n=-1)).version == 1
     with pytest.raises(StaleRow):
         new.put(db, new.cls(id=1, n=1))
+
+
+def test_an_index_with_code_serves_until_its_adoption_is_finished(db, tmp_path):
+    old = users(dataclass, {"unique": [Index("email", where=lambda user: user.id > 0)]}, email=str)
+    new = Table("user", old.cls, key="id", unique=[Index("email", where=old.c.id > 0)])
+    old.put(db, old.cls(id=0, email="a"))
+    migrations = Migrations(tmp_path)
+    migrations.make([new], "initial")
+    migrations.apply(db)
+    with db.batch() as writer:
+        writer.put(old, old.cls(id=1, email="a"))
+    assert (old.by(db, email="a").id, new.check(db).problems) == (1, [])
+    migrations.finish(db)
+    with pytest.raises(SchemaError, match="function or a property"):
+        old.by(db, email="a")
 
 
 def test_a_release_that_declares_restrict_does_not_cascade(db):

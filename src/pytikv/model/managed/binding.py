@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, TypeVar
@@ -20,7 +21,7 @@ from pytikv.model.references.relations import Relations, children_of
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas.declared import declared_schema
-from pytikv.model.schemas.fit import fit
+from pytikv.model.schemas.fit import Fit, fit
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.stored_form import digest_of
 from pytikv.model.storage.place import Place
@@ -31,14 +32,29 @@ R = TypeVar("R")
 def bound(relations: Relations, options: Mapping[str, Any], schema: Schema) -> Rows[Any]:
     """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit."""
     declared = relations.rows
-    own = declared_schema(declared.schema, declared.records, options)
-    view = fit(own, schema)
+    own, view = _compared(declared, options, schema)
     rows = BoundRows(declared.records, own, schema, view, declared.bindings, options["ids"])
     rows.catalog.ignored = declared.catalog.ignored
     rows.catalog.declaration.children = declared.catalog.declaration.children
     rows.origin = lambda: (_bound_again, (declared, schema))
     rows.writer.recoder = recoder_of(declared, rows, view)
     return _with_references(rows, relations.children)
+
+
+def _compared(declared: Rows[Any], options: Mapping[str, Any], schema: Schema) -> tuple[Schema, Fit]:
+    """Return what a table declares, and how that shows a schema.
+
+    The release before an adoption may have indexes with code. The adoption has shown that the schema's index of the
+    same name has the same entries. The catalog admits such a class until `finish`.
+    """
+    table, records = declared.schema, declared.records
+    coded = {
+        name: name for name, one in table.indexes.items() if one.runs_code(records.fields) and name in schema.indexes
+    }
+    others = {name: index for name, index in table.indexes.items() if name not in coded}
+    own = declared_schema(dataclasses.replace(table, indexes=others), records, options)
+    view = fit(own, schema)
+    return own.replace(indexes=table.indexes), view._replace(indexes={**view.indexes, **coded})
 
 
 def _bound_again(declared: Rows[R], schema: Schema) -> Rows[R]:

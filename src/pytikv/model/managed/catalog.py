@@ -103,17 +103,22 @@ class _BoundRules(Rules):
     def __init__(self, declaration: BoundDeclaration) -> None:
         self._declaration = declaration
 
-    def _lacking_group(self, view: View) -> str:
+    def _misfit(self, row: CatalogRow) -> str:
+        own = self._declaration
+        for name, index in own.schema.indexes.items() if row.lockout else ():
+            if index.runs_code(own.records.fields):
+                return f"its index {name!r} is declared with a function or a property: use the migration's expression"
         # Before its adoption, a table may have moved a field out of a group without rewriting its rows.
-        return groups.lacking_group(view.row.rows, self._declaration.groups, self._declaration.all_names)
+        if lacking := groups.lacking_group(row.rows, own.groups, own.all_names):
+            return f"older rows have other groups ({lacking}): give the class a field of that group"
+        return ""
 
     async def fits(self, backend: TxnBackend, view: View) -> bool:
-        return not self._lacking_group(view)
+        return not self._misfit(view.row)
 
     async def refuse_misfit(self, backend: TxnBackend, view: View) -> None:
-        if lacking := self._lacking_group(view):
-            text = f"older rows have other groups ({lacking}): give the class a field of that group"
-            raise self._declaration.stored_schema.error(text)
+        if misfit := self._misfit(view.row):
+            raise self._declaration.stored_schema.error(misfit)
 
     async def introduce(self, backend: TxnBackend, view: View) -> View:
         await self.refuse_misfit(backend, view)

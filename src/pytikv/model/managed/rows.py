@@ -80,7 +80,7 @@ class BoundRows(Rows[R]):
         unproven = needs.unproven_fields(records, fit)
         if unproven or schema.checks:
             yield Validation(Constraints(schema, unproven))
-        for name, check in in_names_of(declared, schema).checks.items():
+        for name, check in in_names_of(declared.replace(indexes={}), schema).checks.items():
             if check not in schema.checks.values():
                 yield DeclaredCheck(RowChecks(schema.name, {name: declared.checks[name]}, records.get))
 
