@@ -11,8 +11,9 @@ import msgspec
 import pydantic
 import pytest
 
+import pytikv
 from pytikv.errors import WrongType
-from pytikv.model import Index, Ref, SchemaError, Sequence
+from pytikv.model import Index, Migrations, Ref, SchemaError, Sequence
 from pytikv.model.migrations import c
 from pytikv.model.migrations.make import make
 from tests.model.making.folders import fitted, record, table
@@ -312,3 +313,31 @@ def test_a_default_becomes_the_missing_value_where_other_classes_need_one(folder
     folder.write("0004", "0003_next", "before = [SetMissing('made', 'a', 3)]")
     with pytest.raises(SchemaError, match="would change their values"):
         folder.make(new)
+
+
+@pytest.mark.parametrize(
+    ("fields", "name", "note"),
+    [
+        ({"x": Literal["a"]}, "made", "The new release cannot read rows that do not fit"),
+        ({"x": (str | None, None)}, "made", "This includes the new default"),
+        ({"x": str, "y": (str | None, dataclasses.field(default_factory=lambda: "a"))}, "made", "default factory"),
+        ({"x": str}, "made", "refuses the duplicates of the new release"),
+        ({"x": str}, "made-anew", 'does not get the rows of "made"'),
+    ],
+)
+def test_a_note_names_what_could_surprise(folder, fields, name, note):
+    folder.make(table({"x": str}, unique=["x"]))
+    folder.make(table(fields, name))
+    assert note in folder.text.replace("\n    #", "")
+
+
+@pytest.mark.long
+def test_an_empty_file_keeps_a_release_from_passing_a_backfill(folder):
+    migrations = Migrations(folder.path)
+    folder.make(table({}))
+    with pytikv.connect("embedded://:memory:") as db:
+        migrations.apply(db)
+        folder.write("0002", "0001_next", "after = [Backfill('made', lambda row: {})]")
+        migrations.make([table({})], "read_it", empty=True)
+        with pytest.raises(SchemaError, match="0003_read_it cannot be applied"):
+            migrations.apply(db)

@@ -35,6 +35,7 @@ def test_check_fails_until_the_file_is_made(run, module, monkeypatch):
     assert "Writing None is refused until finish" in run("schema", "make", "fax").out
     done = run("schema", "make", "--check")
     assert (done.code, done.out) == (0, "no changes\n")
+    assert run("schema", "make", "data", "--empty").out == "wrote 0003_data.py\n"
 
 
 def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):

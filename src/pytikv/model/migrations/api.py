@@ -63,6 +63,7 @@ class Migrations:
         renames: Mapping[str, str] | None = None,
         drops: Iterable[str] = (),
         values: Mapping[str, object] | None = None,
+        empty: bool = False,
     ) -> Path | None:
         """Compare tables with the files, and write the next file. Return its path, or None if nothing has changed.
 
@@ -76,11 +77,13 @@ class Migrations:
             drops: The fields and tables whose data may be deleted, as in `["user.credit"]`.
             values: For a new required field, its value in the stored rows. For a required field that is dropped, its
                 value in the rows that the new release inserts.
+            empty: Write a file even if nothing has changed: for your own steps, or so that `apply` insists on the
+                backfills of the files before it.
         """
         # The import is here because a deployed program makes no files.
         from pytikv.model.migrations.make import make
 
-        return make(self.folder, tables, name, renames=renames, drops=drops, values=values)
+        return make(self.folder, tables, name, renames=renames, drops=drops, values=values, empty=empty)
 
     @overload  # generated
     def apply(

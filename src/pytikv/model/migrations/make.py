@@ -28,12 +28,13 @@ def make(
     renames: Mapping[str, str] | None = None,
     drops: Iterable[str] = (),
     values: Mapping[str, object] | None = None,
+    empty: bool = False,
 ) -> Path | None:
     """Write the next migration and return its path, or None if nothing has changed; see `Migrations.make`."""
     check_migration_name(name)
     maker = Maker(folder, tables)
     draft = maker.draft(Answers(renames, drops, values))
-    return maker.write(name, draft) if draft.entries else None
+    return maker.write(name, draft) if draft.entries or empty else None
 
 
 def check_migration_name(name: object) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import itertools
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record
 
@@ -48,6 +48,8 @@ class Field:
     may_be_absent: bool = False
     """Whether a record may have no value at all, as for a key of a typed dict that is not required."""
     group: str | None = None
+    default: Literal["constant", "factory"] | None = dataclasses.field(default=None, compare=False)
+    """The kind of default that a table's own class declares, for the notes of `make`. It is not stored."""
 
     @property
     def is_required(self) -> bool:

@@ -101,7 +101,10 @@ class _Translator:
         missing = tuple(as_json(typed(type_, one)) for one in default if fault_of(type_, one) is None)
         may_be_absent = not missing and _may_be_absent(view, field)
         stored_name = wire_names_of(cls).get(name, name)
-        return with_implied_missing(Field(name, stored_name, type_, missing, may_be_absent=may_be_absent))
+        found = Field(name, stored_name, type_, missing, may_be_absent=may_be_absent)
+        if field.default is not None:
+            found = dataclasses.replace(found, default="constant" if default or field.constant else "factory")
+        return with_implied_missing(found)
 
     def type(self, hint: Any, around: tuple[Any, ...], notes: Sequence[Any] = ()) -> Type:
         found: list[Type] = []

@@ -22,18 +22,26 @@ def differences(stored: Mapping[str, Schema], declarations: Sequence[Schema], an
         declared[one.name] = union_of(declared[one.name], one) if one.name in declared else one
 
     draft = Draft()
+    undeclared = [one for one in stored.values() if one.name not in declared]
     for one in _parents_first(declared):
         if one.name not in stored:
-            draft.add(Stage.CREATE, CreateTable.of(one))
+            draft.add(Stage.CREATE, CreateTable.of(one), _note_on_twin(one, undeclared))
             continue
         fields = FieldChanges(
             stored[one.name], draft, answers, [view for view in declarations if view.name == one.name]
         )
         fields.compare(one)
         RuleChanges(fields.schema, draft, fields.added, fields.dropped).compare(in_names_of(one, fields.schema))
-    _drop({name: one for name, one in stored.items() if name not in declared and answers.drops.pop(name, False)}, draft)
+    _drop({one.name: one for one in undeclared if answers.drops.pop(one.name, False)}, draft)
     answers.check_all_taken()
     return draft
+
+
+def _note_on_twin(new: Schema, undeclared: Sequence[Schema]) -> str:
+    for other in undeclared:
+        if other.fields.keys() == new.fields.keys():
+            return f'It does not get the rows of "{other.name}". A table cannot be renamed, but a Run step can copy it.'
+    return ""
 
 
 def _drop(tables: Mapping[str, Schema], draft: Draft) -> None:

@@ -26,6 +26,13 @@ from pytikv.model.schemas.types import Type, arms_of, inner_types, is_nullable, 
 from pytikv.model.schemas.values import fault_of
 
 _EMPTY_VALUES: Final[tuple[Any, ...]] = (None, "", 0, False, [], {})
+_REFUSED_DEFAULT: Final = (
+    " This includes the new default, so inserts that use it will fail. Change the default one release later."
+)
+_NARROWED: Final = (
+    "The new release cannot read rows that do not fit. Backfill them one release earlier, or before this step with "
+    "apply --stopped."
+)
 
 
 class FieldChanges:
@@ -123,19 +130,21 @@ class FieldChanges:
         type_ = field.type
         if missing is None and fault_of(type_, None):
             type_ = union([type_, NULL])
-            note = "Put a Backfill before this step. Until then, the new release cannot read the old rows."
+            note = "Put a Backfill before this step, and apply with --stopped: the new release cannot read None."
             self._draft.add(Stage.TIGHTEN, AlterField(table, name, outline(field.type)), note)
         options = {"group": field.group, "may_be_absent": field.may_be_absent, "stored_name": field.stored_name}
         self.added.append(AddField(table, name, type_, missing=missing, **options))
-        self._expand(self.added[-1], self._note_on_old_values(path))
+        self._expand(self.added[-1], self._note_on_old_values(field, path))
 
-    def _note_on_old_values(self, path: Path) -> str:
+    def _note_on_old_values(self, field: Field, path: Path) -> str:
         if any(one.name == path[-1] for one in self._stored(path[:-1]).dropped):
             return (
                 "It does not get the values of the dropped field. To keep these, remove that DropField before finish."
             )
         if self.schema.has_extras and len(path) == 1:
             return "It gets the values of any extra member of this name."
+        if field.default == "factory":
+            return "Stored rows get `missing`, and not the result of the default factory."
         return ""
 
     def _compare_field(self, field: Field, own: Field, path: Path) -> None:
@@ -157,7 +166,7 @@ class FieldChanges:
             self._add_and_alter(records[record], inner)
         # A step defines only the records that are new.
         type_ = map_records(type_, lambda arm: outline(arm) if record_name(arm) in known else arm)
-        self._alter(field, type_, path, may_be_absent=own.may_be_absent and not field.missing)
+        self._alter(field, own, type_, path)
 
     def _keep_optional(self, field: Field, own: Field, path: Path) -> None:
         """Make a field's default its missing value, if other classes could not add rows without one."""
@@ -171,7 +180,8 @@ class FieldChanges:
         elif retyped(field, own.type).is_required and (field.missing or is_omitted):
             self._draft.add(Stage.TIGHTEN, step, note)
 
-    def _alter(self, field: Field, new: Type, path: Path, *, may_be_absent: bool) -> None:
+    def _alter(self, field: Field, own: Field, new: Type, path: Path) -> None:
+        may_be_absent = own.may_be_absent and not field.missing
         table, name, old = self.schema.name, ".".join(path), outline(field.type)
         widens = not includes(old, new) or (may_be_absent and not field.may_be_absent)
         narrows = not includes(new, old) or (field.may_be_absent and not may_be_absent and len(path) > 1)
@@ -180,10 +190,12 @@ class FieldChanges:
             wide = joined(old, new) if narrows else new
             step = AlterField(table, name, wide, may_be_absent=may_be_absent or field.may_be_absent)
             note = f"Writing {_gained(old, new)} is refused until finish: the old release could not read it."
+            if own.default == "constant" and any(fault_of(old, value) for value in own.missing):
+                note += _REFUSED_DEFAULT
             self._draft.add(Stage.LOOSEN, step, note)
             new = outline(new)
         if narrows:
-            note = f"Was {type_text(old)}. If rows do not fit, put a Backfill before this step."
+            note = f"Was {type_text(old)}. {_NARROWED}"
             self._draft.add(Stage.TIGHTEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
         elif not widens and not is_same(old, new):
             note = f"Was {type_text(old)}. Stored values stay, so each new name must mean what the old one did."

@@ -25,8 +25,7 @@ def file_text(parent: str | None, draft: Draft) -> str:
     code = re.sub(QUOTED, "", " ".join(one_line(entry.step.source()) for entry in draft.entries))
     used = set(re.findall(r"(?<![\w.])\w+", code))
     sections = [
-        # A linter would replace these comparisons by `is`, which columns cannot define.
-        "# ruff: noqa: E711, E712\n" if re.search(r"[=!]= (None|True|False)", code) else "",
+        _directives(code),
         "".join(_import(module, names, used) for module, names in _STANDARD.items()),
         _import(migrations.__name__, migrations.__all__, used),
         f"parent = {one_line(literal(parent))}\n",
@@ -34,6 +33,17 @@ def file_text(parent: str | None, draft: Draft) -> str:
         _list("after", draft.after),
     ]
     return "\n".join(filter(None, sections))
+
+
+def _directives(code: str) -> str:
+    text = ""
+    # A linter would replace these comparisons by `is`, which columns cannot define.
+    if re.search(r"[=!]= (None|True|False)", code):
+        text += "# ruff: noqa: E711, E712\n"
+    # mypy allows no call within a type, and takes the result of `Enum(...)` for a member.
+    if re.search(r"\b(Record|Enum|Flag|IntFlag|NamedTuple)\(", code):
+        text += "# mypy: ignore-errors\n"
+    return text
 
 
 def _import(module: str, offered: Sequence[str], used: Collection[str]) -> str:
@@ -48,7 +58,7 @@ def _import(module: str, offered: Sequence[str], used: Collection[str]) -> str:
 
 def _list(name: str, entries: Sequence[Entry]) -> str:
     if not entries:
-        return f"{name} = []\n"
+        return f"{name} = []  # type: list[object]\n"
     lines = [f"{name} = ["]
     for entry in entries:
         lines += textwrap.wrap(entry.note, WIDTH, initial_indent=f"{INDENT}# ", subsequent_indent=f"{INDENT}# ")

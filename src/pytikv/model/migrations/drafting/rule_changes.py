@@ -18,7 +18,7 @@ from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import OPTIONS, Schema
 from pytikv.model.storage.table_schema import IndexSchema
 
-_WAITS: Final = "This takes effect at finish, also for the new release."
+_WAITS: Final = "The table keeps its present rule until finish."
 
 
 class RuleChanges:
@@ -46,9 +46,11 @@ class RuleChanges:
         table, indexes = self._schema.name, dict(self._schema.indexes)
         for index in self._schema.indexes.values():
             if not rules.same_index(index, declared.indexes):
+                note = ""
                 if index.is_unique:
+                    note = "Until finish, it also refuses the duplicates of the new release."
                     self._check_droppable(f"the unique index {index.name!r}", rules.part_paths(index))
-                self._draft.add(Stage.DROP_INDEX, DropIndex(table, index.name))
+                self._draft.add(Stage.DROP_INDEX, DropIndex(table, index.name), note)
         for index in declared.indexes.values():
             if rules.same_index(index, indexes):
                 continue

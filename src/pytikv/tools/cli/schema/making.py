@@ -62,6 +62,7 @@ def make(
     folder: FolderOption = None,
     check: Annotated[bool, typer.Option("--check", help="Write nothing, and exit with 1 if a file is due.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="List the steps, and write nothing.")] = False,
+    empty: Annotated[bool, typer.Option("--empty", help="Write a file even if nothing has changed.")] = False,
     answers: AnswerFlags = AnswerFlags(),
     as_json: JsonOption = False,
 ) -> None:
@@ -85,7 +86,7 @@ def make(
         output.warn(f"table {table!r} has no class here, so it stays as it is. To delete it, add --drop {table}")
 
     path = None
-    if name and draft.entries and not check and not dry_run:
+    if name and (draft.entries or empty) and not check and not dry_run:
         path = maker.write(name, draft)
     _report(draft, path, as_json=as_json)
     if check and draft.entries:
