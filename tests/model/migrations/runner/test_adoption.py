@@ -5,6 +5,7 @@ import json
 import re
 import subprocess
 import sys
+import uuid
 
 import pytest
 
@@ -137,7 +138,7 @@ def test_a_file_that_differs_from_the_stored_table_is_refused(folder, db, stored
 @pytest.mark.parametrize(
     ("fields", "options", "file", "reason"),
     [
-        ([("fax", str, "")], {}, USER % "", "stores the field 'fax'"),
+        ([("fax", str, "")], {}, USER % "", "stores the field 'fax'.*migrate"),
         ([], {}, (USER % "").replace("=0", "=5"), "needs missing=0"),
         ([], {"version": 1, "upgrade": {0: dict}}, USER % ", version=1", "needs an upgrade"),
     ],
@@ -151,6 +152,21 @@ def test_a_file_that_would_misread_a_row_is_refused(folder, db, fields, options,
         model.apply(db, [users()])
     with pytest.raises(SchemaError, match=f"the key 71 .*{reason}"):
         folder.write(1, file).apply(db, dry_run=True)
+
+
+@pytest.mark.parametrize(("hint", "is_applied"), [(uuid.UUID | None, False), (uuid.UUID, True)])
+def test_rows_must_store_the_values_of_a_default_factory(folder, db, hint, is_applied):
+    fill(db)
+    token = ("token", hint, dataclasses.field(default_factory=uuid.uuid4))
+    new = Table("user", dataclasses.make_dataclass("User", [token], bases=(User,)), key="id")
+    new.put(db, new.cls(9, "9"))
+    if is_applied:
+        new.update_many(db, {key: {"credit": 1} for key in range(5)})
+        model.apply(db, [new])
+        fill(db)
+    folder.make([new], "initial")
+    with pytest.raises(SchemaError, match="lacks the field 'token', so a function has given it a value"):
+        folder.apply(db)
 
 
 def test_an_adoption_whose_rows_do_not_fit_can_be_corrected(folder, db):

@@ -94,7 +94,7 @@ def test_the_advice_after_an_abandoned_drop_keeps_the_values(shop, db):
     shop.write(2, "", 'DropField("user", "credit")').apply(db)
     with pytest.raises(SchemaError, match="empty its `after`"):
         shop.release(1).write(2, NOTE, name="other").apply(db)
-    with pytest.raises(SchemaError, match="to keep them, remove the drop"):
+    with pytest.raises(SchemaError, match="to keep it, remove the drop"):
         shop.write(3, 'AddField("user", "credit", int, missing=0)').apply(db)
     shop.write(2).write(3).deploy(db)
     assert column(db) == [0, 1, 2, 3, 4]

@@ -75,6 +75,14 @@ def test_a_restore_during_a_backfill_takes_its_position_back(shop, db, saved):
     assert column(db) == [1, 2, 3, 4, 5]
 
 
+def test_apply_repeats_the_finished_backfill_of_the_last_file(shop, db, saved):
+    backup(db, saved, kind="txn")
+    shop.write(2, "", BACKFILL, RAISE).deploy(db)
+    restore(saved, db, tables=["user"], replace=True)
+    shop.apply(db)
+    assert (column(db), shop.finish(db)) == ([1, 2, 3, 4, 5], [])
+
+
 def test_a_step_over_several_tables_is_refused_for_one_of_them(shop, db, saved):
     backup(db, saved, kind="txn")
     shop.write(2, 'Run(move, ["user", "order"])', code="def move(db): pass").deploy(db)

@@ -19,7 +19,8 @@ from pytikv.model.catalog.index_forms import Form, difference
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.description.matching import TOP
-from pytikv.model.description.value import Description
+from pytikv.model.description.stored_form import decode
+from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
@@ -51,20 +52,20 @@ async def read_past(reader: Reader, schema: Schema) -> Past:
     return Past(CatalogRow.decode(await reader.get(schema.place.catalog_key)), stored.description if stored else None)
 
 
-async def check_adoption(db: AsyncTransactionClient, schema: Schema, file: str, pace: Pace) -> None:
-    """Raise SchemaError unless a schema can take over the stored table of its name."""
+async def check_adoption(db: AsyncTransactionClient, schema: Schema, file: str, pace: Pace, *, is_last: bool) -> None:
+    """Raise SchemaError unless a schema can take over the stored table of its name. `is_last`: no file follows."""
     past = await read_past(await db.snapshot(), schema)
     reason = "; ".join(_differences(schema, past))
     if not reason:
         scan = Scan(db, schema, functools.partial(EarlierRows, schema, past), pace, None)
         reason = await scan.faults_in([prefix_range(schema.place.rows_head)])
     reason = reason or await _CodedIndexes(db, shared_rows(schema), pace, None).difference(past.row)
-    if reason:
-        raise SchemaError(
-            f"{file} cannot adopt table {schema.name!r}, which is unchanged: {reason}. The file must describe the "
-            "table as it is, for all its services. Leave changes to a later file. If a program has only created "
-            "the table by starting before `apply`, and its rows are not needed, remove it with pytikv table drop"
-        )
+    if not reason:
+        return
+    advice = "The file must describe the table as it is, for all its services. Leave changes to a later file"
+    if not is_last:
+        advice += ". If this is a test store that a later release has written before any `apply`, use a new store"
+    raise SchemaError(f"{file} cannot adopt table {schema.name!r}, which is unchanged: {reason}. {advice}")
 
 
 # --- the catalog row and the description ------------------------------------------------------------------------------
@@ -153,7 +154,7 @@ class EarlierRows:
         self._known = names_in(schema.record).union(schema.tag, (one.stored_name for one in schema.dropped))
         upgrades = [*row.stored_memory.get("upgrades", ()), *(described.upgrades if described else ())]
         self._last_upgraded = max(upgrades, default=-1)
-        self._other_defaults = list(_other_defaults(schema, described)) if described else []
+        self._other_defaults = list(_other_defaults(schema, past))
         self._nested: list[Field] = []
         # Only a description tells whether nested records may have members that are no fields.
         if described and not any(one.get("additionalProperties") for one in described.definitions.values()):
@@ -167,10 +168,13 @@ class EarlierRows:
             raise RowError("it needs an upgrade function: first run pytikv table apply with the release that has it")
         members = plain_fields(codec, self._rows.records, row.values)
         for name in self._unknown(members):
-            raise RowError(f"it stores the field {name!r}, which the file leaves out. A later file can drop it")
-        for field, default in self._other_defaults:
+            raise RowError(
+                f"it stores the field {name!r}, which the file leaves out. Declare it, or first delete its values with "
+                f"table.migrate(db, drop=[{name!r}])"
+            )
+        for field, remedy in self._other_defaults:
             if members.keys().isdisjoint(field.stored_names):
-                raise RowError(f"it lacks the field {field.name!r}, so that field needs missing={default!r}")
+                raise RowError(f"it lacks the field {field.name!r}, so {remedy}")
         if not self._knows_key:
             self._check_key(row)
         if self._constraints is not None:
@@ -191,11 +195,24 @@ class EarlierRows:
             raise RowError("it was stored with another key or other shards")
 
 
-def _other_defaults(schema: Schema, described: Description) -> Iterator[tuple[Field, Any]]:
-    for name, field in _fields_for(schema, described).items():
-        default = described.fields[name].default
-        if default and field.missing != default:
-            yield field, default[0]
+def _other_defaults(schema: Schema, past: Past) -> Iterator[tuple[Field, str]]:
+    """Yield the fields that the rows which lack them would now have another value in, each with the remedy."""
+    # A class that was never applied may have added the field.
+    unapplied = [
+        json.dumps(one["description"]).encode()
+        for one in past.row.stored_facts.get("classes", ())
+        if one.get("description")
+    ]
+    described: dict[str, FieldDescription] = {}
+    for one in filter(None, [*(decode(value, schema.place).description for value in unapplied), past.description]):
+        described |= {field.name: one.fields[name] for name, field in _fields_for(schema, one).items()}
+    for name, old in described.items():
+        field = schema.fields[name]
+        has_factory = not (old.is_required or old.default or old.may_be_absent)
+        if old.default and field.missing != old.default:
+            yield field, f"that field needs missing={old.default[0]!r}"
+        elif has_factory and field.missing in ((), (None,)):
+            yield field, "a function has given it a value: set missing= to that, or first store it by a strict migrate"
 
 
 class _CodedIndexes(TableJob):

@@ -139,7 +139,10 @@ class Runner:
         for task in tasks:
             is_due = task.kind is Kind.ADOPT and task not in self._adoptable
             if is_due and isinstance(task.step, CreateTable) and task.place in state.existing:
-                await check_adoption(self._db, task.step.schema, task.step.migration, self._options.pace)
+                is_last = task.step.migration == self._folder.names[-1]
+                await check_adoption(
+                    self._db, task.step.schema, task.step.migration, self._options.pace, is_last=is_last
+                )
                 self._adoptable.add(task)
 
     async def _commit(self, old: State, new: State) -> None:

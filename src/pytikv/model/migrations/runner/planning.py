@@ -16,6 +16,7 @@ from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.data import DataStep
 from pytikv.model.migrations.steps.fields import DropField
+from pytikv.model.migrations.steps.rules import DropIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 
 Command = Literal["apply", "stopped", "finish"]
@@ -111,12 +112,12 @@ def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> i
     opening = {*range(_reached_by_all(state)[0], len(folder.names)), *(one.file for one in due if not one.is_after)}
     for task in due:
         blocked = _first_blocked_file(task, due, opening) if task.is_after else None
-        if blocked is None:
-            continue
         if task.file >= position.finished:
-            raise _blocked(folder, state, task, blocked)
-        # A restore has undone the step. The release before it has stopped long ago.
-        count = task.file + 1
+            if blocked is not None:
+                raise _blocked(folder, state, task, blocked)
+        elif blocked is not None or (task.is_after and not isinstance(task.step, (DropField, DropTable))):
+            # A restore has undone a step that the running release relies on. Only a drop can wait for `finish`.
+            count = task.file + 1
     _refuse_conversion(folder, state, [task for task in due if task.file >= position.applied])
     return count
 
@@ -144,10 +145,10 @@ def _blocked(folder: Folder, state: State, waiting: Task, blocked: int) -> Schem
         first = f"When the release with {name} runs everywhere, run pytikv schema finish"
     else:
         first = f"First deploy the release with {name}, with its apply and finish"
-    if isinstance(waiting.step, (DropField, DropTable)):
+    if isinstance(waiting.step, (DropField, DropIndex, DropTable)):
         # After a rollback, the later file may only be meant to take the drop back.
         first = (
-            "That deletes the values for good: to keep them, remove the drop and the step that adds the name again "
+            "That deletes it for good: to keep it, remove the drop and the step that adds the name again "
             f"from their files. To go on: {first[0].lower()}{first[1:]}"
         )
     return SchemaError(
