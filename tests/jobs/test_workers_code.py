@@ -3,6 +3,7 @@
 import functools
 import importlib
 import multiprocessing
+import os
 import re
 import sys
 import types
@@ -11,7 +12,7 @@ from concurrent.futures import ProcessPoolExecutor
 import pytest
 
 from pytikv.errors import InvalidArgument
-from pytikv.introspection.import_log import IMPORT_LOG
+from pytikv.introspection.import_log import IMPORT_LOG, ImportLog
 from pytikv.jobs.releases import Release
 from pytikv.jobs.source_modules import load_module
 from pytikv.model import Index
@@ -150,6 +151,40 @@ def test_a_job_that_reaches_too_much_is_compared_by_source(release, monkeypatch)
     release(CHANGES["other module"], "22")
     with pytest.raises(InvalidArgument, match="cannot be compared"):
         of_caller.require_same()
+
+
+def test_modules_beyond_the_limit_are_compared_without_parsing(release, monkeypatch):
+    monkeypatch.setattr("pytikv.introspection.module_versions.MAX_PARSED_BYTES", 0)
+    monkeypatch.delattr("pytikv.introspection.module_versions._parse")
+    of_caller = Release([release(COMPARED_BY_SOURCE["hidden state"], "1")])
+    assert of_caller.require_same() == []
+    release(COMPARED_BY_SOURCE["hidden state"], "22")
+    with refused():
+        of_caller.require_same()
+
+
+def test_the_comparison_does_not_evaluate_a_lazy_object(release):
+    source = "class Lazy:\n  def __getstate__(self): self.rows = @\nX = Lazy()" + USES_X
+    function = release(source, "1")
+    of_caller = Release([function])
+    assert of_caller.require_same() == []
+    assert vars(function(None)) == {}
+    release(source, "22")
+    with refused():
+        of_caller.require_same()
+
+
+def test_a_file_with_a_date_in_the_future_has_a_known_source(tmp_path):
+    path = tmp_path / "early.py"
+    path.write_text("X = 1")
+    os.utime(path, (2**32, 2**32))
+    log = ImportLog()
+    log._process_began_at = path.stat().st_ctime + 1
+    assert log.get("early", str(path)).source == b"X = 1"
+
+
+def test_other_import_hooks_may_call_the_log_with_keywords():
+    assert IMPORT_LOG.find_spec(fullname="json", path=None, target=None) is None
 
 
 def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch):

@@ -90,6 +90,25 @@ print(*set(sys.modules) - before)
     assert [name for name in done.stdout.split() if not (is_remote and name.startswith("google.protobuf."))] == []
 
 
+@pytest.mark.long
+def test_the_imports_at_the_first_use_of_a_table_do_not_use_up_a_deadline():
+    program = f"""
+import sys, time, pytikv
+from pytikv.calls.current import ambient_clock, current_deadline
+{DECLARE}
+def now():
+    # By this clock, each module of the inference takes an hour to import.
+    return time.monotonic() + 3600 * sum(".inferred" in name for name in list(sys.modules))
+ambient_clock.set(now)
+with pytikv.connect("embedded://:memory:") as db:
+    with pytikv.deadline(600):
+        users.get(db, 1)
+        assert "pytikv.model.inferred" in sys.modules and 0 < current_deadline() - now() < 600
+    assert current_deadline() is None
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
 @pytest.mark.parametrize("name", ["pytikv", "pytikv.model", "pytikv.testing", "pytikv.client.txn.engine"])
 def test_late_names_are_those_that_type_checkers_see(name):
     module = importlib.import_module(name)

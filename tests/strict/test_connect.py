@@ -35,6 +35,8 @@ def test_only_the_keyword_turns_strictness_off(monkeypatch):
     monkeypatch.setenv("PYTIKV_STRICT", "0")
     with pytikv.connect(f"{URL}?strict=false") as db, pytikv.connect(URL, strict=False) as lenient:
         assert (db.config.strict, lenient.config.strict) == (True, False)
+    with pytikv.connect(URL, strict=None) as db:
+        assert db.config.strict
 
 
 def test_a_client_for_the_store_of_another_client_is_strict():

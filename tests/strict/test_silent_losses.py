@@ -73,6 +73,11 @@ def test_run_warns_of_an_option_that_its_function_names_too(db, function):
     assert [one.filename for one in caught] == [__file__]
 
 
+def test_run_warns_if_its_function_takes_any_keyword(db):
+    with pytest.warns(UserWarning, match="run takes priority="):
+        assert db.run(lambda txn, **fields: fields, priority="high") == {}
+
+
 def test_the_other_keywords_of_run_warn_too(db):
     with pytest.warns(UserWarning, match="run takes attempts="):
         assert db.run(lambda txn, attempts=0: attempts, attempts=3) == 0
@@ -84,7 +89,8 @@ def test_run_is_quiet_if_the_function_gets_a_value_or_names_no_option(db):
     assert db.run(open_ticket, 1, "urgent", priority="high") == "urgent"
     assert db.run(functools.partial(open_ticket, priority="urgent"), 1, priority="high") == "urgent"
     assert db.run(open_ticket, 1, attempts=3) == "normal"
-    assert db.run(lambda txn, **priority: priority, priority="high") == {}
+    assert db.run(lambda *args, **priority: priority, priority="high") == {}
+    assert db.run(functools.partial(lambda txn, **fields: fields, a=1), priority="high") == {"a": 1}
     assert db.run(type, priority="high") is pytikv.Transaction
 
 

@@ -20,9 +20,10 @@ Tasks that work for many calls first call `forget_ambient`, and so do the proces
 
 from __future__ import annotations
 
+import contextlib
 import math
 import sys
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from contextvars import ContextVar, Token
 from typing import Any, NamedTuple, Protocol, TypeVar
 
@@ -115,7 +116,8 @@ class deadline(_Surrounding):
     """Limit the time of all calls in a block: `with pytikv.deadline(seconds):`.
 
     Calls that take longer raise DeadlineExceeded, or a more specific error. A nested deadline can only shorten the
-    outer deadline. Make a new object for each block.
+    outer deadline. Make a new object for each block. The first use of a table in a process imports some code, and that
+    time is not counted.
 
     Args:
         seconds: Time from the beginning of the block, at least 0. `math.inf` sets no limit, for use with `reserve`.
@@ -286,6 +288,17 @@ def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Corout
             reset_variable(token)
 
     return run
+
+
+@contextlib.contextmanager
+def deadline_paused() -> Iterator[None]:
+    """Add the time of a block to the ambient deadline. For imports that only a process's first call can choose."""
+    now = ambient_clock.get()
+    began = now()
+    yield
+    ambient = _ambient.get()
+    if ambient is not None and ambient.deadline is not None:
+        _ambient.set(ambient._replace(deadline=ambient.deadline + now() - began))
 
 
 def forget_ambient() -> None:

@@ -58,18 +58,18 @@ class ImportLog:
         if self not in sys.meta_path:
             sys.meta_path.insert(0, self)
 
-    def find_spec(self, name: str, path: Sequence[str] | None, target: object = None, /) -> None:
+    def find_spec(self, fullname: str, path: Sequence[str] | None = None, target: object = None) -> None:
         """Read the file that is about to be imported, and leave the import to the other finders."""
-        package = name.partition(".")[0]
+        package = fullname.partition(".")[0]
         if package in sys.stdlib_module_names or package == "pytikv" or is_installed(path):
             return
         if package not in sys.modules and package not in self._package_imported_at:
             self._package_imported_at[package] = time.time() - _FILE_CLOCK_LAG_S
         with contextlib.suppress(OSError, ImportError, LookupError, ValueError):
-            spec = importlib.machinery.PathFinder.find_spec(name, path)
+            spec = importlib.machinery.PathFinder.find_spec(fullname, path)
             if spec and spec.origin and spec.origin.endswith(".py") and not is_installed(spec.origin):
                 with open(spec.origin, "rb") as file:
-                    self.add(name, spec.origin, file.read())
+                    self.add(fullname, spec.origin, file.read())
 
     def add(self, name: str, path: str, source: bytes) -> None:
         """Note that a module is about to run."""
@@ -85,8 +85,10 @@ class ImportLog:
         with contextlib.suppress(OSError), open(path, "rb") as file:
             source, status = file.read(), os.fstat(file.fileno())
             earliest = self._package_imported_at.get(name.partition(".")[0], self._process_began_at)
+            # An archive can give a file any mtime, but on Windows the ctime is that of its creation.
+            changed_at = status.st_ctime if os.name == "posix" else max(status.st_mtime, status.st_ctime)
             # The file has not changed since the earliest moment at which it can have been imported.
-            if max(status.st_mtime, status.st_ctime) < earliest:
+            if changed_at < earliest:
                 known = self._imported[name] = Imported(path, source)
                 return known
         return None

@@ -19,11 +19,15 @@ from pytikv.introspection.import_log import IMPORT_LOG, Imported, is_installed
 
 UNKNOWN: Final = "unknown"
 """The version of a module whose source is lost. It proves nothing if two processes both have it."""
+MAX_PARSED_BYTES: Final = 300_000
+"""Parsing a megabyte takes about a second. Further modules, and installed ones, are compared byte for byte."""
+_UNPARSED: Final = "bytes "
 
 
 class _Outline(NamedTuple):
     digest: str
     imports: Collection[str] = ()
+    parsed_bytes: int = 0
 
 
 def namespace_of(name: str) -> dict[str, Any]:
@@ -65,10 +69,12 @@ def is_of_program(name: str, packages: Collection[str]) -> bool:
 def versions_of(names: Iterable[str], packages: Collection[str]) -> dict[str, str]:
     """Return the versions of some modules, and of the program's modules that their import statements lead to."""
     found: dict[str, str] = {}
-    waiting = sorted(names)
+    waiting, bytes_left = sorted(names), MAX_PARSED_BYTES
     for name in waiting:
         if name not in found and is_of_program(name, packages) and file_of(name).endswith(".py"):
-            found[name], imports = _outline_of(name)
+            parses = bytes_left > 0 and not is_installed(file_of(name))
+            found[name], imports, parsed_bytes = _outline_of(name, parses=parses)
+            bytes_left -= parsed_bytes
             waiting += imports
     return found
 
@@ -77,15 +83,15 @@ def has_version(name: str, version: str) -> bool:
     """Tell whether this process certainly runs no other version of a module."""
     if name not in sys.modules and not file_of(name):
         return True
-    return version != UNKNOWN and _outline_of(name).digest == version
+    return version != UNKNOWN and _outline_of(name, parses=not version.startswith(_UNPARSED)).digest == version
 
 
-def _outline_of(name: str) -> _Outline:
+def _outline_of(name: str, *, parses: bool) -> _Outline:
     imported = _source_of(name)
     if imported is None:
         return _Outline(UNKNOWN)
-    if is_installed(imported.path):
-        return _Outline(hashlib.sha256(imported.source).hexdigest(), _installed_imports(name))
+    if not parses:
+        return _Outline(_UNPARSED + hashlib.sha256(imported.source).hexdigest(), _loaded_relatives(name))
 
     package = name if imported.path.endswith("__init__.py") else name.rpartition(".")[0]
     outline = _parse(imported.source, namespace_of(name).get("__package__") or package)
@@ -110,8 +116,8 @@ def _was_replaced(name: str, after: int) -> bool:
     return imported is not None and imported.replaces and imported.serial > after
 
 
-def _installed_imports(name: str) -> list[str]:
-    """Parsing a large library would take seconds, so all its loaded modules count."""
+def _loaded_relatives(name: str) -> list[str]:
+    """The imports of an unparsed module are unknown, so all loaded modules of its package count."""
     if "." in name:
         return [name.partition(".")[0]]
     return [other for other in list(sys.modules) if other.startswith(f"{name}.")]
@@ -122,7 +128,8 @@ def _parse(source: bytes, package: str) -> _Outline:
     """Comments and layout do not change the digest."""
     try:
         tree = parsed(importlib.util.decode_source(source)).tree
-        return _Outline(hashlib.sha256(ascii(ast.unparse(tree)).encode()).hexdigest(), set(_imports(tree, package)))
+        digest = hashlib.sha256(ascii(ast.unparse(tree)).encode()).hexdigest()
+        return _Outline(digest, sorted(set(_imports(tree, package))), len(source))
     except (SyntaxError, ValueError, RecursionError):
         return _Outline(hashlib.sha256(source).hexdigest())
 

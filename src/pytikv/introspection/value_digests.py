@@ -14,6 +14,7 @@ import functools
 import hashlib
 import inspect
 import pickle
+import sys
 import types
 import weakref
 from collections.abc import Collection, Iterable, Iterator
@@ -162,9 +163,18 @@ def _of_code(code: types.CodeType) -> Iterator[object]:
         yield code.co_consts[one.arg] if one.opcode in dis.hasconst and one.arg is not None else one.argval
 
 
+def _has_unknown_hook(cls: type) -> bool:
+    """Tell whether `pickle` would run Python code of a class that is not known to be harmless."""
+    hooks = [getattr(cls, name) for name in ("__getstate__", "__reduce__", "__reduce_ex__")]
+    packages = {str(hook.__module__).partition(".")[0] for hook in hooks if inspect.isfunction(hook)}
+    return bool(packages - sys.stdlib_module_names - {"pytikv", "pydantic"})
+
+
 def _pickled_state(value: Any) -> list[object]:
     if hasattr(type(value), "__next__"):
         raise TypeError("an iterator has no lasting value")
+    if _has_unknown_hook(type(value)):
+        raise TypeError("pickling may change the object, as it runs the query of a lazy result")
     reducer: Any = copyreg.dispatch_table.get(type(value))
     reduced = reducer(value) if reducer else value.__reduce_ex__(pickle.HIGHEST_PROTOCOL)
     if isinstance(reduced, str):

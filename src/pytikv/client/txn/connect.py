@@ -32,7 +32,8 @@ def connect(url: ConnectTarget, **options: Unpack[ConnectOptions]) -> Transactio
     # The import is here because the blocking runtime needs `poll`, which asyncio programs can do without.
     from pytikv.client.txn.blocking.client import TransactionClient
 
-    options.setdefault("strict", True)
+    if options.get("strict") is None:
+        options["strict"] = True
     return TransactionClient.connect(url, **options)
 
 
@@ -41,5 +42,6 @@ def connect_async(url: ConnectTarget, **options: Unpack[ConnectOptions]) -> Conn
 
     The arguments and errors are those of `connect`.
     """
-    options.setdefault("strict", True)
+    if options.get("strict") is None:
+        options["strict"] = True
     return AsyncTransactionClient.connect(url, **options)

@@ -20,6 +20,7 @@ import weakref
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from pytikv.calls.current import deadline_paused
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
     Reader,
@@ -92,10 +93,12 @@ class Catalog:
     @functools.cached_property
     def inferred(self) -> InferredRules:
         """The rules of a table without migrations. A program with only managed tables never imports them."""
-        from pytikv.model.inferred.rules import InferredRules
+        with deadline_paused():
+            from pytikv.model.inferred.rules import InferredRules
 
+            made = InferredRules(self, self._stored, self._options)
         # Threads that come here at once must get the same object.
-        rules: InferredRules = vars(self).setdefault("inferred", InferredRules(self, self._stored, self._options))
+        rules: InferredRules = vars(self).setdefault("inferred", made)
         return rules
 
     def add_link(self, link: Link, parent: Catalog) -> None:

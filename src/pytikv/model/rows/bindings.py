@@ -11,6 +11,7 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
+from pytikv.calls.current import deadline_paused
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of, read_ts, reads_before, reads_newest
 from pytikv.model.catalog.leases import Leases, View
@@ -79,7 +80,8 @@ class Bindings(Generic[T]):
         schema = None
         if view.row.schema:
             # The import is here because many programs have no managed table.
-            from pytikv.model.catalog.stored_schema import schema_in
+            with deadline_paused():
+                from pytikv.model.catalog.stored_schema import schema_in
 
             schema = await schema_in(backend, self._place, view)
         return self.to(view.row.schema, schema)

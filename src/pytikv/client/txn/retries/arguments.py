@@ -6,7 +6,7 @@ import dataclasses
 import functools
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from inspect import CO_VARKEYWORDS, Signature, signature
+from inspect import CO_VARKEYWORDS, Parameter, Signature, signature
 from types import FunctionType, MethodType
 from typing import Final, TypeVar, cast
 
@@ -70,14 +70,25 @@ def _left_at_default(fn: Callable[..., object], args: Sequence[object], names: S
     if isinstance(fn, functools.partial):
         passed.update(fn.keywords)
     optional = [one.name for one in declared.parameters.values() if one.default is not one.empty]
+    kinds = {one.kind for one in declared.parameters.values()}
+    # With `*args` too, the function is usually a decorator's wrapper, which says nothing about its keywords.
+    if Parameter.VAR_KEYWORD in kinds and Parameter.VAR_POSITIONAL not in kinds and not _has_its_keywords(fn):
+        optional += names
     return [name for name in names if name in optional and name not in passed]
+
+
+def _has_its_keywords(fn: object) -> bool:
+    """A partial has got its keywords already, and those of a table's method are compared with the fields."""
+    if isinstance(fn, functools.partial):
+        return bool(fn.keywords)
+    return isinstance(fn, MethodType) and isinstance(fn.__self__, TakesFields)
 
 
 def _lacks_parameters(fn: object, names: Sequence[str]) -> bool:
     """Rule out the usual function quickly, because `signature` is slow."""
     plain = fn.__func__ if isinstance(fn, MethodType) else fn
     # A decorator leaves attributes that give the function another signature.
-    if not isinstance(plain, FunctionType) or vars(plain):
+    if not isinstance(plain, FunctionType) or vars(plain) or plain.__code__.co_flags & CO_VARKEYWORDS:
         return False
     return set(names).isdisjoint(plain.__code__.co_varnames)
 
