@@ -66,15 +66,12 @@ def _refusals(table: TableSchema, records: Records[Any], options: Mapping[str, A
         )
     for name, index in table.indexes.items():
         if index.where is not None and index.condition is None:
-            yield (
-                f"its index {name!r} has a function as its condition: write one such as where=c.deleted == None. "
-                "Deploy that before the first migration"
-            )
+            yield (f"its index {name!r} has a function as its condition: write one such as where=c.deleted == None")
         for field, *_ in rules.index_paths(index):
             if field not in records.fields:
                 yield (
                     f"its index {name!r} needs the property {field!r}: index an expression such as c.email.lower(), "
-                    "or store the value in a field. Deploy that before the first migration"
+                    "or store the value in a field"
                 )
 
 
