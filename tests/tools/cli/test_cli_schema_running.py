@@ -27,7 +27,7 @@ def folder(tmp_path, monkeypatch):
 def test_a_deployment(run, folder, db):
     assert run("schema", "apply").out == "0001_step: create the table user\n"
     fill(db)
-    folder.write(2, "", f'DropField("user", "email", fill=""), {BACKFILL}', RAISE)
+    folder.write(2, "", 'DropField("user", "email", fill="")').write(3, "", BACKFILL, RAISE)
     assert run("schema", "apply").out == "no step is due\n"
     listed, before = run("schema", "status", "--check"), pairs(db)
     assert listed.code == 1
@@ -36,7 +36,7 @@ def test_a_deployment(run, folder, db):
     assert "deleting the field user.email needs a confirmation" in run("schema", "finish").err
     assert pairs(db) == before
     assert "backfill user with add_one (5 seen, 5 written)" in run("schema", "finish", "--yes").out
-    assert [one["state"] for one in run("schema", "status", "--json").json_lines()] == ["finished"] * 2
+    assert [one["state"] for one in run("schema", "status", "--json").json_lines()] == ["finished"] * 3
     assert column(db) == [1, 2, 3, 4, 5]
 
 
@@ -85,6 +85,11 @@ def test_table_apply_leaves_managed_tables_to_their_migrations(run, folder, db, 
     mixed, alone = run("table", "apply", "--tables", module), run("table", "apply", "--tables", f"{module}:users")
     assert (mixed.code, "table user is left out" in mixed.err) == (0, True)
     assert (alone.code, "is managed by migrations" in alone.err) == (1, True)
+
+
+def test_table_show_lists_the_stored_checks(run, folder, db):
+    folder.write(2, 'AddCheck("user", "some", c.credit > 0)').apply(db)
+    assert "check some\tc.credit > 0\n" in run("table", "show", "user").out
 
 
 def test_apply_creates_a_table_again_that_was_dropped_by_hand(run, folder, db):

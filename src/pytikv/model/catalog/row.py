@@ -84,7 +84,7 @@ class CatalogRow:
         stored_facts: `facts`, likewise.
         schema: The digest of the stored schema (see `stored_schema`). Only a managed table has one.
         lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lockout`.
-        dropping: Whether a migration has begun to delete the rows, so that programs must refuse the table.
+        closed: Why programs must refuse the table; see `closed_tables`.
     """
 
     indexes: dict[str, str]
@@ -107,7 +107,7 @@ class CatalogRow:
     stored_facts: dict[str, Any] = dataclasses.field(default_factory=dict)
     schema: str = ""
     lockout: str = ""
-    dropping: bool = False
+    closed: str = ""
 
     @staticmethod
     def decode(value: bytes | None) -> CatalogRow:
@@ -125,7 +125,7 @@ class CatalogRow:
         others.update(stored_memory=memory, stored_facts=facts)
         others["links"] = list(map(Link.decode, held.pop("links", ())))
         others["children"] = set(map(place_in, held.pop("children", ())))
-        others["dropping"] = held.pop("dropping", False)
+        others["closed"] = held.pop("closed", "")
         others["original"] = held.pop("original", "")
         others["schema"] = held.pop("schema", "")
         return CatalogRow(indexes, work, **others, description=description, lockout=lockout, unknown=held)
@@ -150,7 +150,7 @@ class CatalogRow:
             "links": [link.encode() for link in self.links],
             "children": sorted(map(place_text, self.children)),
             "original": self.original,
-            "dropping": self.dropping,
+            "closed": self.closed,
             "schema": self.schema,
         }
         held |= without_empty(optional) | self.unknown

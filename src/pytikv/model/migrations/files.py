@@ -14,8 +14,8 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.jobs.source_modules import load_module
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.steps.base import MigrationStep
-from pytikv.model.migrations.steps.data import Cancel
-from pytikv.model.migrations.steps.fields import DropField, DropName, RenameField
+from pytikv.model.migrations.steps.data import Backfill, Cancel, DataStep
+from pytikv.model.migrations.steps.fields import AddField, DropField, DropName, RenameField
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schemas.evolution import check_parents, check_schema
 from pytikv.model.schemas.schema import Schema
@@ -113,6 +113,20 @@ def _in_order(migrations: list[Migration]) -> Iterator[Migration]:
         raise SchemaError(f"the parents of {', '.join(one.name for one in children.values())} form a circle")
 
 
+def _check_pair(earlier: MigrationStep, step: MigrationStep) -> None:
+    """Raise SchemaError if a data step must not follow another step of its file and table."""
+    if isinstance(earlier, DropField):
+        # On an empty test store, nothing would show that the function needs the field.
+        raise SchemaError(
+            f"the file first drops {earlier.table}.{earlier.name}, so the function would not get these values. List "
+            "it before the drop, or move it to a later file if it does not need them"
+        )
+    if not isinstance(earlier, Backfill) or not isinstance(step, Backfill):
+        return
+    if earlier.function.__name__ == step.function.__name__ and earlier.function is not step.function:
+        raise SchemaError("stores keep the progress of a backfill by the name of its function: give each its own name")
+
+
 class History:
     """Follows the schemas of a folder's tables from file to file."""
 
@@ -133,6 +147,9 @@ class History:
     def _add(self, migration: Migration, step: MigrationStep, *, waits: bool) -> MigrationStep:
         try:
             self._check(step, waits=waits)
+            for earlier in self._steps if isinstance(step, DataStep) else ():
+                if earlier.migration == migration.name and not set(earlier.tables).isdisjoint(step.tables):
+                    _check_pair(earlier, step)
             self._steps.append(step.placed(migration.name, self.schemas))
             self._apply(step)
         except SchemaError as error:
@@ -150,6 +167,8 @@ class History:
             step.check(self.schemas[table])
         if isinstance(step, Cancel) and not any(map(step.cancels, self._steps)):
             raise SchemaError("no earlier migration of this name has a step with this function")
+        if isinstance(step, AddField) and step.cancelled:
+            step.check_cancelled([one for one in self._steps if isinstance(one, DropField)])
         if waits and isinstance(step, DropField):
             field = step.field_in(step.announce(self.schemas[step.table]))
             if field.is_required and not field.fill:

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 from pytikv.calls.current import deadline_paused
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of, read_ts, reads_before, reads_newest
+from pytikv.model.catalog.closed_tables import refuse_closed
 from pytikv.model.catalog.leases import Leases, View
-from pytikv.model.catalog.tombstones import TOMBSTONE, dropped_table
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 
@@ -73,8 +73,7 @@ class Bindings(Generic[T]):
         return rows
 
     async def _bound(self, backend: TxnBackend, view: View) -> T:
-        if view.value == TOMBSTONE or view.row.dropping:
-            raise dropped_table(self._place.name)
+        refuse_closed(self._place.name, view.value, view.row)
         if (rows := self._by_digest.get(view.row.schema)) is not None:
             return rows
         schema = None

@@ -69,6 +69,12 @@ class Place(NamedTuple):
         return self.head + GROUPS + b"\xfe\xff"
 
     @property
+    def keys_of_migrations(self) -> list[bytes]:
+        """The single keys that only a managed table has."""
+        keys = [self.schema_key, self.migrations_key]
+        return keys if self.is_text else [*keys, self.lockout_key]
+
+    @property
     def group_range(self) -> tuple[bytes, bytes]:
         """The range of the values of all field groups."""
         return self.head + GROUPS, self.lockout_key

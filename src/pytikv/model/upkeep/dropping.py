@@ -10,7 +10,7 @@ that still run, and after an interruption:
 4. Delete the description or schema and the catalog row, and wait until no program trusts its copy of that row.
 
 A table is created by its first use, so a program that goes on using it creates it again. That is reported. The
-drop of a migration stops such programs instead; see `catalog.tombstones`.
+drop of a migration stops such programs instead; see `catalog.closed_tables`.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from pytikv.client.txn.for_tables.access import for_deleting
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.stored import forget_jobs
 from pytikv.model.catalog import link_refusals
+from pytikv.model.catalog.closed_tables import DROPPING, TOMBSTONE
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.catalog.shared_indexes import sharers
-from pytikv.model.catalog.tombstones import TOMBSTONE
 from pytikv.model.catalog.transitions import is_empty, is_managed
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
@@ -67,9 +67,7 @@ class _Drop(TableJob):
     def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
         super().__init__(db, rows, pace, on_progress)
         self._place = place = rows.schema.place
-        self._last_keys = [place.catalog_key, place.description_key, place.schema_key, place.migrations_key]
-        if not place.is_text:
-            self._last_keys.append(place.lockout_key)
+        self._last_keys = [place.catalog_key, place.description_key, *place.keys_of_migrations]
         self._row_ranges = rows.layout.everything()[:1]
         self._linking = Linking(self._declaration, self._backend)
 
@@ -104,7 +102,7 @@ class _Drop(TableJob):
         """Wait until all programs refuse the table, so that none reads a part of its rows, or adds to them."""
 
         async def mark(txn: AsyncTransaction, row: CatalogRow) -> None:
-            row.dropping = True
+            row.closed = DROPPING
 
         leases = Leases.of(self._backend, self._catalog.key)
         # Until they know that the links are gone, the deletes of parents still come here.

@@ -1,6 +1,7 @@
 """Folders and classes for the tests of the runner."""
 
 import dataclasses
+import tempfile
 import textwrap
 
 from pytikv.model import Migrations, Table
@@ -69,8 +70,7 @@ class Folder(Migrations):
 
     def release(self, number):
         """Return a copy with the first files."""
-        copy = Folder(self.folder.with_name(f"release{number}"))
-        copy.folder.mkdir(exist_ok=True)
+        copy = Folder(tempfile.mkdtemp(dir=self.folder.parent))
         for path in sorted(self.folder.glob("*.py"))[:number]:
             (copy.folder / path.name).write_text(path.read_text())
         return copy

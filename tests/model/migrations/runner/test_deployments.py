@@ -90,14 +90,58 @@ def test_a_backfill_that_misses_the_writes_of_the_old_release_warns(shop, db, af
     assert ("misses what the old release writes" in caplog.text) == (not after)
 
 
-def test_the_advice_after_an_abandoned_drop_keeps_the_values(shop, db):
+def test_the_advice_after_an_abandoned_drop_keeps_the_values(shop, db, new_place):
     shop.write(2, "", 'DropField("user", "credit")').apply(db)
     with pytest.raises(SchemaError, match="empty its `after`"):
         shop.release(1).write(2, NOTE, name="other").apply(db)
-    with pytest.raises(SchemaError, match="to keep it, remove the drop"):
+    with pytest.raises(SchemaError, match="cancels='0002_step'"):
         shop.write(3, 'AddField("user", "credit", int, missing=0)').apply(db)
-    shop.write(2).write(3).deploy(db)
-    assert column(db) == [0, 1, 2, 3, 4]
+    with pytest.raises(SchemaError, match="the type of the dropped field"):
+        shop.write(3, 'AddField("user", "credit", str | None, cancels="0002_step")').apply(db)
+
+    shop.write(3, 'AddField("user", "credit", int, missing=0, cancels="0002_step")').finish(db)
+    with new_place().connect() as staging:
+        shop.release(1).apply(staging)
+        fill(staging)
+        shop.release(2).deploy(staging)
+        for store in (db, staging):
+            shop.deploy(store)
+        assert (column(db), column(staging)) == ([0, 1, 2, 3, 4], [0] * 5)
+
+
+@pytest.mark.parametrize(
+    ("first", "reason"),
+    [('DropField("user", "credit")', "first drops"), ('Backfill("user", lambda row: {})', "own name")],
+)
+def test_a_backfill_must_not_follow_a_drop_or_a_namesake(shop, db, first, reason):
+    with pytest.raises(SchemaError, match=reason):
+        shop.write(2, "", f'{first},\nBackfill("user", lambda row: None)').apply(db, stopped=True)
+
+
+def test_only_the_tables_of_a_run_cost_a_new_store_any_jobs(folder, db):
+    folder.write(1, f"{USER % ''}, {ORDER % ''}, {ORDER.replace('order', 'log') % ''}")
+    folder.write(2, 'Run(seed, "order")', code=SEED)
+    folder.write(3, 'AddIndex("order", "id"), AddReference("order", "user", "user")', 'DropTable("log")')
+    with pytest.raises(SchemaError, match="'user' is still being created"):
+        folder.apply(db)
+    in_client(db, drop_table, orders().rows)
+    reports = []
+    folder.write(2, 'Run(seed, "user")', code=SEED).apply(db, on_progress=lambda step, _: reports.append(step))
+    assert {step.description for step in reports if step.state == "running"} == {
+        "complete the indexes and references of order"
+    }
+    orders().put(db, Order(1, 1))
+    with pytest.raises(ReferenceViolation):
+        users().delete(db, 1)
+    assert (orders().check(db).entries, sum(b"log" in key for key in pairs(db))) == (2, 1)
+
+
+def test_a_store_is_new_again_when_its_tables_are_dropped_by_hand(shop, db):
+    shop.write(2, NOTE).deploy(db)
+    for table in (users(), orders()):
+        in_client(db, drop_table, table.rows)
+    shop.write(2, "", 'DropTable("user"), DropTable("order")', name="other").apply(db)
+    assert (shop.states(db), shop.deploy(db)) == (["finished"] * 2, [])
 
 
 def test_a_dry_run_and_a_current_store_write_nothing(shop, db):

@@ -36,6 +36,7 @@ BEFORE = """
     CreateTable("log", [Field("id", int)], key="id", refs=[Reference("id", "user")]),
 """
 AFTER = """
+    Run(nothing, "user"),
     AlterField("user", "name", int | str | None),
     AlterTable("order", ids="orders"),
     DropCheck("order", "id"),
@@ -43,7 +44,6 @@ AFTER = """
     DropField("user", "name"),
     DropReference("log", "id"),
     DropTable("log"),
-    Run(nothing, "user"),
 """
 
 

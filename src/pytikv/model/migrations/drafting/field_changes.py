@@ -132,7 +132,11 @@ class FieldChanges:
             type_ = union([type_, NULL])
             note = "Put a Backfill before this step, and apply with --stopped: the new release cannot read None."
             self._draft.add(Stage.TIGHTEN, AlterField(table, name, outline(field.type)), note)
-        options = {"group": field.group, "may_be_absent": field.may_be_absent, "stored_name": field.stored_name}
+        options: dict[str, Any] = {
+            "group": field.group,
+            "may_be_absent": field.may_be_absent,
+            "stored_name": field.stored_name,
+        }
         self.added.append(AddField(table, name, type_, missing=missing, **options))
         self._expand(self.added[-1], self._note_on_old_values(field, path))
 

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog import groups
+from pytikv.model.catalog.closed_tables import CREATING
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.index_forms import widened
 from pytikv.model.catalog.links import Link, Target
@@ -40,7 +41,7 @@ def link_of(schema: Schema, ref: Reference, parent: CatalogRow | None = None) ->
 def is_complete(schema: Schema, record: TableRecord, rows: Mapping[Place, CatalogRow]) -> bool:
     """Tell whether the catalog has exactly the indexes and references of a schema, and all are ready."""
     row = rows[schema.place]
-    if row.dropping:
+    if row.closed:
         return True
     links = row.links_of(schema.place)
     for ref in schema.refs:
@@ -69,15 +70,13 @@ class CatalogEdit:
     async def update(self, old: State, new: State, place: Place) -> None:
         """Store the new schema of a table, and shut earlier versions out if that is due."""
         schema, record, before = new.schemas[place], new.records[place], old.records.get(place)
-        if schema == old.schemas.get(place) and before is not None and not before.adoption:
+        has_same_state = before is not None and not before.adoption and before.is_closed == record.is_closed
+        if has_same_state and schema == old.schemas[place]:
             return
         row = self._rows[place] = await self._row(place)
         declaration = shared_rows(schema).catalog.declaration
         if place not in old.existing:
-            await claim(self._txn, declaration.schema, schema.indexes)
-            # A query may have left a row for another declaration.
-            row = self._rows[place] = CatalogRow(dict.fromkeys(schema.indexes, READY), {}, children=row.children)
-            self._created[place] = schema
+            row = await self._create(schema, declaration, is_closed=record.is_closed)
         elif place.is_text and await self._txn.get(place.catalog_key) is None:
             # Programs that wrote text keys without pytikv's tables have kept their indexes.
             row.indexes = dict.fromkeys(schema.indexes, READY)
@@ -90,6 +89,17 @@ class CatalogEdit:
         if not record.adoption or (record.running and record.running.key.endswith(END_OF_ADOPTION)):
             await self._lock_out(row, place)
         await write_schema(self._txn, row, schema)
+
+    async def _create(self, schema: Schema, declaration: Declaration, *, is_closed: bool) -> CatalogRow:
+        """Start a new row. The table may have one from a query, or from before the steps that it was closed for."""
+        await claim(self._txn, declaration.schema, schema.indexes)
+        children = self._rows[schema.place].children
+        row = self._rows[schema.place] = CatalogRow(dict.fromkeys(schema.indexes, READY), {}, children=children)
+        if is_closed:
+            row.closed = CREATING
+        else:
+            self._created[schema.place] = schema
+        return row
 
     async def _lock_out(self, row: CatalogRow, place: Place) -> None:
         if not row.lockout and not place.is_text:
@@ -120,7 +130,8 @@ class CatalogEdit:
             return
         link = link_of(schema, ref, parent)
         # The writers of an older parent need a lease to learn of the link.
-        link = link._replace(since=now) if place in self._created else link.unchecked(now, is_new=True)
+        is_unwritten = place in self._created or parent.closed == CREATING
+        link = link._replace(since=now) if is_unwritten else link.unchecked(now, is_new=True)
         self._rows[schema.place].links.append(link)
         self._rows[place] = parent
         parent.children.add(schema.place)

@@ -37,7 +37,7 @@ def has_work(state: State, task: Task) -> bool:
         return task.kind not in (Kind.SKIP, Kind.ADOPT, Kind.ANNOUNCE, Kind.MARK_APPLIED, Kind.MARK_FINISHED)
     if isinstance(step, Run) or state.is_running(task):
         return True
-    # Nobody can write a table before the transaction that creates it.
+    # Nobody can write a table before the transaction that creates or opens it.
     if task.place not in state.existing:
         return False
     schema = state.schemas[task.place]
@@ -62,7 +62,8 @@ def begun(folder: Folder, state: State, task: Task, now: int) -> State:
     state = _advanced(folder, state, task.file)
     for place in task.places:
         schema, record = state.schemas[place], state.records[place]
-        state = state.with_record(place, running=Running(task.key, now, stored_form.encode(schema).decode()))
+        running = Running(task.key, now, stored_form.encode(schema).decode())
+        state = state.with_record(place, running=running, is_closed=False)
         if task.job and task.job not in record.backfills:
             state = state.with_record(place, backfills=(*record.backfills, task.job))
         if task.step is None:
@@ -183,6 +184,7 @@ def _created(folder: Folder, state: State, task: Task) -> State:
     record = earlier.replace(
         position=Position(folder.names[: task.file + 1], task.file, min(task.file, state.folder.position.finished)),
         adoption=name if task.kind is Kind.ADOPT else "",
+        is_closed=task.kind is Kind.STEP and task.file < state.folder.initial,
     )
     state = state.with_folder(created={place.name: name, **state.folder.created})
     return state.replace(records={**state.records, place: record})
@@ -196,9 +198,14 @@ def _dropped(state: State, place: Place) -> State:
 
 
 def announced(folder: Folder, state: State) -> State:
-    """Return the state in which each schema announces exactly the steps that wait for `finish`."""
+    """Return the state in which each schema announces exactly the steps that wait for `finish`.
+
+    The tables of a new store are opened when they have all steps.
+    """
     pending = [task for task in folder.tasks if task.is_after and state.is_pending(task)]
     for place, record in state.records.items():
+        if record.is_closed and record.position.finished >= min(state.folder.initial, len(folder.names)):
+            state = state.with_record(place, is_closed=False)
         if is_ahead(folder, record.position):
             # The schema also announces steps that this folder does not know.
             waiting = {key: text for key, text in record.waiting.items() if not record.has_passed(key)}

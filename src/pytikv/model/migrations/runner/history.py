@@ -10,7 +10,7 @@ from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.storage.place import Place
 
 _ONE_OWNER = "One folder owns a table, so give the classes of all services to the `make` of that folder"
-_NEW_FILE = "Undo the edit, and put the change into a new file"
+_NEW_FILE = "Undo the edit, and put the change into a new file. A test store is new again without any of its tables"
 
 
 def is_ahead(folder: Folder, position: Position) -> bool:

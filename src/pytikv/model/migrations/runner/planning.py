@@ -69,7 +69,8 @@ def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
     if not (task.is_after or task.is_data or state.error_of(task)):
         return False
     canceller = folder.canceller_of(task)
-    return canceller is not None and canceller.file < files
+    # A drop could not be taken back when the later file is applied.
+    return canceller is not None and (canceller.file < files or isinstance(task.step, DropField))
 
 
 def _creation(folder: Folder, state: State, task: Task) -> list[Task]:
@@ -145,12 +146,11 @@ def _blocked(folder: Folder, state: State, waiting: Task, blocked: int) -> Schem
         first = f"When the release with {name} runs everywhere, run pytikv schema finish"
     else:
         first = f"First deploy the release with {name}, with its apply and finish"
-    if isinstance(waiting.step, (DropField, DropIndex, DropTable)):
-        # After a rollback, the later file may only be meant to take the drop back.
-        first = (
-            "That deletes it for good: to keep it, remove the drop and the step that adds the name again "
-            f"from their files. To go on: {first[0].lower()}{first[1:]}"
-        )
+    # After a rollback, the later file may only be meant to take a drop back.
+    if isinstance(waiting.step, DropField):
+        first = f"That deletes its values: to keep them, give cancels={name!r} to the later AddField. {first}"
+    elif isinstance(waiting.step, (DropIndex, DropTable)):
+        first = f"To keep it, remove the drop and the step that adds it again, unless a store has done them. {first}"
     return SchemaError(
         f"{folder.names[blocked]} cannot be applied, because {name} has yet to {waiting}. {first}. Or {_STOPPED}"
     )
@@ -165,7 +165,7 @@ def _refuse_conversion(folder: Folder, state: State, tasks: Sequence[Task]) -> N
                 raise SchemaError(
                     f"one deployment would {task} ({folder.names[task.file]}) and {drop} ({folder.names[drop.file]}), "
                     "which loses what programs write meanwhile if the function reads the dropped values. Leave the "
-                    f"drop to a later release, or list it first if the function does not need them. Or {_STOPPED}"
+                    f"drop to a later release, or to an earlier file if nothing reads them. Or {_STOPPED}"
                 )
 
 

@@ -20,7 +20,7 @@ class State:
         records: The records of the managed tables.
         schemas: Their schemas.
         restored: The timestamp of the last restore of any table. It may have brought back equal records.
-        existing: The tables that the store had when it was read, managed or not.
+        existing: The tables that programs could write when the state was read, managed or not.
         incomplete: The managed tables whose catalog does not have exactly the schema's indexes and references ready.
     """
 

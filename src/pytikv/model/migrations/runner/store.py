@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import functools
+from collections.abc import Mapping
+from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.client.txn.reads.restores import restore_state
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.errors import RestoreUnfinished
+from pytikv.model.catalog.closed_tables import CREATING, TOMBSTONE
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.tombstones import TOMBSTONE
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner import records
@@ -24,6 +26,9 @@ from pytikv.model.schemas import stored_form
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import repeatable
+
+# The state is read for each step, and most schemas stay as they are.
+_decode_schema: Final = functools.lru_cache(256)(stored_form.decode)
 
 
 class StateChanged(Exception):
@@ -40,21 +45,18 @@ async def read_state(reader: Reader, folder: Folder) -> State:
 
     rows = {at: CatalogRow.decode(values[at.catalog_key]) for at in folder.places if at.catalog_key in values}
     found = {place: record for place, row in rows.items() if (record := _table_record(place, row, values))}
-    schemas = {place: stored_form.decode(values[place.schema_key], place) for place in found}
+    schemas = {place: _decode_schema(values[place.schema_key], place) for place in found}
     existing = [place for place in folder.places if await _exists(reader, place, rows.get(place))]
     incomplete = [place for place in found if not is_complete(schemas[place], found[place], rows)]
 
-    if folder.record_key in values:
-        own = records.decode(values[folder.record_key], FolderRecord.from_json, folder.name)
-    else:
-        own = _first_record(folder, existing, found)
+    own = _folder_record(folder, values.get(folder.record_key), found, has_tables=bool(existing or found))
     return State(own, found, schemas, restored, frozenset(existing), frozenset(incomplete))
 
 
 async def _exists(reader: Reader, place: Place, row: CatalogRow | None) -> bool:
     """A catalog row alone does not count, because a query leaves one. A writer first stores a description."""
     if row is not None and (row.schema or row.description):
-        return True
+        return row.closed != CREATING
     # The first releases stored no descriptions.
     return not await is_empty(reader, [prefix_range(place.rows_head)])
 
@@ -73,8 +75,16 @@ def _table_record(place: Place, row: CatalogRow, values: Mapping[bytes, bytes]) 
     return record
 
 
-def _first_record(folder: Folder, existing: Sequence[Place], found: Mapping[Place, TableRecord]) -> FolderRecord:
-    if not existing:
+def _folder_record(
+    folder: Folder, value: bytes | None, found: Mapping[Place, TableRecord], *, has_tables: bool
+) -> FolderRecord:
+    if value is not None:
+        own = records.decode(value, FolderRecord.from_json, folder.name)
+        # A store is new again when all its tables were dropped by hand, and not by steps.
+        expected = (own.created.keys() - own.dropped.keys()) & {place.name for place in folder.places}
+        if has_tables or not expected:
+            return own
+    if not has_tables:
         return FolderRecord(initial=len(folder.names))
     # Single tables may have been restored into a new store.
     positions = [record.position for record in found.values()]
@@ -91,7 +101,7 @@ async def commit(db: AsyncTransactionClient, folder: Folder, old: State, new: St
 
 
 async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: State) -> None:
-    """Like `commit`, within a transaction. Whoever drops a table deletes its other keys."""
+    """Like `commit`, within a transaction. A dropped table must have no rows left."""
     present = await read_state(txn, folder)
     if present.replace(existing=new.existing) == new:
         # The response to an earlier attempt was lost.
@@ -110,3 +120,4 @@ async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: St
     for place in set(folder.places) - new.records.keys():
         if new.folder.dropped.get(place.name) != old.folder.dropped.get(place.name) and not old.is_unmanaged(place):
             await txn.put(place.catalog_key, TOMBSTONE)
+            await txn.batch_delete(place.keys_of_migrations)

@@ -11,6 +11,7 @@ from pytikv.model.migrations.files import Migration
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, folder_key
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill
+from pytikv.model.migrations.steps.fields import DropField
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.storage.place import Place
 
@@ -84,7 +85,11 @@ class Folder:
     def canceller_of(self, task: Task) -> Task | None:
         """Return the first step of a later file that makes a step needless."""
         later = (one for one in self.tasks if one.file > task.file)
-        return next((one for one in later if one.step and task.step and one.step.cancels(task.step)), None)
+        found = next((one for one in later if one.step and task.step and one.step.cancels(task.step)), None)
+        # A field that is not dropped after all needs the steps that its drop has made needless.
+        if found is not None and isinstance(found.step, DropField) and self.canceller_of(found):
+            return None
+        return found
 
     def end_of_adoption(self, file: int, place: Place) -> Task:
         """Return the task that the adoption of a table leaves to `finish`."""

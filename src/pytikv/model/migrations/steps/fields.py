@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Self
 
 from pytikv.model.errors import SchemaError
@@ -76,11 +76,23 @@ def _check_free(schema: Schema, record: Record, name: str) -> None:
         raise schema.error(f"the name {name!r} is taken. It is free after the `finish` that drops or renames its field")
 
 
-class AddField(FieldStep):
-    """Add a field. No row is rewritten, so it must allow None or have `missing`. The options are those of `Field`."""
+def _shape(field: Field) -> object:
+    """Return what later steps rely on in a field. Its stored names may differ between stores."""
+    nested = [{name: _shape(one) for name, one in record.fields.items()} for record in records_in(field.type)]
+    return outline(field.type), field.group, nested
 
-    def __init__(self, table: str, name: str, type: object, *, missing: object = ..., **options: Any) -> None:
+
+class AddField(FieldStep):
+    """Add a field. No row is rewritten, so it must allow None or have `missing`. The options are those of `Field`.
+
+    `cancels` names an earlier file that drops the field. A store that has not finished that drop keeps the values.
+    """
+
+    def __init__(
+        self, table: str, name: str, type: object, *, missing: object = ..., cancels: str = "", **options: Any
+    ) -> None:
         super().__init__(table, name)
+        self.cancelled = cancels
         self.field = definitions.Field(self.path[-1], type, missing=missing, **options)
         if self.field.is_required:
             raise SchemaError(f"the new field {name!r} needs missing=, the value for the rows that do not have it")
@@ -90,14 +102,35 @@ class AddField(FieldStep):
             raise SchemaError(f"the nested field {name!r} cannot have a group")
 
     def apply(self, schema: Schema) -> Schema:
+        if self.cancelled and self._exists(schema):
+            kept = self.field_in(schema)
+            return self._with_field(schema, kept, missing=kept.missing or self.field.missing, fill=())
         records = self._records(schema)
         _check_free(schema, records[-1], self.field.name)
         type_ = definitions.with_records(self.field.type, {}, [record.name for record in records])
         stored_name = records[-1].free_stored_name(self.field.stored_name)
         return self._with_field(schema, self.field, type=type_, stored_name=stored_name)
 
+    def check(self, schema: Schema) -> None:
+        _check_free(schema, self._records(schema)[-1], self.field.name)
+
+    def check_cancelled(self, drops: Sequence[DropField]) -> None:
+        """Raise SchemaError unless stores get the same field whether they have finished the cancelled drop or not."""
+        own = [drop for drop in drops if (drop.table, drop.name) == (self.table, self.name)]
+        if not own or not self.cancels(own[-1]):
+            raise SchemaError(f"{self.cancelled} is not the last file that drops this field")
+        if _shape(own[-1].dropped) != _shape(self.field):
+            raise SchemaError(
+                f"it must have the group and the type of the dropped field, {type_text(own[-1].dropped.type)}"
+            )
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        wanted = (self.cancelled, self.table, self.name)
+        return isinstance(earlier, DropField) and (earlier.migration, earlier.table, earlier.name) == wanted
+
     def content(self) -> Any:
-        return [self.name, Record("", {self.field.name: self.field}).type]
+        content = [self.name, Record("", {self.field.name: self.field}).type]
+        return [*content, self.cancelled] if self.cancelled else content
 
     def source(self) -> Source:
         return self._call(type_source(self.field.type), **field_options(self.field))
@@ -281,9 +314,17 @@ class DropField(FieldStep):
     `fill`, which a required field needs.
     """
 
+    dropped: Field
+    """The field, once the step is `placed`."""
+
     def __init__(self, table: str, name: str, *, fill: object = ...) -> None:
         super().__init__(table, name)
         self.fill = fill
+
+    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+        step = super().placed(migration, schemas)
+        step.dropped = self.field_in(schemas[self.table])
+        return step
 
     def announce(self, schema: Schema) -> Schema:
         if not self._exists(schema):

@@ -208,6 +208,15 @@ def _stored_indexes(db: TransactionClient, table: Table[Any]) -> list[dict[str, 
     return [_index(index) | {"state": row.indexes.get(name, MISSING)} for name, index in found.items()]
 
 
+def _checks(db: TransactionClient, table: Table[Any]) -> dict[str, str]:
+    """Return the checks of the stored schema, or else the declared ones."""
+    from pytikv.model.catalog.stored_schema import read_schema
+    from pytikv.model.storage.dispatch import in_transaction
+
+    schema = in_transaction(db, read_schema, table.schema.place) or table.schema
+    return {name: repr(condition) for name, condition in schema.checks.items()}
+
+
 def _references(db: TransactionClient, table: Table[Any]) -> dict[str, list[dict[str, Any]]]:
     """Return the references from a table, declared or stored, and the stored ones to it. Each has its state."""
     from pytikv.model.catalog.stored_links import read_links, read_links_to, stored_like
@@ -253,6 +262,8 @@ def show(
         else:
             described["indexes"] = _stored_indexes(db, table)
         described |= _references(db, table)
+        if checks := _checks(db, table):
+            described["checks"] = checks
     if missing := getattr(table, "missing", ""):
         described |= {"version": None, "missing": missing}
     if flags.as_json:
@@ -274,6 +285,8 @@ def _print_described(described: dict[str, Any]) -> None:
     for index in described["indexes"]:
         words = [index["parts"] or "?", "unique" if index["unique"] else "", "partial" if index["partial"] else ""]
         output.line(f"index {index['name']}\t{' '.join(filter(None, words))}\t{index['state']}")
+    for name, condition in described.get("checks", {}).items():
+        output.line(f"check {name}\t{condition}")
     for ref in described["refs"]:
         output.line(f"ref {', '.join(ref['fields'])}\t{ref['parent']}, on delete {ref['on_delete']}\t{ref['state']}")
     for ref in described["children"]:
