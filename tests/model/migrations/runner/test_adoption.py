@@ -169,6 +169,18 @@ def test_rows_must_store_the_values_of_a_default_factory(folder, db, hint, is_ap
         folder.apply(db)
 
 
+def test_a_nested_field_keeps_its_default_too(folder, db):
+    def carts(*fields):
+        line = dataclasses.make_dataclass("Line", [("item", str), *fields])
+        return Table("cart", dataclasses.make_dataclass("Cart", [("id", int), ("lines", list[line])]), key="id"), line
+
+    for key, (cart, line) in enumerate([carts(), carts(("count", int, 1))]):
+        cart.put(db, cart.cls(key, [line("tea")]))
+    folder.make([carts(("count", int, 2))[0]], "initial")
+    with pytest.raises(SchemaError, match=r"the key 0 .*'lines.count', so that field needs missing=1"):
+        folder.apply(db)
+
+
 def test_an_adoption_whose_rows_do_not_fit_can_be_corrected(folder, db):
     fill(db)
     with pytest.raises(SchemaError, match="the row with the key 0"):

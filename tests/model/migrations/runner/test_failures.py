@@ -1,5 +1,6 @@
 """A step that fails names its rows and stops being enforced. It can then be corrected or cancelled."""
 
+import asyncio
 import contextlib
 import dataclasses
 import datetime
@@ -7,9 +8,10 @@ import datetime
 import pydantic
 import pytest
 
+import pytikv
 from pytikv.model import RowError, SchemaError, Table, UniqueViolation
 from tests.jobs.counting import stored_jobs
-from tests.model.migrations.runner.shop import BACKFILL, RAISE, Order, User, column, orders, users
+from tests.model.migrations.runner.shop import BACKFILL, ORDER, RAISE, USER, Order, User, column, orders, users
 
 TYPING = "from typing import Annotated"
 RULES = {
@@ -159,3 +161,31 @@ def test_an_expired_row_neither_fails_a_check_nor_comes_back(folder, db, step):
     logins.put(db, cls(-1, datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)))
     folder.write(2, "", step).deploy(db)
     assert list(db.snapshot().scan_prefix(logins.schema.place.rows_head)) == []
+
+
+def test_no_release_inserts_rows_that_have_already_expired(shop, db):
+    code = "from datetime import UTC, datetime\nat = datetime(%d, 1, 1, tzinfo=UTC)"
+    add = 'AddField("user", "end", datetime, missing=at), AddIndex("user", "end"), AlterTable("user", expires="end")'
+    drop = 'AlterTable("user", expires=None), DropIndex("user", "end"), DropField("user", "end", fill=at)'
+    for file in ((2, add, ""), (3, "", drop)):
+        with pytest.raises(SchemaError, match="would vanish at once"):
+            shop.write(*file, code % 2001).apply(db)
+        shop.write(*file, code % 9999).apply(db)
+    assert [step.deletes_data for step in shop.finish(db)[:3]] == [True, False, True]
+    assert column(db) == [0, 1, 2, 3, 4]
+
+
+def test_an_index_cannot_take_the_text_keys_of_another_table(folder, db):
+    folder.write(1, f"{USER % ', keys=TEXT'}, {ORDER % ', keys=TEXT'}", code="TEXT = 'text'").apply(db)
+    with pytest.raises(SchemaError, match="overlap with those of an index of table 'order'"):
+        folder.write(2, 'AddIndex("user", "email", name="user")').apply(db)
+    assert folder.status(db)[1].steps[0].state == "pending"
+
+
+def test_a_plain_function_cannot_share_an_unnamed_store_with_an_asyncio_client(folder):
+    async def main():
+        async with await pytikv.connect_async("embedded://:memory:") as db:
+            await folder.write(1, USER % "", 'Run(plain, "user")', "def plain(db): pass").apply(db)
+
+    with pytest.raises(pytikv.InvalidArgument, match="give a store in memory a name"):
+        asyncio.run(main())

@@ -83,6 +83,21 @@ def test_apply_repeats_the_finished_backfill_of_the_last_file(shop, db, saved):
     assert (column(db), shop.finish(db)) == ([1, 2, 3, 4, 5], [])
 
 
+def test_apply_does_not_drop_what_a_restore_has_rescued(shop, db, saved):
+    orders().put(db, Order(1, 1))
+    backup(db, saved, kind="txn")
+    shop.write(2, "", 'DropField("user", "email", fill=""), DropTable("order")')
+    shop.write(3, "", BACKFILL, RAISE).deploy(db)
+    restore(saved, db, tables=["user", "order"], replace=True)
+    assert texts(shop.apply(db)) == ["backfill user with add_one"]
+    with pytest.raises(SchemaError, match="cancels="):
+        shop.write(4, 'AddField("user", "email", str, missing="")').apply(db)
+    shop.write(4, 'AddField("user", "email", str, missing="", cancels="0002_step")').apply(db)
+    assert orders().get(db, 1) == Order(1, 1)
+    assert (texts(shop.finish(db)), shop.states(db)) == (["drop the table order"], ["finished"] * 4)
+    assert users().get(db, 1) == User(1, "1@shop", 2)
+
+
 def test_a_step_over_several_tables_is_refused_for_one_of_them(shop, db, saved):
     backup(db, saved, kind="txn")
     shop.write(2, 'Run(move, ["user", "order"])', code="def move(db): pass").deploy(db)

@@ -142,9 +142,7 @@ class FieldChanges:
 
     def _note_on_old_values(self, field: Field, path: Path) -> str:
         if any(one.name == path[-1] for one in self._stored(path[:-1]).dropped):
-            return (
-                "It does not get the values of the dropped field. To keep these, remove that DropField before finish."
-            )
+            return "It does not get the values of the dropped field. To keep these, add cancels= with its file."
         if self.schema.has_extras and len(path) == 1:
             return "It gets the values of any extra member of this name."
         if field.default == "factory":

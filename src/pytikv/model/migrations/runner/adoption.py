@@ -19,11 +19,11 @@ from pytikv.model.catalog.index_forms import Form, difference
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.description.matching import TOP
-from pytikv.model.description.stored_form import decode
-from pytikv.model.description.value import Description, FieldDescription
+from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
+from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
 from pytikv.model.migrations.runner.scans import Scan
 from pytikv.model.migrations.runner.schema_rows import shared_rows
@@ -154,7 +154,7 @@ class EarlierRows:
         self._known = names_in(schema.record).union(schema.tag, (one.stored_name for one in schema.dropped))
         upgrades = [*row.stored_memory.get("upgrades", ()), *(described.upgrades if described else ())]
         self._last_upgraded = max(upgrades, default=-1)
-        self._other_defaults = list(_other_defaults(schema, past))
+        self._defaults = EarlierDefaults(schema, row, described)
         self._nested: list[Field] = []
         # Only a description tells whether nested records may have members that are no fields.
         if described and not any(one.get("additionalProperties") for one in described.definitions.values()):
@@ -172,9 +172,7 @@ class EarlierRows:
                 f"it stores the field {name!r}, which the file leaves out. Declare it, or first delete its values with "
                 f"table.migrate(db, drop=[{name!r}])"
             )
-        for field, remedy in self._other_defaults:
-            if members.keys().isdisjoint(field.stored_names):
-                raise RowError(f"it lacks the field {field.name!r}, so {remedy}")
+        self._defaults.check(members)
         if not self._knows_key:
             self._check_key(row)
         if self._constraints is not None:
@@ -193,26 +191,6 @@ class EarlierRows:
         key = tuple(fields[name] for name in names)
         if layout.row_key(layout.encoded_key(key)) != row.row_key and not layout.is_former_key(row.key, key):
             raise RowError("it was stored with another key or other shards")
-
-
-def _other_defaults(schema: Schema, past: Past) -> Iterator[tuple[Field, str]]:
-    """Yield the fields that the rows which lack them would now have another value in, each with the remedy."""
-    # A class that was never applied may have added the field.
-    unapplied = [
-        json.dumps(one["description"]).encode()
-        for one in past.row.stored_facts.get("classes", ())
-        if one.get("description")
-    ]
-    described: dict[str, FieldDescription] = {}
-    for one in filter(None, [*(decode(value, schema.place).description for value in unapplied), past.description]):
-        described |= {field.name: one.fields[name] for name, field in _fields_for(schema, one).items()}
-    for name, old in described.items():
-        field = schema.fields[name]
-        has_factory = not (old.is_required or old.default or old.may_be_absent)
-        if old.default and field.missing != old.default:
-            yield field, f"that field needs missing={old.default[0]!r}"
-        elif has_factory and field.missing in ((), (None,)):
-            yield field, "a function has given it a value: set missing= to that, or first store it by a strict migrate"
 
 
 class _CodedIndexes(TableJob):

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import Iterator, Sequence
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.planning import Command
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.steps.fields import AddField, DropField
+from pytikv.model.migrations.steps.tables import AlterTable
+from pytikv.model.rows.expiry import is_expired
 
 _PASSED_ROWS = (
     "keeps what it has changed, and does not visit those rows again, even if they are written meanwhile. To redo "
@@ -49,6 +53,24 @@ def _misses_old_release(folder: Folder, state: State, task: Task) -> bool:
     return not any(
         one.job and one.is_after and (one.file, one.place) == (task.file, task.place) for one in folder.tasks
     )
+
+
+def refuse_past_expiry(folder: Folder, state: State, now: datetime.datetime) -> None:
+    """Raise SchemaError if a release that lacks the field of `expires` would insert rows that have already expired."""
+    tasks = [task for task in folder.tasks if task.file >= state.folder.position.applied and state.is_pending(task)]
+    expiring = {(place, schema.expires) for place, schema in state.schemas.items()}
+    expiring |= {(one.place, str(one.step.options.get("expires"))) for one in tasks if isinstance(one.step, AlterTable)}
+    for task in tasks:
+        step = task.step
+        if not isinstance(step, (AddField, DropField)) or (task.place, step.name) not in expiring:
+            continue
+        for value in step.field.missing if isinstance(step, AddField) else (step.fill,):
+            time = datetime.datetime.fromisoformat(value) if isinstance(value, str) else value
+            if task.place in state.existing and task.file >= state.folder.initial and is_expired(time, now):
+                raise SchemaError(
+                    f"`{task}` of {folder.names[task.file]} gives the expiry {time} to the rows of a release without "
+                    "that field, so they would vanish at once: choose a time in the future, such as the year 9999"
+                )
 
 
 def after_failure(state: State, task: Task) -> str:

@@ -6,6 +6,7 @@ an asyncio client.
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 from collections.abc import Callable
 
@@ -13,6 +14,7 @@ from pytikv.client.handover import blocking_client
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
+from pytikv.errors import InvalidArgument
 from pytikv.model.migrations.runner.loop import Options, Runner
 from pytikv.model.migrations.runner.status import StepStatus
 from pytikv.model.migrations.runner.tasks import Folder
@@ -68,5 +70,12 @@ async def run_async(db: AsyncTransactionClient, folder: Folder, options: Options
 
 
 def _call_blocking(db: AsyncTransactionClient, function: Callable[..., object]) -> None:
-    with blocking_client(db) as client:
+    with contextlib.ExitStack() as stack:
+        try:
+            client = stack.enter_context(blocking_client(db))
+        except InvalidArgument as error:
+            raise InvalidArgument(
+                f"the function {function.__name__} needs a second, blocking client, which this asyncio client cannot "
+                "provide: give a store in memory a name, as in embedded://:memory:test, or make the function async"
+            ) from error
         function(client)

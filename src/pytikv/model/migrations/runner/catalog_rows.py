@@ -80,6 +80,8 @@ class CatalogEdit:
         elif place.is_text and await self._txn.get(place.catalog_key) is None:
             # Programs that wrote text keys without pytikv's tables have kept their indexes.
             row.indexes = dict.fromkeys(schema.indexes, READY)
+        elif place in old.schemas:
+            await claim(self._txn, declaration.schema, schema.indexes.keys() - old.schemas[place].indexes.keys())
 
         if record.adoption:
             _share_forms(row, declaration)

@@ -19,7 +19,7 @@ from pytikv.model.catalog import leases
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.adoption import check_adoption
-from pytikv.model.migrations.runner.advice import after_failure, warnings_for
+from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
@@ -90,6 +90,8 @@ class Runner:
         """Raise what can be known before the first change. Return whether there is work to do."""
         options, (state, tasks) = self._options, await self._plan()
         steps = steps_of(self._folder, state, tasks)
+        if tasks and options.command == "apply":
+            refuse_past_expiry(self._folder, state, (await self._db.current_timestamp()).datetime)
         for text in warnings_for(self._folder, state, tasks, options.command):
             logger.warning("%s", text)
         if options.on_plan is not None:

@@ -92,7 +92,9 @@ def _in_order(state: State, pending: Sequence[Task], applies: int, finishes: int
         yield from (task for task in own if not task.is_after)
         if file >= applied or any(not task.is_after for task in own):
             yield Task(Kind.MARK_APPLIED, file)
-        yield from (task for task in own if task.is_after and (file < finishes or task.kind is Kind.SKIP))
+        for task in own:
+            if task.is_after and (file < finishes or task.kind is Kind.SKIP or _is_repeated(state, task)):
+                yield task
         if file < finishes and (file >= finished or own):
             yield Task(Kind.MARK_FINISHED, file)
 
@@ -107,20 +109,25 @@ def _reached_by_all(state: State) -> tuple[int, int]:
 
 
 def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> int:
-    """Return of how many files `apply` also runs the steps in `after`. Raises SchemaError if it may not."""
+    """Return of how many files `apply` runs all steps in `after`. Raises SchemaError if it would have to run more."""
     count, position = min(state.folder.initial, len(folder.names)), state.folder.position
     due = [task for task in pending if task.kind is not Kind.SKIP and task.file >= count]
     opening = {*range(_reached_by_all(state)[0], len(folder.names)), *(one.file for one in due if not one.is_after)}
     for task in due:
         blocked = _first_blocked_file(task, due, opening) if task.is_after else None
-        if task.file >= position.finished:
-            if blocked is not None:
-                raise _blocked(folder, state, task, blocked)
-        elif blocked is not None or (task.is_after and not isinstance(task.step, (DropField, DropTable))):
-            # A restore has undone a step that the running release relies on. Only a drop can wait for `finish`.
-            count = task.file + 1
+        if blocked is None or _is_repeated(state, task):
+            continue
+        if task.file >= position.finished or blocked >= position.applied:
+            raise _blocked(folder, state, task, blocked)
+        # A restore has undone a drop, and the running release needs a later step that depends on it.
+        count = task.file + 1
     _refuse_conversion(folder, state, [task for task in due if task.file >= position.applied])
     return count
+
+
+def _is_repeated(state: State, task: Task) -> bool:
+    """Tell whether a restore has undone a step that the running release relies on. It may be meant to undo a drop."""
+    return task.file < state.folder.position.finished and not isinstance(task.step, (DropField, DropTable))
 
 
 def _first_blocked_file(waiting: Task, due: Sequence[Task], opening: Collection[int]) -> int | None:

@@ -6,12 +6,13 @@ import dataclasses
 from collections.abc import Iterable
 from typing import Final
 
+from pytikv.model.migrations.runner.effects import has_work
 from pytikv.model.migrations.runner.history import check_history
 from pytikv.model.migrations.runner.planning import pending_tasks, upkeep_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.fields import DropField
-from pytikv.model.migrations.steps.tables import DropTable
+from pytikv.model.migrations.steps.tables import AlterTable, DropTable
 
 _BOOKKEEPING: Final = (Kind.ANNOUNCE, Kind.MARK_APPLIED, Kind.MARK_FINISHED, Kind.WAIT)
 
@@ -27,7 +28,7 @@ class StepStatus:
         tables: The names of its tables.
         state: "pending", "running" (also after an interruption), "failed", "skipped" or "done".
         error: Why it has failed.
-        deletes_data: Whether it drops a table that the store has, or a field of one.
+        deletes_data: Whether it drops a table that the store has, a field of one, or its expired rows.
         ends_adoption: Whether pytikv 0.2 to 0.4 can no longer use the table once it has begun.
     """
 
@@ -63,16 +64,25 @@ def steps_of(folder: Folder, state: State, tasks: Iterable[Task], *, are_done: b
         StepStatus(
             migration=folder.names[task.file],
             when="after" if task.is_after else "before",
-            description=str(task),
+            description=f"drop the expired rows, to {task}" if _sweeps(state, task) else str(task),
             tables=tuple(place.name for place in task.places),
             state=_end_of(task) if are_done else _state_of(state, task),
             error="" if are_done else state.error_of(task),
-            deletes_data=isinstance(task.step, (DropField, DropTable)) and task.place in state.existing,
+            deletes_data=_drops(state, task) or _sweeps(state, task),
             ends_adoption=task.kind is Kind.END_ADOPTION,
         )
         for task in tasks
         if task.kind not in _BOOKKEEPING and task.places
     ]
+
+
+def _drops(state: State, task: Task) -> bool:
+    return task.kind is Kind.STEP and isinstance(task.step, (DropField, DropTable)) and task.place in state.existing
+
+
+def _sweeps(state: State, task: Task) -> bool:
+    is_due = isinstance(task.step, AlterTable) and task.place in state.schemas and state.is_pending(task)
+    return is_due and has_work(state, task)
 
 
 def _end_of(task: Task) -> str:

@@ -118,6 +118,8 @@ async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: St
             await catalogs.update(old, new, place)
     await catalogs.write()
     for place in set(folder.places) - new.records.keys():
-        if new.folder.dropped.get(place.name) != old.folder.dropped.get(place.name) and not old.is_unmanaged(place):
+        # A new store may create and drop a table in one transaction.
+        has_new_drop = new.folder.dropped.get(place.name) != old.folder.dropped.get(place.name)
+        if place in old.records or (has_new_drop and place not in old.existing):
             await txn.put(place.catalog_key, TOMBSTONE)
             await txn.batch_delete(place.keys_of_migrations)

@@ -1,0 +1,75 @@
+"""Find the rows that lack a field, and would read another value in it after an adoption than before. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.description.matching import TOP
+from pytikv.model.description.stored_form import decode, fields_in
+from pytikv.model.description.value import Description, FieldDescription
+from pytikv.model.errors import RowError
+from pytikv.model.schemas.fields import Field, Record, by_name
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.types import Type, is_record, map_records
+from pytikv.model.schemas.values import fault_of
+
+
+class EarlierDefaults:
+    """Compares the missing values of a schema with the defaults of the classes that have written the table."""
+
+    def __init__(self, schema: Schema, row: CatalogRow, described: Description | None) -> None:
+        # A class that was never applied may have added a field.
+        forms = filter(None, (one.get("description") for one in row.stored_facts.get("classes", ())))
+        unapplied = [decode(json.dumps(form).encode(), schema.place).description for form in forms]
+        self._earlier = dict(pair for one in filter(None, [*unapplied, described]) for pair in _fields_of(one))
+        self._nested_remedies: dict[str, str] = {}
+        fields = schema.fields.values()
+        self._remedies = [(field, remedy) for field in fields if (remedy := self._remedy(TOP, field))]
+        self._nested = [(one, strict) for one in fields if (strict := map_records(one.type, self._strict)) != one.type]
+
+    def _remedy(self, record: str, field: Field) -> str:
+        """Return what a field needs if its missing value is not its earlier default. Otherwise an empty text."""
+        old = next(filter(None, (self._earlier.get((record, name)) for name in field.stored_names)), None)
+        if old is None or old.is_required:
+            return ""
+        if old.default:
+            return "" if field.missing == old.default else f"that field needs missing={old.default[0]!r}"
+        if not old.may_be_absent and field.missing in ((), (None,)):
+            return "a function has given it a value: set missing= to that, or first store it by a strict migrate"
+        return ""
+
+    def _strict(self, arm: Type) -> Type:
+        """Return a nested record that requires the fields which need a remedy."""
+        if not is_record(arm):
+            return arm
+        record, fields = Record.of(arm), []
+        for field in record.fields.values():
+            if remedy := self._remedy(record.name, field):
+                self._nested_remedies[field.name] = remedy
+            type_ = map_records(field.type, self._strict)
+            fields.append(dataclasses.replace(field, type=type_, missing=() if remedy else field.missing))
+        return dataclasses.replace(record, fields=by_name(fields)).type
+
+    def check(self, members: Mapping[str, Any]) -> None:
+        """Raise RowError for the decoded members of such a row."""
+        for field, remedy in self._remedies:
+            if members.keys().isdisjoint(field.stored_names):
+                raise RowError(f"it lacks the field {field.name!r}, so {remedy}")
+        for field, strict in self._nested:
+            value = members.get(field.stored_name)
+            if (fault := fault_of(strict, value)) and not fault_of(field.type, value):
+                path = (field.name, *fault.path)
+                remedy = self._nested_remedies.get(path[-1], "that field needs its earlier default as missing=")
+                raise RowError(f"it lacks the field {'.'.join(path)!r}, so {remedy}")
+
+
+def _fields_of(description: Description) -> Iterator[tuple[tuple[str, str], FieldDescription]]:
+    """Yield the fields at any depth, each after the name of its record and its stored name."""
+    yield from (((TOP, field.stored_name), field) for field in description.fields.values())
+    for name, definition in description.definitions.items():
+        if is_record(definition):
+            yield from (((name, field.stored_name), field) for field in fields_in(definition))
