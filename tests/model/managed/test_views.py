@@ -36,7 +36,7 @@ from pytikv.model.migrations import AddCheck, AddField, AlterField, AlterTable, 
 from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.steps.fields import DropName
 from pytikv.model.schemas.declared import schema_of
-from tests.model.managed.stores import KINDS, change, create, dataclass, model, stored, struct
+from tests.model.managed.stores import KINDS, change, create, dataclass, model, stored, struct, validating_model
 from tests.support.cases import in_turn
 
 PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
@@ -213,6 +213,49 @@ def test_an_omitted_value_of_an_element_without_an_id_is_neither_lost_nor_moved(
             with pytest.raises(RowError, match=r"lines.*'off'"):
                 script.put(db, script.cls(id=1, lines=lines))
     script.update(db, 1, lines=[])
+
+
+def test_elements_that_look_alike_are_not_confused_until_their_field_is_to_be_dropped(db):
+    Line, Seen = dataclass("Line", sku=str, size=(str, "")), dataclass("Line", sku=str)
+    whole = managed(db, users(lines=list[Line]), {"lines": [Line(sku="t", size=size) for size in "SL"]})
+    new = users(lines=list[Seen])
+    with pytest.raises(RowError, match="'size'"):
+        new.update(db, 1, lines=[Seen(sku="t")])
+    change(db, whole, DropField("user", "lines.size").announce)
+    new.update(db, 1, lines=[Seen(sku="t"), Seen(sku="u")])
+    assert [line.size for line in whole.get(db, 1).lines] == ["S", ""]
+
+
+@pytest.mark.parametrize("kind", [dataclass, validating_model])
+def test_extra_members_of_nested_models_survive_a_view_and_a_backfill(db, kind):
+    class Open(pydantic.BaseModel, extra="allow"):
+        n: int = 0
+
+    whole = managed(db, users(model, one=Open, many=list[Open]), {"one": Open(x=1), "many": [Open(y=2)]})
+    Closed = dataclass("Open", n=int) if kind is dataclass else model("Open", n=int)
+    view = users(kind, one=Closed, many=list[Closed])
+    view.put(db.with_options(strict=True), view.get(db, 1))
+    everything = table_of(schema_of(whole)).select().allow_scan()
+    everything.backfill(db, lambda row: {"one": row.one | {"n": 1}, "many": [row.many[0] | {"n": 1}]})
+    assert whole.get(db, 1) == whole.cls(id=1, one=Open(n=1, x=1), many=[Open(n=1, y=2)])
+    whole.update(db, 1, one=Open(), many=[Open()])
+    assert stored(db, whole, 1) == {"id": 1, "one": {"n": 0}, "many": [{"n": 0}]}
+
+
+def test_a_validator_sees_that_a_row_lacks_a_field_whatever_else_has_changed(db):
+    class User(pydantic.BaseModel):
+        id: int
+        name: str
+        shown: str = ""
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def _of_old_rows(cls, members):
+            return {"shown": members["name"], **members}
+
+    old = managed(db, users(nick=str), {"nick": "Ann"})
+    change(db, old, AddField("user", "shown", str, missing=""), RenameField("user", "nick", "name"))
+    assert Table("user", User, key="id").get(db, 1).shown == "Ann"
 
 
 class Card(msgspec.Struct, tag="card"):

@@ -29,8 +29,10 @@ class TranslatedBody(Body[R]):
         self.library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
         self.split: Callable[[bytes], Members] = self.library.Decoder(dict[str, msgspec.Raw]).decode
         self.join: Callable[[Members], bytes] = self.library.Encoder().encode
-        has_extras = may_have_extras(records.cls)
-        context = Context(self.library, has_extras or records.runs_code, has_extras, {})
+        shows_unknown = records.runs_code or may_have_extras(records.cls)
+        context = Context(
+            self.library, shows_unknown, needs.open_records(records, fit), {}, needs.constant_fields(records)
+        )
         self._as_extras = set(needs.shown_as_extras(records, fit))
         self._translation = RecordTranslation(fit.record, context, self._as_extras)
         self._own = body_of(records, schema.codec)
@@ -42,7 +44,8 @@ class TranslatedBody(Body[R]):
         self._group_of |= {old: self._group_of[name] for old, name in self._older.items()}
         self._groups = [None, *needs.groups_in_use(fit, schema)]
         self._own_members = frozenset(self._stored_names.values())
-        self._may_hide_omitted = bool(self._translation.fills) or needs.omits_nested_fields(fit)
+        self.has_groups = len(self._groups) > 1
+        self.has_nested = bool(needs.nested_in(fit))
         self.translates_reads = needs.translates_reads(records, [fit.record])
         self.translates_writes = needs.translates_writes(records, [fit.record]) or tag_of(records.cls) != self._tag
         self.typed, self.encode_whole = self._own.typed, self._own.encode_whole
@@ -94,7 +97,7 @@ class TranslatedBody(Body[R]):
 
     def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
         """See `Body`."""
-        if self.translates_reads and len(self._groups) == 1:
+        if self.translates_reads and not self.has_groups:
             bodies = list(map(self._shown_quickly, bodies))
         elif self.translates_reads:
             # A field that one value lacks may be in another.
@@ -141,7 +144,7 @@ class TranslatedBody(Body[R]):
 
     def may_have_omitted(self, body: bytes) -> bool:
         """Tell whether a put must look closer at the only body of the row that it replaces."""
-        return self._may_hide_omitted or not self._own_members.issuperset(self.split(body))
+        return self.has_nested or bool(self._translation.fills) or not self._own_members.issuperset(self.split(body))
 
     def updated(
         self,
@@ -175,7 +178,7 @@ class TranslatedBody(Body[R]):
         return self._by_group(self._translation.with_older_names(new | self._translation.fills))
 
     def _by_group(self, members: Members) -> list[bytes]:
-        if len(self._groups) == 1:
+        if not self.has_groups:
             return [self.join(self._tag | members)]
         parts: dict[str | None, Members] = {group: {} for group in self._groups}
         for name, value in members.items():
@@ -201,7 +204,8 @@ class ManagedCodec(RowCodec[R]):
 
     def missing_value(self, name: str) -> Any:
         """See `RowCodec`."""
-        return self.translated.missing_values((name,)).get(name)
+        found = self.translated.missing_values((name,))
+        return found[name] if found else super().missing_value(name)
 
     def with_defaults(self, found: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
         """Like that of `RowCodec`, with the missing values of the schema before the defaults of the class."""

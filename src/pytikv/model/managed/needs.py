@@ -9,7 +9,7 @@ from pytikv.model.description.field_types import LIMITS
 from pytikv.model.records.classes import Records
 from pytikv.model.records.extras import may_have_extras
 from pytikv.model.records.fields import view_of
-from pytikv.model.records.hints import class_of, reachable
+from pytikv.model.records.hints import class_of, is_model, reachable
 from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.fit import FieldFit, Fit, RecordFit
 from pytikv.model.schemas.schema import Schema
@@ -34,6 +34,12 @@ def _arms_within(type_: Type) -> list[Type]:
 
 def _has_other_name(field: FieldFit) -> bool:
     return field.declared.stored_name != field.stored.stored_name or bool(field.stored.older_stored_names)
+
+
+def constant_fields(records: Records[Any]) -> set[str]:
+    """Return the names of the fields that have a constant default, wherever the class has them."""
+    fields = [one for view in filter(None, map(view_of, reachable(records.cls))) for one in view.fields]
+    return {one.name for one in fields} - {one.name for one in fields if not one.constant}
 
 
 def translates_reads(records: Records[Any], fits: Iterable[RecordFit]) -> bool:
@@ -73,9 +79,16 @@ def omits_fields(records: Records[Any], fit: Fit, schema: Schema) -> bool:
     return any(record.omitted for record in _records_within([fit.record]))
 
 
-def omits_nested_fields(fit: Fit) -> bool:
-    """Tell whether the class omits a field of a nested record."""
-    return any(record.omitted for record in _records_within(nested_in(fit)))
+def open_records(records: Records[Any], fit: Fit) -> list[RecordFit]:
+    """Return the nested records whose extra members the class reads and writes itself."""
+    untyped = [field for field in fit.record.fields if records.fields[field.declared.name].hint is Any]
+    found = _records_within(record for field in untyped for record in field.records)
+    if may_have_extras(records.cls):
+        # A dataclass or a typed dict takes the setting of the model around it.
+        models = filter(is_model, reachable(records.cls))
+        closed = {model.__name__ for model in models if model.model_config.get("extra") != "allow"}
+        found += [record for record in _records_within(nested_in(fit)) if record.declared.name not in closed]
+    return found
 
 
 def nested_in(fit: Fit) -> list[RecordFit]:
@@ -93,7 +106,7 @@ def unproven_fields(records: Records[Any], fit: Fit) -> list[str]:
 def shown_as_extras(records: Records[Any], fit: Fit) -> list[str]:
     """Return the omitted fields that a class has as extra fields, as it may have had before they were added."""
     fields = fit.record.omitted if records.has_extras else []
-    return [one.name for one in fields if one.stored_names == (one.name,) and not one.fill and not one.group]
+    return [one.name for one in fields if one.stored_names == (one.name,) and not one.is_dropping and not one.group]
 
 
 def _may_break(omitted: Field) -> bool:

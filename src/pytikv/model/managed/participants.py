@@ -45,27 +45,40 @@ class OmittedFields(Participant):
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def __init__(self, codec: ManagedCodec[Any]) -> None:
+    def __init__(self, codec: ManagedCodec[Any], omits_fields: bool) -> None:
         self._codec = codec
+        self._omits_fields = omits_fields
 
     def keys(self, write: Write[Any]) -> Sequence[bytes]:
         """See `Participant`."""
-        return write.places() if write.kind == PUT else ()
+        return write.places() if write.kind == PUT and self._reads(write) else ()
+
+    def _reads(self, write: Write[Any]) -> bool:
+        # Without omitted fields, only nested records can have further members. These are not worth a round trip that
+        # the same put would not take without migrations.
+        return self._omits_fields or write.is_strict or bool(write.duty.indexes)
 
     def revise(self, write: Write[Any]) -> None:
         """See `Participant`."""
         has_groups = bool(write.encoder.schema.groups)
-        for row in write.rows if write.kind != UPDATE else ():
+        for row in write.rows if write.kind != UPDATE and self._reads(write) else ():
             # An expired row counts as deleted. A new row with a single value was encoded with its fills.
-            exists = row.old is not None and not row.is_expired
-            if row.new is not None and (has_groups or (exists and self._has_more(write.seen[row.row_key] or b""))):
-                row.new = self._completed(write, row.new, exists)
+            old = None if row.is_expired else row.old
+            if row.new is not None and (self._has_more(old) if old else has_groups and self._omits_fields):
+                row.new = self._completed(write, row.new, old is not None)
 
-    def _has_more(self, value: bytes) -> bool:
+    def _has_more(self, old: StoredRow) -> bool:
+        """Tell whether a row may have a value that the class does not write."""
+        codec, value = self._codec, old.values[0]
         try:
-            return self._codec.translated.may_have_omitted(self._codec.opened(value))
+            if codec.translated.has_groups:
+                return True
+            if not codec.translated.may_have_omitted(codec.opened(value)):
+                return False
+            # If the class would have stored the same bytes, the row has nothing else.
+            return codec.encode(codec.decode_one(value) if old.record is None else old.record) != value
         except (RowError, *REFUSALS):
-            return False
+            return True
 
     def _completed(self, write: Write[Any], new: NewRow[Any], exists: bool) -> NewRow[Any]:
         codec, body, places = self._codec, self._codec.translated, write.encoder.stored.places(new.encoded_key)

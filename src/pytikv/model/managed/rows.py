@@ -71,8 +71,9 @@ class BoundRows(Rows[R]):
         schema, records = self.stored_schema, self.records
         if time := self._own_names.get(schema.updated, declared.updated):
             yield Updated(time, self.schema, records, self._revision)
-        if needs.omits_fields(records, fit, schema):
-            yield OmittedFields(self.managed_codec)
+        omits_fields = needs.omits_fields(records, fit, schema)
+        if omits_fields or needs.nested_in(fit):
+            yield OmittedFields(self.managed_codec, omits_fields)
         omitted = {field.name: field for field in fit.record.omitted}
         revision, updated = omitted.get(schema.revision or ""), omitted.get(schema.updated or "")
         if revision or updated:

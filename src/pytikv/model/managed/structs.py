@@ -19,7 +19,7 @@ import msgspec
 from pytikv.model.description.field_types import scalar_in
 from pytikv.model.records.classes import Records
 from pytikv.model.records.kinds import records_of
-from pytikv.model.schemas.fields import Field, Record, by_name
+from pytikv.model.schemas.fields import Field, Record, by_name, records_in
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, is_record, kind_of, map_records
 from pytikv.model.schemas.values import typed
@@ -100,11 +100,14 @@ def struct_of(schema: Schema, names: Collection[str], *, is_lenient: bool = Fals
     """
     declared = declaration_of(schema, names)
     fields = declared.fields
-    members, untyped = [], {}
+    members, untyped, used = [], {}, {path[0] for _, path in schema.uses()}
     for name, field in fields.items():
         try:
             hint = hint_of(field.type)
         except TypeError:
+            hint, untyped[name] = Any, field.type
+        # A typed dict would drop extra members, and a changed element of a list could not get them back.
+        if not is_lenient and name not in used and _has_listed_records(field.type):
             hint, untyped[name] = Any, field.type
         members.append(_member(field, hint, is_lenient))
     cls = msgspec.defstruct(
@@ -115,6 +118,14 @@ def struct_of(schema: Schema, names: Collection[str], *, is_lenient: bool = Fals
         namespace={"__post_init__": _typing_of(untyped)} if untyped else {},
     )
     return records_of(cls, schema.name, schema.codec), declared
+
+
+def _has_listed_records(type_: Type) -> bool:
+    for arm in arms_of(type_):
+        inner = [field.type for field in Record.of(arm).fields.values()] if is_record(arm) else inner_types(arm)
+        if (kind_of(arm) == "list" and records_in(arm)) or any(map(_has_listed_records, inner)):
+            return True
+    return False
 
 
 def declaration_of(schema: Schema, names: Collection[str]) -> Schema:

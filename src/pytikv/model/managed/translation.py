@@ -44,9 +44,11 @@ class Context(NamedTuple):
     """`msgspec.json` or `msgspec.msgpack`."""
     shows_unknown: bool
     """Whether the class may read members that the schema does not know, as extra fields or with a validator."""
-    has_extras: bool
-    """Whether it also writes them."""
+    open_records: Collection[RecordFit]
+    """The nested records in which it also writes them. In the others, they count as omitted."""
     translations: dict[RecordFit, RecordTranslation]
+    constants: Collection[str] = ()
+    """The names of the fields that have a constant default, in each record of the class that has them."""
 
     def of(self, fit: RecordFit) -> RecordTranslation:
         """Return the translation of a nested record, which may contain itself."""
@@ -80,6 +82,11 @@ class RecordTranslation:
         self._taken = {*fields, *self._older, *(one.stored_name for one in fit.stored.dropped)}.difference(as_extras)
         """The stored names that no extra field can have."""
         self._missing = self._values(fields.values(), "missing")
+        # A validator may look whether a row has a field, so the class applies the defaults that are right itself.
+        known = {
+            one.stored.stored_name for one in fit.fields if context.shows_unknown and _has_right_default(one, context)
+        }
+        self._supplied = {name: value for name, value in self._missing.items() if name not in known}
         self.fills = self._values(fit.omitted, "fill")
         self._defaults = self._values([one.declared for one in fit.fields], "missing")
         self._inner = {
@@ -98,7 +105,7 @@ class RecordTranslation:
         """Return stored members as the class decodes them. Without `fills`, the missing ones are left out."""
         if self._older:
             stored = resolved(dict(stored), self._older)
-        members = self._missing | stored if fills else dict(stored)
+        members = self._supplied | stored if fills else dict(stored)
         for name, inner in self._inner.items():
             if name in members:
                 members[name] = inner.shown(self._context.decoded(members[name]))
@@ -114,7 +121,7 @@ class RecordTranslation:
         """
         names = {stored: shown for shown, stored in self._stored_names.items()}
         ignored = self._taken - names.keys() if self._context.shows_unknown else None
-        return _renaming(self._context.library, names, self._missing, {}, ignored)
+        return _renaming(self._context.library, names, self._supplied, {}, ignored)
 
     def quick_written(self, tag: Members) -> Callable[[bytes], bytes]:
         """Like `quick_shown`, for `written`. It also adds a tag."""
@@ -168,15 +175,22 @@ class RecordTranslation:
         """Yield the omitted fields, at any depth, whose values a new record would not get."""
         for field in self.fit.omitted:
             name = field.stored_name
-            # A field with a fill is about to be dropped, which must not stop the release without it.
-            if name in stored and not field.fill and stored[name] != self._missing.get(name, ...):
+            # A field that is about to be dropped must not stop the release without it.
+            if name in stored and not field.is_dropping and stored[name] != self._missing.get(name, ...):
                 yield field.name
+        if self.fit not in self._context.open_records:
+            yield from self.unknown(stored)
         for name, inner in self._inner.items():
             yield from inner.omitted_in(stored.get(name))
 
     def with_older_names(self, members: Members) -> Members:
         """Add the names from an adopted table's `renamed`. Until `finish`, an earlier release may read only these."""
         return with_old_names(members, self._older) if self._older else members
+
+
+def _has_right_default(field: FieldFit, context: Context) -> bool:
+    own, stored, records = field
+    return own.name in context.constants and own.missing == stored.missing and not records
 
 
 def _renaming(
@@ -219,6 +233,7 @@ class _Nested:
         maps = [arm for arm in arms if kind_of(arm) in ("record", "dict")]
         names = set(map(record_name, maps))
         self.field = field.declared.name
+        self._with_context = functools.partial(_Nested, type_, field)
         self._context = context
         self._records = [context.of(fit) for fit in field.records if fit.stored.name in names]
         self._is_ambiguous = len(maps) > 1
@@ -270,9 +285,9 @@ class _Nested:
             return new
         if record := self._record(old, "stored"):
             # The new value may lack required fields yet, so the class's side tells its record.
-            if self._is_ambiguous and self._record_of_written(new) is not record:
+            if self._is_ambiguous and self.record_of_written(new) is not record:
                 return new
-            return record.kept(old, new, keeps_unknown=not self._context.has_extras)
+            return record.kept(old, new, keeps_unknown=record.fit not in self._context.open_records)
         if type(new) is dict and self._values:
             return {key: self._values.kept(old.get(key), one) for key, one in new.items()}
         if type(new) is list and len(new) == len(old) and len(new) in self._tuples:
@@ -281,7 +296,7 @@ class _Nested:
             return list(map(self._items.kept, self._items.earlier_forms(old, new), new))
         return new
 
-    def _record_of_written(self, value: Any) -> RecordTranslation | None:
+    def record_of_written(self, value: Any) -> RecordTranslation | None:
         if type(value) is not dict:
             return None
         if not self._is_ambiguous:
@@ -305,21 +320,36 @@ class _Nested:
         # Elements with different ids are known to be different ones.
         if gained.issubset(new_ids.values()):
             lost.difference_update(old_ids.values())
-        for at in sorted(lost) if gained else ():
-            for omitted in self.omitted_in(old[at]):
-                raise AmbiguousElementError(omitted)
+        if lost:
+            self._refuse_loss([old[at] for at in sorted(lost)], [old[at] for at in found.values()], bool(gained))
         return [old[found[at]] if at in found else None for at in range(len(new))]
 
+    def _refuse_loss(self, lost: Sequence[Any], staying: Sequence[Any], may_be_changed: bool) -> None:
+        """Raise AmbiguousElementError unless the class has surely removed some elements, or nothing depends on that."""
+        alike = collections.defaultdict(list)
+        for element in staying:
+            alike[self._content(element)].append(element)
+        for element in lost:
+            others = [one for one in alike[self._content(element)] if one != element]
+            for doubted in [element, *others] if may_be_changed or others else ():
+                for omitted in self.omitted_in(doubted):
+                    raise AmbiguousElementError(omitted)
+
+    @functools.cached_property
+    def _only_fields(self) -> _Nested:
+        return self._with_context(self._context._replace(shows_unknown=False, translations={}))
+
     def _content(self, element: Any) -> str:
-        """Return a text that is equal for the elements that the class cannot tell apart."""
-        record = self._record_of_written(element)
-        return repr(record.shown(element) if record else self.shown(element))
+        """Return a text that is equal for the elements whose declared fields are."""
+        plain = self._only_fields
+        record = plain.record_of_written(element)
+        return repr(record.shown(element) if record else plain.shown(element))
 
     def _identified(self, elements: Sequence[Any]) -> Mapping[object, int]:
         """Return the positions of the records whose id no other element has, by their ids."""
         positions = collections.defaultdict(list)
         for at, element in enumerate(elements):
-            if (record := self._record_of_written(element)) and element.get(record.id) is not None:
+            if (record := self.record_of_written(element)) and element.get(record.id) is not None:
                 positions[record, repr(element[record.id])].append(at)
         return {identity: found[0] for identity, found in positions.items() if len(found) == 1}
 

@@ -64,7 +64,7 @@ def _described(type_: Type, definitions: dict[str, Type], around: dict[str, str]
 def translation_of(schema: Schema) -> Callable[[Members], Members]:
     """Return a function that adds the missing values to the members of a row, and takes out the dropped ones."""
     library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
-    context = Context(library, shows_unknown=True, has_extras=False, translations={})
+    context = Context(library, shows_unknown=True, open_records=(), translations={})
     translation = RecordTranslation(fit(declaration_of(schema, schema.fields), schema).record, context)
     stored_names = {field.stored_name for field in schema.fields.values()}
 

@@ -17,6 +17,7 @@ _KEYWORDS: Final = {
     "older_stored_names": "x-older-stored-names",
     "may_be_absent": "x-absent",
     "group": "x-group",
+    "is_dropping": "x-dropping",
 }
 _VALUE_KEYWORDS: Final = {"missing": "default", "fill": "x-fill"}
 _OF_FIELD: Final = frozenset(("x-name", *_KEYWORDS.values(), *_VALUE_KEYWORDS.values()))
@@ -50,6 +51,8 @@ class Field:
     group: str | None = None
     default: Literal["constant", "factory"] | None = dataclasses.field(default=None, compare=False)
     """The kind of default that a table's own class declares, for the notes of `make`. It is not stored."""
+    is_dropping: bool = False
+    """Whether `finish` will drop the field."""
 
     @property
     def is_required(self) -> bool:

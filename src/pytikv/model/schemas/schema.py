@@ -168,5 +168,5 @@ def _unannounced(record: Record) -> Record:
     fields = []
     for field in record.fields.values():
         type_ = map_records(field.type, lambda arm: arm if "$ref" in arm else _unannounced(Record.of(arm)).type)
-        fields.append(dataclasses.replace(field, type=type_, fill=(), announced=None))
+        fields.append(dataclasses.replace(field, type=type_, fill=(), announced=None, is_dropping=False))
     return dataclasses.replace(record, fields=by_name(fields))

@@ -330,7 +330,8 @@ class DropField(FieldStep):
         if not self._exists(schema):
             return schema
         field = self.field_in(schema)
-        return self._with_field(schema, field, fill=definitions.checked_value(field, "fill", self.fill))
+        fill = definitions.checked_value(field, "fill", self.fill)
+        return self._with_field(schema, field, fill=fill, is_dropping=True)
 
     def apply(self, schema: Schema) -> Schema:
         field = self.field_in(schema)
