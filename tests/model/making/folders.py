@@ -7,6 +7,8 @@ import textwrap
 from pathlib import Path
 from typing import Any
 
+import pydantic
+
 from pytikv.model import Table
 from pytikv.model.migrations.files import load, replay
 from pytikv.model.migrations.make import make
@@ -21,6 +23,13 @@ def record(name: str = "Row", /, **fields: Any) -> Any:
     """Return a dataclass. Each field is a type, or a type and a default."""
     listed = [(field, *given) if isinstance(given, tuple) else (field, given) for field, given in fields.items()]
     return dataclasses.make_dataclass(name, listed, kw_only=True)
+
+
+def model(name: str = "Row", /, **fields: Any) -> Any:
+    """Like `record` with pydantic, which allows more unions."""
+    return pydantic.create_model(
+        name, **{field: one if isinstance(one, tuple) else (one, ...) for field, one in fields.items()}
+    )
 
 
 def table(fields: dict[str, Any] | type, name: str = "made", **options: Any) -> Table[Any]:

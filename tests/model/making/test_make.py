@@ -16,7 +16,7 @@ from pytikv.errors import WrongType
 from pytikv.model import Index, Migrations, Ref, SchemaError, Sequence
 from pytikv.model.migrations import c
 from pytikv.model.migrations.make import make
-from tests.model.making.folders import fitted, record, table
+from tests.model.making.folders import fitted, model, record, table
 
 TIME = datetime.datetime | None
 
@@ -163,7 +163,9 @@ def test_another_type_waits_for_finish(folder, old, new, types):
         (int, float, "stored differently"),
         (list[int] | None, list[str] | None, "stored differently"),
         (record(n=str), record(n=uuid.UUID), "'x.n' cannot change from str to UUID"),
-        (record(n=int), Any, "names and the missing values"),
+        (record(n=int), Any, "only the old type knows"),
+        (dict[str, bytes], dict[str, Any], "only the old type knows"),
+        (model(at=datetime.datetime), model(at=datetime.date | datetime.datetime), "could be read as a date"),
         (enum.Enum("E", "A B"), enum.Enum("E", "A NEW B"), "B has moved from 2 to 3"),
         (NamedTuple("P", [("x", int), ("y", int)]), NamedTuple("P", [("y", int), ("x", int)]), "x has moved"),
         (msgspec.defstruct("Cat", [], tag=True), msgspec.defstruct("Kitten", [], tag=True), "no value in common"),
@@ -341,3 +343,30 @@ def test_an_empty_file_keeps_a_release_from_passing_a_backfill(folder):
         migrations.make([table({})], "read_it", empty=True)
         with pytest.raises(SchemaError, match="0003_read_it cannot be applied"):
             migrations.apply(db)
+
+
+def test_a_union_cannot_gain_a_record_that_passes_for_another(folder):
+    card, bank = {"owner": str, "number": (str, "")}, {"owner": str, "iban": str}
+    folder.make(table(model(id=int, pay=model("Card", **card))))
+    with pytest.raises(SchemaError, match="would pass for a Card"):
+        folder.make(table(model(id=int, pay=model("Card", **card) | model("Bank", **bank))))
+    tagged = model("Card", kind=(Literal["card"], "card"), **card) | model("Bank", kind=Literal["bank"], **bank)
+    before, _ = folder.make(table(model(id=int, pay=tagged)))
+    assert before == ['AddField("made", "pay.Card.kind", Literal["card"], missing="card")']
+
+
+def test_the_rows_of_a_release_without_the_expiry_field_do_not_expire(folder):
+    expiring = table({"until": datetime.datetime}, expires="until")
+    folder.make(expiring)
+    folder.make(table({}), drops=["made.until"])
+    assert folder.applied["made"].fields["until"].fill == ("9999-01-01T00:00:00Z",)
+    with pytest.raises(SchemaError, match="will all expire"):
+        folder.make(expiring)
+
+
+def test_notes_say_what_other_programs_will_notice(folder):
+    folder.make(table({"n": int, "items": list[record(a=int)]}))
+    owner = table({"n": int, "items": list[record(a=int, b=(int, 0))], "slug": (str, "")}, unique=[("n", "slug")])
+    folder.make(owner, table({"n": int | None}), table({}, "made-here", prefix=b"dev/"))
+    for note in ("cannot read it either", "cannot edit an element", "binds the old release", "all environments"):
+        assert note in folder.text.replace("\n    #", "")

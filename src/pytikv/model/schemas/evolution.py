@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from pytikv.model.schemas import rules
-from pytikv.model.schemas.fields import Field, records_in
+from pytikv.model.schemas.ambiguity import lookalikes, misreadings
+from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.paths import resolved
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Reference, Schema
@@ -31,10 +32,13 @@ _OPTION_KINDS: Final = {"revision": "int", "updated": "datetime", "expires": "da
 
 def conversion_reason(schema: Schema, path: Path, old: Type, new: Type) -> str:
     """Tell why the stored values of a field cannot simply get another type, and what to do. Empty: they can."""
-    reason = conflict(old, new)
-    lost = {one.name for one in records_in(old)} - {one.name for one in records_in(new)}
-    if lost and "any" in _kinds_within(new) - _kinds_within(old):
-        reason = "only the old type knows the names and the missing values of the nested fields"
+    for changed, kept in lookalikes(old, new):
+        return (
+            f"the field {'.'.join(path)!r} cannot gain or lose {changed}, whose values would pass for a {kept}. "
+            f'Give each class a tag, such as kind: Literal["{kept}"] = "{kept}". If rows hold both classes already, '
+            "first store the tags by a Backfill"
+        )
+    reason = conflict(old, new) or next(misreadings(old, new), "")
     if not reason and _kinds_within(old) != _kinds_within(new):
         # The entry of a stored value depends on its type: 1 has another key than 1.0, and a date than its text.
         in_keys: list[Path] = [(name,) for name in schema.key_fields]

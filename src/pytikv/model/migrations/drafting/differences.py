@@ -25,7 +25,7 @@ def differences(stored: Mapping[str, Schema], declarations: Sequence[Schema], an
     undeclared = [one for one in stored.values() if one.name not in declared]
     for one in _parents_first(declared):
         if one.name not in stored:
-            draft.add(Stage.CREATE, CreateTable.of(one), _note_on_twin(one, undeclared))
+            draft.add(Stage.CREATE, CreateTable.of(one), _note_on_table(one, undeclared))
             continue
         fields = FieldChanges(
             stored[one.name], draft, answers, [view for view in declarations if view.name == one.name]
@@ -37,11 +37,11 @@ def differences(stored: Mapping[str, Schema], declarations: Sequence[Schema], an
     return draft
 
 
-def _note_on_twin(new: Schema, undeclared: Sequence[Schema]) -> str:
+def _note_on_table(new: Schema, undeclared: Sequence[Schema]) -> str:
     for other in undeclared:
         if other.fields.keys() == new.fields.keys():
             return f'It does not get the rows of "{other.name}". A table cannot be renamed, but a Run step can copy it.'
-    return ""
+    return "The prefix is fixed here, so it must be the same in all environments." if new.prefix else ""
 
 
 def _drop(tables: Mapping[str, Schema], draft: Draft) -> None:

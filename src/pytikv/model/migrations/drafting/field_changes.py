@@ -26,6 +26,7 @@ from pytikv.model.schemas.types import Type, arms_of, inner_types, is_nullable, 
 from pytikv.model.schemas.values import fault_of
 
 _EMPTY_VALUES: Final[tuple[Any, ...]] = (None, "", 0, False, [], {})
+_NEVER: Final = "9999-01-01T00:00:00Z"
 _REFUSED_DEFAULT: Final = (
     " This includes the new default, so inserts that use it will fail. Change the default one release later."
 )
@@ -97,6 +98,9 @@ class FieldChanges:
     def _drop(self, field: Field, path: Path) -> None:
         full_name, note = self._full_name(*path), ""
         fill = self._answers.values.pop(full_name, ...)
+        if fill is ... and field.is_required and path == (self.schema.expires,):
+            # Rows go on expiring until `finish`.
+            fill = _NEVER
         if fill is ... and field.is_required:
             fill = next((value for value in _EMPTY_VALUES if fault_of(field.type, value) is None), ...)
             if fill is ...:
@@ -126,6 +130,8 @@ class FieldChanges:
         )
         if missing is ... and field.is_required:
             need = f"the new field {full_name} ({type_text(field.type)}) has no constant default for the stored rows"
+            if any(view.expires == name for view in self._views):
+                need += ", which will all expire at the time that you give"
             raise ValueNeeded.at(full_name, need, "allow None in it, backfill it, and require it in a later release")
         type_ = field.type
         if missing is None and fault_of(type_, None):
@@ -145,9 +151,14 @@ class FieldChanges:
             return "It does not get the values of the dropped field. To keep these, add cancels= with its file."
         if self.schema.has_extras and len(path) == 1:
             return "It gets the values of any extra member of this name."
+        if len(path) > 1 and self._is_in_list(path) and "id" not in self._stored(path[:-1]).fields:
+            return "The old release cannot edit an element that has a value in this field, since elements have no `id`."
         if field.default == "factory":
             return "Stored rows get `missing`, and not the result of the default factory."
         return ""
+
+    def _is_in_list(self, path: Path) -> bool:
+        return any("items" in arm for arm in arms_of(self.schema.fields[path[0]].type))
 
     def _compare_field(self, field: Field, own: Field, path: Path) -> None:
         name = ".".join(path)
@@ -182,6 +193,12 @@ class FieldChanges:
         elif retyped(field, own.type).is_required and (field.missing or is_omitted):
             self._draft.add(Stage.TIGHTEN, step, note)
 
+    def _is_narrower_in_a_view(self, own: Field, path: Path) -> bool:
+        if len(path) > 1 or records_in(own.type):
+            return False
+        fields = [field_for(own, view.record) for view in self._views]
+        return any(field and not includes(field.type, own.type) for field in fields)
+
     def _alter(self, field: Field, own: Field, new: Type, path: Path) -> None:
         may_be_absent = own.may_be_absent and not field.missing
         table, name, old = self.schema.name, ".".join(path), outline(field.type)
@@ -194,6 +211,8 @@ class FieldChanges:
             note = f"Writing {_gained(old, new)} is refused until finish: the old release could not read it."
             if own.default == "constant" and any(fault_of(old, value) for value in own.missing):
                 note += _REFUSED_DEFAULT
+            if self._is_narrower_in_a_view(own, path):
+                note += " One of the given classes cannot read it either."
             self._draft.add(Stage.LOOSEN, step, note)
             new = outline(new)
         if narrows:

@@ -31,9 +31,10 @@ class RuleChanges:
         self._dropped = dropped
         self._added_constants = [step for step in added if _is_value(step.field.missing)]
         """The new fields that have the same value, other than None, in all rows of the old release."""
+        self._added_empty = [step for step in added if not _is_value(step.field.missing)]
         fields = {step: step.field_in(step.announce(schema)) for step in dropped}
         self._dropped_constants = [step for step, field in fields.items() if _is_value(field.fill or field.missing)]
-        """Likewise the dropped ones, in the rows of the new release."""
+        """The dropped fields that have such a value in all rows of the new release."""
 
     def compare(self, declared: Schema) -> None:
         """Add the steps, for a declaration that has the schema's names. Raises SchemaError."""
@@ -58,7 +59,7 @@ class RuleChanges:
             named = with_free_name(index, indexes)
             indexes[named.name] = named
             notes = []
-            if index.is_unique and not _read_by(rules.part_paths(index), self._added):
+            if index.is_unique and not _read_by(rules.part_paths(index), self._added_empty):
                 notes.append("From apply on, this also binds the old release.")
             if named != index:
                 notes.append(f'The name "{index.name}" is taken in the store, but classes can go on using it.')
@@ -104,7 +105,7 @@ class RuleChanges:
                 continue
             step = AddReference(table, **ref._asdict())
             # The rows of the old release have None in such a field, so they refer to nothing.
-            if any(one.name in ref.fields and one not in self._added_constants for one in self._added):
+            if any(one.name in ref.fields for one in self._added_empty):
                 self._draft.add(Stage.EXPAND, step)
             else:
                 self._draft.add(Stage.REFER, step, _WAITS)
