@@ -121,7 +121,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn.state.buffer": "MUST_NOT_EXIST LOCKED* ASSERT_* DELETED UNWRITTEN UNCHANGED",
         "jobs": "FORMAT",
         "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
-        "model.migrations.runner": "FORMAT _ERROR_LENGTH _ROWS_SHOWN",
+        "model.migrations.runner": "FORMAT _ERROR_LENGTH _ROWS_SHOWN _KEPT_VERSIONS _TRIED_ROWS",
         "model.upkeep.orphans": "_ORPHANS_SHOWN",
         "model.schemas": "FORMAT WIDTH MAX_RECORDS",
         "model.expressions": "FORMAT",

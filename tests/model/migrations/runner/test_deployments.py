@@ -218,8 +218,41 @@ def test_a_waiting_step_can_be_edited(shop, db):
     assert checked(3).get(db, 1)
     shop.write(2, "", 'AddCheck("user", "credit", c.credit >= 0)').apply(db)
     assert checked(0).get(db, 1)
-    with pytest.raises(SchemaError):
-        checked(3).get(db, 1)
+    shop.finish(db)
+    assert checked(3).get(db, 1)
+    with pytest.raises(CheckViolation):
+        users().update(db, 1, credit=-1)
+
+
+@pytest.mark.parametrize("correction", ["", f"{BACKFILL}, %s"])
+def test_the_deployed_copy_of_a_corrected_file_can_still_be_applied(shop, db, correction):
+    check = 'AddCheck("user", "some", c.credit > 0)'
+    deployed = shop.write(2, NOTE, check).release(2)
+    with pytest.raises(SchemaError, match="does not fit"):
+        deployed.deploy(db)
+    shop.write(2, NOTE, correction.replace("%s", check), RAISE).finish(db)
+    assert deployed.apply(db) == []
+    with pytest.raises(SchemaError, match="was edited"):
+        deployed.finish(db)
+
+
+@pytest.mark.parametrize(("cancels", "found"), [("0003_step", 1), ("", 0)])
+def test_an_index_that_comes_back_cancels_its_drop_if_its_field_stays(shop, db, cancels, found):
+    index = 'AddIndex("user", "credit")'
+    shop.write(2, index).write(3, "", 'DropIndex("user", "credit"), DropField("user", "credit")').apply(db)
+    shop.write(4, f'AddField("user", "credit", int, missing=0, cancels={cancels!r}), {index}')
+    shop.apply(db, stopped=not cancels)
+    shop.finish(db)
+    assert (users(index=["credit"]).select(credit=3).count(db), users().check(db).problems) == (found, [])
+
+
+@pytest.mark.parametrize("read", ["row['credit']", "row.get('credit')"])
+def test_a_field_is_not_dropped_ahead_of_a_backfill_that_reads_it(shop, db, read):
+    shop.write(2, NOTE, 'DropField("user", "credit")')
+    shop.write(3, "", BACKFILL, f"def add_one(row): return dict(note=str({read}))")
+    with pytest.raises(SchemaError, match="reads the field 'credit', which an earlier file drops"):
+        shop.deploy(db)
+    assert column(db) == [0, 1, 2, 3, 4]
 
 
 def test_another_folder_is_refused(shop, db, tmp_path):

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, NoReturn
 
 import msgspec
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
@@ -21,16 +23,22 @@ from pytikv.jobs.slots import Slot
 from pytikv.jobs.stored import cancel_job, free_name
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import checksum
+from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.schema_table import table_of
-from pytikv.model.migrations.runner.tasks import Task
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Kind, Task
+from pytikv.model.migrations.steps.data import Backfill
+from pytikv.model.migrations.steps.fields import AddField, DropField, RenameField
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.job_ledgers import directory_of
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, repeatable
 
 Function = Callable[[dict[str, Any]], Any]
 
 _PLAIN_NAME: Final = re.compile(r"[\w.-]{0,80}")
+_TRIED_ROWS: Final = 100
 
 
 def _copied(value: Any) -> Any:
@@ -65,6 +73,55 @@ class _OnDicts:
                 )
         # The function may return the whole row.
         return {name: value for name, value in changes.items() if name not in self._fixed or value != stored[name]}
+
+
+class _NotingRow(dict[str, Any]):
+    """A row that notes the absent fields which a function asks for."""
+
+    def __init__(self, fields: Mapping[str, Any]) -> None:
+        super().__init__(fields)
+        self.absent: set[str] = set()
+
+    def __missing__(self, name: str) -> NoReturn:
+        self.absent.add(name)
+        raise KeyError(name)
+
+    def get(self, name: str, default: Any = None, /) -> Any:
+        try:
+            return self[name]
+        except KeyError:
+            return default
+
+
+async def refuse_reads_of_dropped(db: AsyncTransactionClient, state: State, tasks: Sequence[Task]) -> None:
+    """Raise SchemaError if a backfill reads a field that this call would drop before it. That could not be undone."""
+    dropped: defaultdict[Place, set[str]] = defaultdict(set)
+    for task in tasks:
+        step = task.step
+        if task.kind is not Kind.STEP or task.place not in state.existing.intersection(state.schemas):
+            continue
+        if isinstance(step, DropField):
+            dropped[task.place].add(step.name)
+        elif isinstance(step, AddField):
+            dropped[task.place].discard(step.name)
+        elif isinstance(step, RenameField):
+            dropped[task.place].discard(step.new_name)
+        elif isinstance(step, Backfill) and dropped[task.place]:
+            await _try_without(db, state.schemas[task.place], step, dropped[task.place])
+
+
+async def _try_without(db: AsyncTransactionClient, schema: Schema, step: Backfill, dropped: set[str]) -> None:
+    for record in await table_of(schema).select().allow_scan().limit(_TRIED_ROWS).all(db):
+        row = _NotingRow({name: value for name, value in msgspec.structs.asdict(record).items() if name not in dropped})
+        try:
+            step.function(row)
+        except Exception:  # the steps before it may still make the row fit
+            pass_interrupt()
+        for name in sorted(row.absent & dropped):
+            raise SchemaError(
+                f"`{step}` of {step.migration} reads the field {name!r}, which an earlier file drops, so nothing was "
+                "changed: move the drop behind it"
+            )
 
 
 class BackfillJob:

@@ -10,7 +10,7 @@ A step without work on the rows is completed at once. All such steps in a row sh
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from pytikv.model.migrations.runner.history import is_ahead
 from pytikv.model.migrations.runner.records import Position, Running, TableRecord, file_of
@@ -28,6 +28,8 @@ from pytikv.model.storage.place import Place
 
 K = TypeVar("K")
 V = TypeVar("V")
+
+_KEPT_VERSIONS: Final = 32
 
 
 def has_work(state: State, task: Task) -> bool:
@@ -198,7 +200,7 @@ def _dropped(state: State, place: Place) -> State:
 
 
 def announced(folder: Folder, state: State) -> State:
-    """Return the state in which each schema announces exactly the steps that wait for `finish`.
+    """Return the state in which each schema announces the steps that wait for `finish`.
 
     The tables of a new store are opened when they have all steps.
     """
@@ -214,11 +216,20 @@ def announced(folder: Folder, state: State) -> State:
         due = [task for task in pending if place in task.places and task.file < record.position.applied]
         steps = {task.key: task.step for task in due if task.step is not None}
         if steps.keys() != record.waiting.keys():
-            schema = state.schemas[place].without_announcements()
+            # The running release may declare a rule whose step was corrected or cancelled, so that stays admitted.
+            schema = state.schemas[place].without_announcements().replace(announced=state.schemas[place].announced)
             for step in steps.values():
                 schema = step.announce(schema)
             state = state.with_schema(schema).with_record(place, waiting={key: str(one) for key, one in steps.items()})
     return state
+
+
+def with_version(folder: Folder, state: State) -> State:
+    """Return the state that remembers this version of the files, if they are all applied."""
+    if state.folder.position.applied != len(folder.names):
+        return state
+    others = [version for version in state.folder.versions if version != folder.version]
+    return state.with_folder(versions=(*others, folder.version)[-_KEPT_VERSIONS:])
 
 
 def _without(mapping: Mapping[K, V], key: K) -> dict[K, V]:

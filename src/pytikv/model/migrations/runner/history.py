@@ -18,6 +18,24 @@ def is_ahead(folder: Folder, position: Position) -> bool:
     return len(position.files) > len(folder.names) and position.files[: len(folder.names)] == folder.names
 
 
+def is_superseded(folder: Folder, state: State) -> bool:
+    """Tell whether these very files were applied, and the store has gone on with a corrected copy of them.
+
+    The replicas of the deployed release still have the earlier copy, and must be able to start.
+    """
+    if folder.version not in state.folder.versions[:-1]:
+        return False
+    if any(not task.is_after and state.is_pending(task) for task in folder.tasks):
+        return False
+    begun = {key for record in state.records.values() for key in record.done}
+    begun.update(record.running.key for record in state.records.values() if record.running)
+    if any(file_of(key) in folder.names for key in begun - {task.key for task in folder.tasks}):
+        return True
+    # The correction may only have removed a step.
+    pending = [task for task in folder.tasks if state.is_pending(task) and task.place in state.records]
+    return any(task.file < state.records[task.place].position.finished for task in pending)
+
+
 def check_history(folder: Folder, state: State) -> None:
     """Raise SchemaError if another folder owns a table, or if a finished part of this one was edited."""
     for place, record in state.records.items():

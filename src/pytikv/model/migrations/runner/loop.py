@@ -20,7 +20,7 @@ from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.adoption import check_adoption
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for
-from pytikv.model.migrations.runner.backfills import BackfillJob
+from pytikv.model.migrations.runner.backfills import BackfillJob, refuse_reads_of_dropped
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
 from pytikv.model.migrations.runner.state import State
@@ -94,6 +94,7 @@ class Runner:
             refuse_past_expiry(self._folder, state, (await self._db.current_timestamp()).datetime)
         for text in warnings_for(self._folder, state, tasks, options.command):
             logger.warning("%s", text)
+        await refuse_reads_of_dropped(self._db, state, tasks)
         if options.on_plan is not None:
             options.on_plan(steps)
         if options.dry_run:
@@ -147,8 +148,10 @@ class Runner:
                 )
                 self._adoptable.add(task)
 
-    async def _commit(self, old: State, new: State) -> None:
-        await commit(self._db, self._folder, old, effects.announced(self._folder, new))
+    async def _commit(self, old: State, new: State) -> State:
+        new = effects.with_version(self._folder, effects.announced(self._folder, new))
+        await commit(self._db, self._folder, old, new)
+        return new
 
     async def _complete_first(self, state: State, tasks: Sequence[Task]) -> None:
         new, done = state, list[Task]()
@@ -232,7 +235,7 @@ class Runner:
         await Work(self._db, state, task, self._options.pace, None).withdraw()
         is_unused = task.job and await BackfillJob(self._db, task).forget_if_unused()
         failed = effects.failed(effects.without_backfill(state, task) if is_unused else state, task, reason)
-        await self._commit(state, failed)
+        failed = await self._commit(state, failed)
         if failed.records[task.place].needs_wait:
             await self._outwait(failed)
         return failed

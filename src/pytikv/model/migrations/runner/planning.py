@@ -10,7 +10,7 @@ from typing import Literal
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.effects import announced
-from pytikv.model.migrations.runner.history import check_history, is_ahead
+from pytikv.model.migrations.runner.history import check_history, is_ahead, is_superseded
 from pytikv.model.migrations.runner.records import file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
@@ -26,6 +26,8 @@ _STOPPED = "stop all programs that use the tables, and run apply with --stopped 
 
 def plan(folder: Folder, state: State, command: Command, skip: Collection[str] = ()) -> list[Task]:
     """Return the tasks in their order. `skip` has the `skip_name` of data steps. Raises SchemaError."""
+    if command == "apply" and is_superseded(folder, state):
+        return []
     check_history(folder, state)
     applies = len(folder.names)
     if command == "finish":
@@ -70,7 +72,7 @@ def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
         return False
     canceller = folder.canceller_of(task)
     # A drop could not be taken back when the later file is applied.
-    return canceller is not None and (canceller.file < files or isinstance(task.step, DropField))
+    return canceller is not None and (canceller.file < files or isinstance(task.step, (DropField, DropIndex)))
 
 
 def _creation(folder: Folder, state: State, task: Task) -> list[Task]:

@@ -117,12 +117,14 @@ class FolderRecord:
         initial: How many files the folder had when the store was new, until all of these are finished.
         created: The file that has created each table.
         dropped: The last record of each table that a step has dropped.
+        versions: The `Folder.version` of the last folders that were applied.
     """
 
     position: Position = dataclasses.field(default_factory=Position)
     initial: int = 0
     created: Mapping[str, str] = dataclasses.field(default_factory=dict)
     dropped: Mapping[str, TableRecord] = dataclasses.field(default_factory=dict)
+    versions: tuple[str, ...] = ()
 
     def replace(self, **changes: Any) -> Self:
         """Return a record with other attributes."""
@@ -137,7 +139,8 @@ class FolderRecord:
     def from_json(cls, held: Mapping[str, Any]) -> Self:
         """The reverse of `to_json`."""
         dropped = {name: TableRecord.from_json(one) for name, one in held.get("dropped", {}).items()}
-        return cls(**{**held, "position": _position(held["position"]), "dropped": dropped})
+        versions = tuple(held.get("versions", ()))
+        return cls(**{**held, "position": _position(held["position"]), "dropped": dropped, "versions": versions})
 
 
 def _position(held: Mapping[str, Any]) -> Position:

@@ -7,12 +7,14 @@ import enum
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from pytikv.model.description.stored_form import checksum
 from pytikv.model.migrations.files import Migration
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, folder_key
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill
-from pytikv.model.migrations.steps.fields import DropField
-from pytikv.model.migrations.steps.tables import CreateTable
+from pytikv.model.migrations.steps.fields import AddField, DropField
+from pytikv.model.migrations.steps.rules import DropIndex
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.storage.place import Place
 
 
@@ -71,6 +73,8 @@ class Folder:
         self.names = tuple(one.name for one in migrations)
         self.tasks = list(_tasks_of(migrations))
         self.places = list(dict.fromkeys(place for task in self.tasks for place in task.places))
+        self.version = checksum(" ".join([*self.names, *(task.key for task in self.tasks)]).encode())
+        """Identifies all steps of all files."""
 
     @property
     def name(self) -> str:
@@ -89,7 +93,21 @@ class Folder:
         # A field that is not dropped after all needs the steps that its drop has made needless.
         if found is not None and isinstance(found.step, DropField) and self.canceller_of(found):
             return None
+        if found is not None and isinstance(task.step, DropIndex) and self._needs_index_gone(task, found):
+            return None
         return found
+
+    def _needs_index_gone(self, drop: Task, build: Task) -> bool:
+        """Tell whether a step between the drop of an index and its next build changes what the index contains."""
+        assert build.step is not None
+        for task in self.tasks[self.tasks.index(drop) + 1 : self.tasks.index(build)]:
+            step = task.step
+            if step is None or drop.place not in task.places or isinstance(step, AddField):
+                continue
+            matters = step.is_data or isinstance(step, DropTable) or step.touches & build.step.touches
+            if matters and not self.canceller_of(task):
+                return True
+        return False
 
     def end_of_adoption(self, file: int, place: Place) -> Task:
         """Return the task that the adoption of a table leaves to `finish`."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.expression_json import to_json
@@ -73,6 +73,9 @@ class AddIndex(SchemaStep):
     def apply(self, schema: Schema) -> Schema:
         return schema.replace(indexes={**schema.indexes, self.index.name: self.index})
 
+    def cancels(self, earlier: MigrationStep) -> bool:
+        return isinstance(earlier, DropIndex) and (earlier.table, earlier.dropped) == (self.table, self.index)
+
     def content(self) -> Any:
         return [self.index.name, rules.index_json(self.index)]
 
@@ -89,9 +92,17 @@ class AddIndex(SchemaStep):
 class DropIndex(SchemaStep):
     """Drop an index and its entries."""
 
+    dropped: IndexSchema | None = None
+    """The index, once the step is `placed`."""
+
     def __init__(self, table: str, name: str) -> None:
         super().__init__(table)
         self.name = name
+
+    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+        step = super().placed(migration, schemas)
+        step.dropped = schemas[self.table].indexes[self.name]
+        return step
 
     @property
     def touches(self) -> frozenset[Subject]:
