@@ -8,6 +8,7 @@ import re
 import sys
 import types
 from concurrent.futures import ProcessPoolExecutor
+from unittest import mock
 
 import pytest
 
@@ -45,6 +46,11 @@ CHANGES = {
     "dataclass": "import dataclasses\n@dataclasses.dataclass(slots=True, frozen=True)\nclass X: by: int = @" + USES_X,
     "struct": "import msgspec\nclass X(msgspec.Struct): by: int = @" + USES_X,
     "model": "import pydantic\nclass X(pydantic.BaseModel): by: int | None = @" + USES_X,
+    "annotation": "class X: by: list[{1: int}.get(@, float)] | None" + USES_X,
+    "stored name": "import msgspec\nclass X(msgspec.Struct): by: int = msgspec.field(name='b@')" + USES_X,
+    "validated field": "import pydantic\nclass X(pydantic.BaseModel):\n  f1: int\n  f22: int\n"
+    "  @pydantic.field_validator('f@')\n  def same(cls, value): return value" + USES_X,
+    "metaclass": "class M(type): BY = @\nclass X(metaclass=M): pass" + USES_X,
     "property": "import abc\nclass X(abc.ABC):\n  @property\n  def by(self): return @" + USES_X,
     "tools": "import logging, threading\nX = logging.getLogger('job'), threading.Lock(), {'a', 'b', @}" + USES_X,
     "table": "from tests.jobs.orders import orders\nX = orders(version=@)" + USES_X,
@@ -106,6 +112,7 @@ def test_a_change_of_anything_else_does_not(release, case):
     of_caller = Release([release("OTHER = 1\ndef unused(): return 1\n" + CHANGES[case], "1")])
     release("OTHER = 2\n\n\ndef unused(): return 2\n" + CHANGES[case], "1")
     assert of_caller.require_same() == []
+    assert of_caller.edited_modules() == ["job_code"]
 
 
 @pytest.mark.parametrize("is_logged", [False, True])
@@ -181,6 +188,13 @@ def test_a_file_with_a_date_in_the_future_has_a_known_source(tmp_path):
     log = ImportLog()
     log._process_began_at = path.stat().st_ctime + 1
     assert log.get("early", str(path)).source == b"X = 1"
+
+
+def test_an_import_does_not_call_the_mocks_of_the_program(release):
+    with mock.patch("builtins.open") as opened:
+        release(CHANGES["function"], "1")
+    opened.assert_not_called()
+    assert IMPORT_LOG._imported["job_code"].source.startswith(b"def change")
 
 
 def test_other_import_hooks_may_call_the_log_with_keywords():

@@ -9,9 +9,9 @@ commands, in parts of limited size.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from pytikv._properties import cached_property
 from pytikv.calls.current import current_ambient, end_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Span, after_key

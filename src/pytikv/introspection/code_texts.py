@@ -19,6 +19,7 @@ import types
 from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
+from pytikv._properties import cached_property
 from pytikv.introspection.functions import (
     UNKNOWN,
     assignment_text,
@@ -256,7 +257,7 @@ class Reader:
         """Return the text of each method or constant that a name may mean, as in `self.status.is_open`."""
         return "".join(self._of_member(cls, name) for cls in self._classes)
 
-    @functools.cached_property
+    @cached_property
     def _classes(self) -> list[type]:
         """The owner, and the program's classes within it."""
         if self._owner is None:
@@ -341,7 +342,7 @@ class HelperReader(Reader):
             text = self.text([values, special])
         return text
 
-    @functools.cached_property
+    @cached_property
     def _followed(self) -> set[int]:
         return set()
 

@@ -13,6 +13,7 @@ import types
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from pytikv._properties import cached_property
 from pytikv.introspection.sources import is_from_file, kept_source
 
 UNKNOWN: Final = object()
@@ -192,14 +193,14 @@ class _Module:
                 for name in (target.id for target in targets if isinstance(target, ast.Name)):
                     self.assigned.setdefault(name, []).append(statement.value)
 
-    @functools.cached_property
+    @cached_property
     def codes(self) -> set[types.CodeType]:
         try:
             return set(codes_of(compile(self.tree, "<source>", "exec", dont_inherit=True)))
         except (SyntaxError, ValueError, RecursionError):
             return set()
 
-    @functools.cached_property
+    @cached_property
     def changed(self) -> set[str]:
         nodes = (node for found in self.functions.values() for function in found for node in ast.walk(function))
         return {name for node in nodes for name in _changed_by(node)}

@@ -13,8 +13,11 @@ import os
 import sys
 import time
 from collections.abc import Sequence
+from io import FileIO
 from typing import Final, NamedTuple
 
+# The program's tests may mock `time.time` and `open`, and must not see calls from an import.
+_wall_time: Final = time.time
 _FILE_CLOCK_LAG_S: Final = 0.02
 """The times of files come from a coarse clock."""
 
@@ -64,11 +67,12 @@ class ImportLog:
         if package in sys.stdlib_module_names or package == "pytikv" or is_installed(path):
             return
         if package not in sys.modules and package not in self._package_imported_at:
-            self._package_imported_at[package] = time.time() - _FILE_CLOCK_LAG_S
-        with contextlib.suppress(OSError, ImportError, LookupError, ValueError):
+            self._package_imported_at[package] = _wall_time() - _FILE_CLOCK_LAG_S
+        # No failure of the log may break the import.
+        with contextlib.suppress(Exception):
             spec = importlib.machinery.PathFinder.find_spec(fullname, path)
             if spec and spec.origin and spec.origin.endswith(".py") and not is_installed(spec.origin):
-                with open(spec.origin, "rb") as file:
+                with FileIO(spec.origin) as file:
                     self.add(fullname, spec.origin, file.read())
 
     def add(self, name: str, path: str, source: bytes) -> None:

@@ -18,7 +18,7 @@ import sys
 import types
 import weakref
 from collections.abc import Collection, Iterable, Iterator
-from typing import Any, Final, cast
+from typing import Any, Final, cast, get_args, get_origin
 
 from pytikv.introspection.module_versions import is_of_program
 
@@ -33,7 +33,13 @@ _WITHOUT_VALUE: Final = (
     types.MemberDescriptorType,
     weakref.WeakKeyDictionary,
 )
-_DECLARED_IN_CLASS: Final = ("__pydantic_fields__", "__private_attributes__", "__struct_defaults__", "_member_map_")
+_DECLARED_IN_CLASS: Final = (
+    "__pydantic_fields__",
+    "__private_attributes__",
+    "__struct_defaults__",
+    "__struct_encode_fields__",
+    "_member_map_",
+)
 """Where pydantic, msgspec and enum keep what the body of a class has assigned."""
 
 
@@ -114,7 +120,26 @@ class ValueDigest:
         if not is_of_program(home, self._packages):
             return [home, cls.__qualname__]
         members = {name: member for name, member in sorted(vars(cls).items()) if _is_declared(name, member)}
-        return [home, cls.__qualname__, cls.__bases__, members, *(getattr(cls, one, ()) for one in _DECLARED_IN_CLASS)]
+        declared = [getattr(cls, name, ()) for name in _DECLARED_IN_CLASS]
+        validators = getattr(getattr(cls, "__pydantic_decorators__", None), "field_validators", {})
+        validated = {name: validator.info for name, validator in validators.items()}
+        return [home, cls.__qualname__, type(cls), cls.__bases__, members, declared, validated, _annotations_of(cls)]
+
+
+def _annotations_of(cls: type) -> dict[str, object]:
+    try:
+        annotations = inspect.get_annotations(cls)
+    except NameError:
+        # From Python 3.14 on, they may have names that only type checkers import.
+        return {}
+    return {name: _type_outline(hint) for name, hint in annotations.items()}
+
+
+def _type_outline(hint: object) -> object:
+    """Return the classes and texts in a type. Its other parts may keep caches."""
+    if isinstance(hint, (type, *_SCALARS)):
+        return hint
+    return [_type_outline(part) for part in (get_origin(hint), *get_args(hint))]
 
 
 def _is_declared(name: str, member: object) -> bool:

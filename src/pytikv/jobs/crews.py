@@ -122,7 +122,7 @@ class _Pool:
         self._writes = writes
         self._futures: set[Future[Any]] = set()
         self._workers: set[str] = set()
-        self._variables: set[str] = set()
+        self._warnings: set[str] = set()
         self._is_broken = False
         self._heard_at = rt.now()
 
@@ -141,20 +141,17 @@ class _Pool:
             order = order._replace(fence=self._fence)
         ended = await self.result(lambda: self._task(order), order.seconds)
         self._workers.add(ended.worker)
-        self._warn_of(ended.variables)
+        self._warn_of(ended.warnings)
         async with self.gate.shared(), self.gate.alone():
             report(ended.part, ended.results)
         if ended.error is not None:
             raise ended.error
         return ended.units
 
-    def _warn_of(self, variables: Sequence[str]) -> None:
-        if new := sorted(set(variables) - self._variables):
-            self._variables.update(new)
-            logger.warning(
-                "a worker has its own value of %.200s: if it needs the caller's, pass that with functools.partial",
-                ", ".join(new),
-            )
+    def _warn_of(self, warnings: Sequence[str]) -> None:
+        for text in sorted(set(warnings) - self._warnings):
+            self._warnings.add(text)
+            logger.warning("%s", text)
 
     async def result(self, submit: Callable[[], Future[T]], seconds: float) -> T:
         """Submit a task that takes about `seconds`, and return its result. Raises WorkerFailed, DeadlineExceeded."""

@@ -1,8 +1,8 @@
 """Refuse a worker that has other tables, code or constants than its caller. A pickle has only their names.
 
-The caller sends a digest of each global name that the job can reach. A worker with equal digests runs the job, whatever
-its files contain. If a digest differs although both have imported the same sources, the name is a variable, such as a
-cache, and the caller logs it. Any other difference refuses the worker.
+The caller sends a digest of each global name that the job can reach. A worker with equal digests runs the job, and the
+caller logs it if its files differ. If a digest differs although both have imported the same sources, the name is a
+variable, such as a cache, and the caller logs it. Any other difference refuses the worker.
 """
 
 from __future__ import annotations
@@ -23,6 +23,11 @@ from pytikv.introspection.value_digests import ValueDigest, module_name
 from pytikv.jobs.source_modules import source_of
 
 _ADVICE: Final = "start the workers again with the caller's release, and the caller too if its own files have changed"
+_OWN_VALUE: Final = "a worker has its own value of {}: if it needs the caller's, pass that with functools.partial"
+_EDITED: Final = (
+    "a worker may have another version of module {} than the caller. The job runs, because its functions and constants "
+    "are equal: if it depends on anything else there, start the workers again"
+)
 
 IMPORT_LOG.start()
 
@@ -72,6 +77,19 @@ class Release:
         elif hidden := [name for name, found in own.items() if not found.is_complete] + self._skipped:
             _require_versions(self._versions, f"{hidden[0]} cannot be compared")
         return [str(name) for name in differing if own[name].is_complete]
+
+    def edited_modules(self) -> list[str]:
+        """In a worker, return the modules with names of the job whose sources may differ from the caller's.
+
+        No digest shows all that an import does, such as a change of the environment.
+        """
+        used = sorted({name.module for name in self._digests} & self._versions.keys())
+        return [module for module in used if not has_version(module, self._versions[module])]
+
+    def warnings(self) -> list[str]:
+        """Like `require_same`, but return what the caller should log."""
+        texts = [_OWN_VALUE.format(name) for name in self.require_same()]
+        return texts + [_EDITED.format(module) for module in self.edited_modules()]
 
     def _own_digests(self) -> dict[GlobalName, ValueDigest]:
         for module in sorted({name.module for name in self._digests}):

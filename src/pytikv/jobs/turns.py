@@ -34,8 +34,8 @@ class Ended(NamedTuple):
     results: list[Any]
     error: BaseException | None = None
     worker: str = ""
-    variables: Sequence[str] = ()
-    """The global variables of the job's code that have other values in the worker than in the caller."""
+    warnings: Sequence[str] = ()
+    """What the caller should log about the code of the worker."""
 
 
 class Turn:

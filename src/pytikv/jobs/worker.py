@@ -150,7 +150,7 @@ class _Unpacked:
     def __init__(self, parcel: Parcel, connections: _Connections) -> None:
         _, addresses, pickled, sources = parcel.content
         self.work, of_caller = _loads(pickled, sources)
-        self.variables: list[str] = of_caller.require_same()
+        self.warnings: list[str] = of_caller.warnings()
         with contextlib.ExitStack() as stack:
             self.clients = stack.enter_context(connections.use(addresses))
             if isinstance(self.work, contextlib.AbstractContextManager):
@@ -248,7 +248,7 @@ def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended:
 
     def run() -> Ended:
         with _shelf().use(parcel) as one:
-            ended = run_turn(one.clients, one.work, order.content)._replace(variables=one.variables)
+            ended = run_turn(one.clients, one.work, order.content)._replace(warnings=one.warnings)
         return ended if ended.error is None else ended._replace(error=_sendable(ended.error))
 
     # A forked worker inherits the deadline and the transaction of the call that started the pool, so use a new context.

@@ -14,6 +14,9 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+
+# Its fork hook takes a lock that an importing thread may need. Hooks run in reverse, so ours must be registered later.
+import logging  # noqa: F401  # pyright: ignore[reportUnusedImport]
 import mmap
 import os
 import sys

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import itertools
 from collections.abc import Iterator
 from typing import Any
 
 from msgspec.structs import replace
 
+from pytikv._properties import cached_property
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.documents import find_manifest, size_problem
 from pytikv.backup.folder.encryption import Identity
@@ -84,7 +84,7 @@ class Archive:
 
     # --- the log ------------------------------------------------------------------------------------------------------
 
-    @functools.cached_property
+    @cached_property
     def log(self) -> Log | None:
         """The log, if there is one. Raises BackupDamaged."""
         if not logs.has_log(self._sizes):

@@ -15,9 +15,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Coroutine, Sequence
-from functools import cached_property, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from pytikv._properties import cached_property
 from pytikv.calls.outcome import WriteCount, count_writes
 from pytikv.client.arguments import refused_family
 from pytikv.client.connections import rpcs

@@ -20,6 +20,7 @@ import weakref
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from pytikv._properties import cached_property
 from pytikv.calls.current import deadline_paused
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
@@ -90,7 +91,7 @@ class Catalog:
             self._rules = self.inferred
         return self._rules
 
-    @functools.cached_property
+    @cached_property
     def inferred(self) -> InferredRules:
         """The rules of a table without migrations. A program with only managed tables never imports them."""
         with deadline_paused():

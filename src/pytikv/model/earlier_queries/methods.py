@@ -6,11 +6,11 @@ Each parses its arguments, and the package `queries` does the work.
 
 from __future__ import annotations
 
-import functools
 import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
+from pytikv._properties import cached_property
 from pytikv._typing import deprecated
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
@@ -66,7 +66,7 @@ class EarlierQueries(Generic[R]):
     rows: Rows[R]
     queries: Queries[R]
 
-    @functools.cached_property
+    @cached_property
     def _parser(self) -> Parser[R]:
         return Parser(self.rows.schema, self.queries.types)
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import inspect
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
+from pytikv._properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
 from pytikv.model.files.nested_names import NestedNames
@@ -240,7 +240,7 @@ class RowReader(Generic[R]):
         except _UNUSUAL:
             return None
 
-    @functools.cached_property
+    @cached_property
     def _create_many(self) -> Callable[[Sequence[Iterable[Any]]], Sequence[R]] | None:
         """A function that creates records from their columns, or None if only `make` can create them."""
         cls: Any = self._records.cls

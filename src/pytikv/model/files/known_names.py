@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import functools
 import typing
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
+from pytikv._properties import cached_property
 from pytikv.introspection.libraries import is_root_model, pydantic_decorators
 from pytikv.model.records.fields import has_records
 from pytikv.model.records.hints import (
@@ -67,7 +67,7 @@ class TypeNames:
                 elif type(member) not in _SCALARS:
                     yield from inner.unknown(member)
 
-    @functools.cached_property
+    @cached_property
     def _items(self) -> TypeNames:
         return TypeNames(item_hints(self._options), self._skips)
 
@@ -108,7 +108,7 @@ class MessageNames:
                 elif inner := self._members[field]:
                     yield from inner.unknown(member)
 
-    @functools.cached_property
+    @cached_property
     def _members(self) -> dict[str, MessageNames | None]:
         members = {}
         for field in self._message.fields:

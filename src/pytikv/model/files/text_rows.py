@@ -25,6 +25,7 @@ import typing
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
+from pytikv._properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.columns import DEFAULT, EXTRAS, Cells, Column, GivenCells, RowReader
@@ -375,11 +376,11 @@ class TextRows(Generic[R]):
         # msgspec refuses a subclass of str, such as QuotedText.
         return lambda text: (loose if _NAN.search(text) else exact)(rename(str(text)))
 
-    @functools.cached_property
+    @cached_property
     def _json_readers(self) -> dict[str, Reader]:
         return {name: self.json_reader(field) for name, field in self.records.fields.items()}
 
-    @functools.cached_property
+    @cached_property
     def _json_columns(self) -> dict[str, Cells]:
         readers = [(field, self._json_readers[name]) for name, field in self.records.fields.items()]
         readers.append((_EXTRAS_FIELD, lambda text: self.raw_members(str(text))))

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from pytikv._properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.parts import Part
 from pytikv.jobs.turns import Turn
@@ -68,7 +68,7 @@ class ExportSteps:
     folder: WorkFolder
     completes: bool
 
-    @functools.cached_property
+    @cached_property
     def _files(self) -> Files:
         return self.form.files(self.table.rows)
 

@@ -7,6 +7,7 @@ import functools
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, TypeVar
 
+from pytikv._properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import TransactionAborted
@@ -70,7 +71,7 @@ def _with_references(rows: BoundRows[R], children: Mapping[Place, Relations]) ->
 class _StructRows(BoundRows[Any]):
     """The rows of a generated struct."""
 
-    @functools.cached_property
+    @cached_property
     def _constraints(self) -> Constraints:
         return Constraints(self.stored_schema, self.records.fields)
 

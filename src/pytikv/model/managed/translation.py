@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from pytikv._properties import cached_property
 from pytikv.model.records.renames import resolved, with_old_names
 from pytikv.model.schemas.fields import Field, Record, definitions_in
 from pytikv.model.schemas.fit import FieldFit, RecordFit
@@ -335,7 +336,7 @@ class _Nested:
                 for omitted in self.omitted_in(doubted):
                     raise AmbiguousElementError(omitted)
 
-    @functools.cached_property
+    @cached_property
     def _only_fields(self) -> _Nested:
         return self._with_context(self._context._replace(shows_unknown=False, translations={}))
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
+from pytikv._properties import cached_property
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
 from pytikv.client.txn.for_tables.access import Reader, core_of, is_observed
 from pytikv.model.errors import CursorError, RowError, RowMissing, shown
@@ -64,7 +64,7 @@ class Queries(Generic[R]):
         self.rows = rows
         self._secret = secret
 
-    @functools.cached_property
+    @cached_property
     def _cursors(self) -> Cursors:
         # The import is here because it loads OpenSSL, and most programs ask for no pages.
         from pytikv.model.queries.cursors import Cursors

@@ -24,6 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from pytikv._dates import datetime
+from pytikv._properties import cached_property
 from pytikv.calls.iterators import take_all
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown
@@ -81,7 +82,7 @@ class Records(ABC, Generic[R]):
             return classes - {int}
         return classes
 
-    @functools.cached_property
+    @cached_property
     def runs_code(self) -> bool:
         """Whether a record may have other values than its row stores; see `known`."""
         return runs_code(self.view)
@@ -91,7 +92,7 @@ class Records(ABC, Generic[R]):
         """Whether a field that is decoded on its own surely has the value that it has in the record; see `known`."""
         return not self.runs_code and has_plain_defaults(self.view)
 
-    @functools.cached_property
+    @cached_property
     def inexact_fields(self) -> frozenset[str] | None:
         """The fields with a computed default, which a row that lacks them gets anew in each read. None: any field."""
         return None if self.runs_code else fields_with_computed_defaults(self.view)

@@ -6,12 +6,12 @@ A class that sets `extra` has said itself what becomes of unknown keys.
 
 from __future__ import annotations
 
-import functools
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from pytikv._properties import cached_property
 from pytikv.introspection.libraries import is_root_model, pydantic_schema
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import view_of
@@ -83,12 +83,12 @@ class _Search:
                 return self.within(given, node[name], cls)
         return self._in_container(given, node, cls)
 
-    @functools.cached_property
+    @cached_property
     def _made(self) -> set[type]:
         """The classes that pydantic has chosen."""
         return {type(part) for part in records_and_maps(self._record)}
 
-    @functools.cached_property
+    @cached_property
     def _map_sizes(self) -> set[int]:
         """The sizes of the dicts in the new value. Their keys may have been converted."""
         parts = records_and_maps(getattr(self._record, self._field, None))

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import copy
-import functools
 import types
 import typing
 import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
+from pytikv._properties import cached_property
 from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
 from pytikv.model.errors import SchemaError, explained, shown
 from pytikv.model.records.classes import Records, require_msgspec
@@ -22,7 +22,7 @@ R = TypeVar("R")
 
 
 class _Dataclass(RemadeRecords[R]):
-    @functools.cached_property
+    @cached_property
     def _late(self) -> frozenset[str]:
         """The fields that are no arguments of the class."""
         return frozenset(name for name, field in self.fields.items() if not field.is_argument)

@@ -9,13 +9,13 @@ from __future__ import annotations
 import collections
 import contextlib
 import decimal
-import functools
 import typing
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 import msgspec
 
+from pytikv._properties import cached_property
 from pytikv.introspection.libraries import is_root_model
 from pytikv.model.records.hints import arms, is_a, member_hints, reachable, stored_hints
 
@@ -60,16 +60,16 @@ class _Sorter:
                 return sorted(keys, key=lambda key: decimal.Decimal(str(key)))
         return keys
 
-    @functools.cached_property
+    @cached_property
     def _elements(self) -> _Sorter:
         hints = [hint for arm in self._arms for hint in member_hints(arm).values() or typing.get_args(arm)]
         return _Sorter(hints, self._library)
 
-    @functools.cached_property
+    @cached_property
     def _values(self) -> _Sorter:
         return _Sorter([hint for arm in self._maps for hint in typing.get_args(arm)[1:]], self._library)
 
-    @functools.cached_property
+    @cached_property
     def _members(self) -> dict[str, _Sorter]:
         hints = collections.defaultdict(list)
         for arm in self._arms:

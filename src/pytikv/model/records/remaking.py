@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import contextlib
 import copy
-import functools
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
 from pytikv._interrupts import pass_interrupt
+from pytikv._properties import cached_property
 from pytikv.model.errors import explained
 from pytikv.model.records.classes import Records
 from pytikv.model.records.dropped_keys import dropped_key, is_dropped_by_model
@@ -61,7 +61,7 @@ class RemadeRecords(Records[R]):
         warning = self.error(f"ignores a key of the change: {text}", name)
         report(Hazard.SURPLUS_KEY, error, strict=strict, text=str(warning))
 
-    @functools.cached_property
+    @cached_property
     def _converted_fields(self) -> list[str]:
         """The fields in which pydantic may make records of dicts. In other classes, the codec notices a lost key."""
         return [name for name, field in self.fields.items() if self.checks_itself and has_records(field.hint)]

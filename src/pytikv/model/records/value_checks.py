@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import enum
-import functools
 import itertools
 import numbers
 import typing
@@ -16,6 +15,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from pytikv._properties import cached_property
 from pytikv.introspection.libraries import has_pydantic_config, has_pydantic_fields
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import classes_of, kind_of, view_of
@@ -113,19 +113,19 @@ class _Arm:
             return [(check, value.get(name)) for name, check in self._members.items()]
         return [(check, getattr(value, name, None)) for name, check in self._members.items()]
 
-    @functools.cached_property
+    @cached_property
     def _has_fixed_keys(self) -> bool:
         # pydantic can be set to keep further keys.
         return self._kind == "typed dict" and not self._is_lenient and not has_pydantic_config(self._cls)
 
-    @functools.cached_property
+    @cached_property
     def _arguments(self) -> list[ValueCheck]:
         # The arguments of an unknown type need not describe its elements.
         if self._classes is None:
             return []
         return [ValueCheck(one, is_lenient=self._is_lenient) for one in typing.get_args(self._hint) if one is not ...]
 
-    @functools.cached_property
+    @cached_property
     def _members(self) -> dict[str, ValueCheck]:
         # pydantic has checked such a record when it was made.
         if has_pydantic_fields(self._cls):

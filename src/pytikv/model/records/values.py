@@ -10,12 +10,12 @@ import collections.abc
 import contextlib
 import decimal
 import enum
-import functools
 import typing
 from collections.abc import Iterable
 from typing import Any, Final
 
 from pytikv._dates import datetime
+from pytikv._properties import cached_property
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import classes_of, is_flat
 from pytikv.model.records.hints import arms, class_of, is_a, is_record, member_hints
@@ -142,7 +142,7 @@ class ValueType:
 
     # --- the check ----------------------------------------------------------------------------------------------------
 
-    @functools.cached_property
+    @cached_property
     def may_object(self) -> bool:
         """Whether `objection` can find anything."""
         return self._condition_check is not None
@@ -167,13 +167,13 @@ class ValueType:
             return ""
         return found and f"cannot be or contain {found}"
 
-    @functools.cached_property
+    @cached_property
     def _condition_check(self) -> ValueCheck | None:
         if is_flat(self._hint):
             return None
         return ValueCheck(self._hint, is_lenient=may_leave_type(self.subject.cls, self.subject.field))
 
-    @functools.cached_property
+    @cached_property
     def _change_check(self) -> ValueCheck | None:
         if not has_literal(self._hint):
             return None
@@ -264,7 +264,7 @@ class ValueType:
         make = getattr(value, "_make", tuple)
         return make([*members, *value[len(members) :]])
 
-    @functools.cached_property
+    @cached_property
     def _members(self) -> tuple[list[ValueType], bool]:
         """The types of the members of its tuple, and whether one type stands for any number of members."""
         declared = [arm for arm in self._arms if is_a(arm, tuple)]

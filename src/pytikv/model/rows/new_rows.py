@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import copy
 import dataclasses
-import functools
 import operator
 import types
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Generic, Protocol, TypeVar
 
+from pytikv._properties import cached_property
 from pytikv.client.txn.state.buffer import MAX_KEY_BYTES
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, shown
@@ -110,7 +110,7 @@ class Encoder(Generic[R]):
         """Return the changes of an update by the names that their fields have in `entry_layout`."""
         return fields
 
-    @functools.cached_property
+    @cached_property
     def can_drift(self) -> bool:
         """Whether stored rows may have other entries than their records (see `drift`)."""
         return can_drift(self)

@@ -23,13 +23,13 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import functools
 import operator
 import zlib
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, Final, NamedTuple
 
 from pytikv._interrupts import pass_interrupt
+from pytikv._properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
 from pytikv.model.expressions.evaluation import index_test
@@ -139,7 +139,7 @@ class Layout:
         classes = set(self._records.fields[part.field].classes or ()) - {type(None)}
         return frozenset({int}) if is_plain and classes == {int} else frozenset()
 
-    @functools.cached_property
+    @cached_property
     def paths_by_prefix(self) -> dict[tuple[str, ...], set[str | None]]:
         """For each tuple of leading fields: the names of the indexes that begin with it, and None for the key."""
         found: dict[tuple[str, ...], set[str | None]] = {}
@@ -178,7 +178,7 @@ class Layout:
             parts = tuple(map(self._records.asked_part, self._key_fields, parts))
         return self.encoding.encode(None, parts)
 
-    @functools.cached_property
+    @cached_property
     def _exact_classes(self) -> list[Collection[type]]:
         """For each part of the key: the classes whose values need no conversion."""
         return [self._records.type_of(name).exact for name in self._key_fields]

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import functools
 import keyword
 import typing
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from pytikv._properties import cached_property
 from pytikv.model import Column
 from pytikv.model.records.fields import ClassView, Field, property_of, view_of
 from pytikv.model.records.hints import arms_but_none, choices_of
@@ -96,7 +96,7 @@ class Classes:
         self.nested.append(self.definition(name, base, columns))
         return name
 
-    @functools.cached_property
+    @cached_property
     def _type_variables(self) -> str:
         variables = [self._names.new("_V"), self._names.new("_A")]
         make = self._names.imported("typing", "TypeVar")

@@ -8,10 +8,10 @@ admitted, and `doubts` decides whether its reads must be compared with the store
 from __future__ import annotations
 
 import contextlib
-import functools
 from collections.abc import Callable, Collection, Mapping
 from typing import Final, NamedTuple
 
+from pytikv._properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -120,18 +120,18 @@ class Admission:
         self.has_doubts = False
         """Whether this declaration's code has been in doubt in any store. If not, reads need not call `doubt`."""
 
-    @functools.cached_property
+    @cached_property
     def _release(self) -> Release:
         return Release.of(self._comparisons.declared)
 
-    @functools.cached_property
+    @cached_property
     def code(self) -> Code | None:
         """The digests of the code that a read runs, if it runs any."""
         cls = self._declaration.cls
         timed = frozenset(name for view in filter(None, map(view_of, reachable(cls))) for name in timed_names(view.cls))
         return Code.of(self._comparisons.declared, cls, timed)
 
-    @functools.cached_property
+    @cached_property
     def _name(self) -> str:
         """Identifies the declaration in `Leases`. Two classes with one description may have different helpers."""
         return self._comparisons.digest + (self.code.helpers if self.code else "")

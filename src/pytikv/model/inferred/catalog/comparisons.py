@@ -10,10 +10,10 @@ or the rows disprove it. Any other writer only adds to the table's `memory` and 
 from __future__ import annotations
 
 import copy
-import functools
 from collections.abc import Callable
 from typing import Any
 
+from pytikv._properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -52,12 +52,12 @@ class Comparisons:
         self._settled: dict[bool, bytes | None] = {}
         """The last value of the catalog row for which `settle` had nothing to do, by whether the client is strict."""
 
-    @functools.cached_property
+    @cached_property
     def declared(self) -> Description:
         """The description of the declaration. It is made when it is first needed, to keep imports quick."""
         return self._describe()
 
-    @functools.cached_property
+    @cached_property
     def digest(self) -> str:
         """The digest of `declared`."""
         return digest_of(self.declared)

@@ -7,10 +7,10 @@ the defaults of fields that the row lacks, in the order of a set, or in the way 
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv._properties import cached_property
 from pytikv.model.description.field_types import DECLARED, MEMBERS, Schema, record_name, scalar_in
 from pytikv.model.description.matching import TOP, arms_of
 from pytikv.model.description.stored_form import fields_in
@@ -65,7 +65,7 @@ class StoredValues:
             found |= {name: one for name, one in filled.items() if name in varying}
         return list(found.values())
 
-    @functools.cached_property
+    @cached_property
     def _unfilled(self) -> Callable[[Mapping[str, Any], Mapping[str, Any]], dict[str, ChangedValue]]:
         """Like `_of_row`, but any field that a row lacks must have its default."""
         records = {TOP: self._declared.fields, **self._nested}

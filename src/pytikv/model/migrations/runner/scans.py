@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
 
+from pytikv._properties import cached_property
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -54,7 +54,7 @@ class Scan(TableJob):
         super().__init__(db, shared_rows(schema), pace, on_progress)
         self._make_test = make_test
 
-    @functools.cached_property
+    @cached_property
     def _test(self) -> RowTest:
         return self._make_test()
 

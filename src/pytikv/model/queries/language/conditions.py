@@ -8,11 +8,11 @@ number in one field, which an index keeps apart.
 from __future__ import annotations
 
 import dataclasses
-import functools
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import ClassVar, Final, NoReturn, cast
 
+from pytikv._properties import cached_property
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError
 from pytikv.model.records.values import Subject, comparable
@@ -305,7 +305,7 @@ class _Joined(Condition):
     def resolved(self) -> Condition:
         return self._whole
 
-    @functools.cached_property
+    @cached_property
     def _whole(self) -> Condition:
         return self.kind.of_chain(self._terms(), self.depth)
 
