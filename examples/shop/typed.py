@@ -15,17 +15,17 @@ __all__ = ['customers', 'logins', 'orders', 'products']
 
 if TYPE_CHECKING:
     from datetime import datetime
-    from typing import Literal, TypedDict, Unpack, overload
+    from typing import Literal, TypeAlias, TypedDict, Unpack, overload
     from uuid import UUID
     from pytikv import AsyncTransaction, Transaction
-    from pytikv.model import Column, Returning, Select
-    from pytikv.model.typed import Async, AsyncReadable, AsyncWritable, Change, Filter, Readable, TypedColumns, TypedTable, Writable
+    from pytikv.model import Returning, Select
+    from pytikv.model.typed import Async, AsyncReadable, AsyncWritable, Change, Filter, Readable, TypedColumn, TypedColumns, TypedTable, Writable
     from .tables import Customer, Login, Order, Product
 
     class CustomersColumns(TypedColumns):
-        id: Column[UUID]
-        email: Column[str]
-        password_hash: Column[str]
+        id: TypedColumn[UUID]
+        email: TypedColumn[str]
+        password_hash: TypedColumn[str]
 
     class CustomersFields(TypedDict, total=False):
         id: UUID
@@ -43,13 +43,16 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[CustomersChanges]) -> Async[list[Customer]]: ...
 
-    class CustomersSelect(Select[Customer]):
+    class _CustomersSelect(Select[Customer]):
         def where(self, /, *conditions: Filter[Customer], **fields: Unpack[CustomersFields]) -> CustomersSelect: ...
         def returning(self) -> CustomersReturning: ...
         @overload
         def update(self, txn: Writable, /, **fields: Unpack[CustomersChanges]) -> int: ...
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[CustomersChanges]) -> Async[int]: ...
+
+    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    CustomersSelect: TypeAlias = _CustomersSelect | Select[Customer]
 
     class CustomersTable(TypedTable[Customer, UUID]):
         @property
@@ -71,9 +74,9 @@ if TYPE_CHECKING:
     customers: CustomersTable
 
     class LoginsColumns(TypedColumns):
-        token_hash: Column[str]
-        customer: Column[UUID]
-        until: Column[datetime]
+        token_hash: TypedColumn[str]
+        customer: TypedColumn[UUID]
+        until: TypedColumn[datetime]
 
     class LoginsFields(TypedDict, total=False):
         token_hash: str
@@ -91,13 +94,16 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[LoginsChanges]) -> Async[list[Login]]: ...
 
-    class LoginsSelect(Select[Login]):
+    class _LoginsSelect(Select[Login]):
         def where(self, /, *conditions: Filter[Login], **fields: Unpack[LoginsFields]) -> LoginsSelect: ...
         def returning(self) -> LoginsReturning: ...
         @overload
         def update(self, txn: Writable, /, **fields: Unpack[LoginsChanges]) -> int: ...
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[LoginsChanges]) -> Async[int]: ...
+
+    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    LoginsSelect: TypeAlias = _LoginsSelect | Select[Login]
 
     class LoginsTable(TypedTable[Login, str]):
         @property
@@ -119,9 +125,9 @@ if TYPE_CHECKING:
     logins: LoginsTable
 
     class ProductsColumns(TypedColumns):
-        sku: Column[str]
-        price_cents: Column[int]
-        stock: Column[int]
+        sku: TypedColumn[str]
+        price_cents: TypedColumn[int]
+        stock: TypedColumn[int]
 
     class ProductsFields(TypedDict, total=False):
         sku: str
@@ -139,13 +145,16 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[ProductsChanges]) -> Async[list[Product]]: ...
 
-    class ProductsSelect(Select[Product]):
+    class _ProductsSelect(Select[Product]):
         def where(self, /, *conditions: Filter[Product], **fields: Unpack[ProductsFields]) -> ProductsSelect: ...
         def returning(self) -> ProductsReturning: ...
         @overload
         def update(self, txn: Writable, /, **fields: Unpack[ProductsChanges]) -> int: ...
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[ProductsChanges]) -> Async[int]: ...
+
+    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    ProductsSelect: TypeAlias = _ProductsSelect | Select[Product]
 
     class ProductsTable(TypedTable[Product, str]):
         @property
@@ -167,13 +176,13 @@ if TYPE_CHECKING:
     products: ProductsTable
 
     class OrdersColumns(TypedColumns):
-        customer: Column[UUID]
-        id: Column[UUID]
-        sku: Column[str]
-        quantity: Column[int]
-        total_cents: Column[int]
-        placed: Column[datetime]
-        status: Column[Literal['confirmed', 'placed'], Literal['confirmed', 'placed']]
+        customer: TypedColumn[UUID]
+        id: TypedColumn[UUID]
+        sku: TypedColumn[str]
+        quantity: TypedColumn[int]
+        total_cents: TypedColumn[int]
+        placed: TypedColumn[datetime]
+        status: TypedColumn[Literal['confirmed', 'placed'], Literal['confirmed', 'placed']]
 
     class OrdersFields(TypedDict, total=False):
         customer: UUID
@@ -199,13 +208,16 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[OrdersChanges]) -> Async[list[Order]]: ...
 
-    class OrdersSelect(Select[Order]):
+    class _OrdersSelect(Select[Order]):
         def where(self, /, *conditions: Filter[Order], **fields: Unpack[OrdersFields]) -> OrdersSelect: ...
         def returning(self) -> OrdersReturning: ...
         @overload
         def update(self, txn: Writable, /, **fields: Unpack[OrdersChanges]) -> int: ...
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[OrdersChanges]) -> Async[int]: ...
+
+    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    OrdersSelect: TypeAlias = _OrdersSelect | Select[Order]
 
     class OrdersTable(TypedTable[Order, tuple[UUID, UUID]]):
         @property
@@ -235,6 +247,7 @@ else:
         'ProductsTable': _model.Table, 'ProductsSelect': _model.Select, 'ProductsReturning': _model.Returning, 'ProductsColumns': _model.Columns, 'ProductsFields': dict, 'ProductsChanges': dict,
         'OrdersTable': _model.Table, 'OrdersSelect': _model.Select, 'OrdersReturning': _model.Returning, 'OrdersColumns': _model.Columns, 'OrdersFields': dict, 'OrdersChanges': dict,
     }
+    _HOMES = {'customers': _tables, 'logins': _tables, 'products': _tables, 'orders': _tables}
 
     def __getattr__(name):
-        return _CLASSES.get(name) or getattr(_tables, name)
+        return _CLASSES.get(name) or getattr(_HOMES.get(name, _tables), name)

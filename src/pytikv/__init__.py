@@ -68,13 +68,17 @@ from pytikv.types import KEEP, Checksum, CompareAndSwap, Consistency, KeyRange, 
 if TYPE_CHECKING:
     from pytikv import backup as backup
     from pytikv import cluster as cluster
+    from pytikv import errors as errors
+    from pytikv import jobs as jobs
     from pytikv import k8s as k8s
     from pytikv import logging
     from pytikv import metrics as metrics
     from pytikv import model as model
+    from pytikv import monitoring as monitoring
     from pytikv import observe as observe
     from pytikv import testing as testing
     from pytikv import tracing as tracing
+    from pytikv import types as types
     from pytikv.client.raw.blocking import RawClient
     from pytikv.client.raw.client import AsyncRawClient
     from pytikv.client.txn.admin.gc import GcReport
@@ -201,7 +205,9 @@ _LAZY = {
     "connect_async": "pytikv.client.txn.connect",
     "profile": "pytikv.observe.profile",
 }
-_MODULES = frozenset({"backup", "cluster", "k8s", "logging", "metrics", "model", "observe", "testing", "tracing"})
+_MODULES = frozenset(
+    {"backup", "cluster", "jobs", "k8s", "logging", "metrics", "model", "monitoring", "observe", "testing", "tracing"}
+)
 """Only `logging` is in `__all__`, because others need packages that may not be installed."""
 
 # A type checker that saw `__getattr__` would accept every misspelt name.

@@ -6,6 +6,7 @@ import ast
 import importlib
 import inspect
 import subprocess
+import symtable
 import sys
 
 import pytest
@@ -116,12 +117,20 @@ def test_late_names_are_those_that_type_checkers_see(name):
     declared = {
         one.asname or one.name: line.module if one.asname in (None, one.name) else f"{line.module}:{one.name}"
         for line in block.body
+        if isinstance(line, ast.ImportFrom) and line.module != name
         for one in line.names
-        if line.module != name
+        if not inspect.ismodule(getattr(__import__(line.module, fromlist=[one.name]), one.name))
     }
     assert declared == (vars(module).get("_LAZY") or module._HOMES)
     assert all(hasattr(module, late) for late in declared)
     assert not hasattr(module, "nonsense")
+
+
+@pytest.mark.parametrize("name", ["pytikv", "pytikv.model"])
+def test_type_checkers_see_the_late_submodules(name):
+    module = importlib.import_module(name)
+    bound = symtable.symtable(inspect.getsource(module), name, "exec").get_identifiers()
+    assert module._MODULES.issubset(bound)
 
 
 @pytest.mark.long

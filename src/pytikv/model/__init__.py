@@ -42,20 +42,26 @@ from pytikv.model.table import Page, ReflectedTable, Table
 if TYPE_CHECKING:
     from pytikv.model import batch as batch
     from pytikv.model import bulk as bulk
+    from pytikv.model import errors as errors
     from pytikv.model import export as export
+    from pytikv.model import migrations as migrations
     from pytikv.model import patterns as patterns
     from pytikv.model import regions as regions
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.grouped import Grouped
     from pytikv.model.has import Has
+    from pytikv.model.inferred.changes import deployment as deployment
     from pytikv.model.inferred.changes.deployment import Step, accept, apply, plan
     from pytikv.model.migrations.api import Migrations
     from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus
     from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.patterns.sweeper import Sweeper
     from pytikv.model.queries.language.aggregates import Aggregate, Avg, Count, Max, Min, Sum
+    from pytikv.model.upkeep import checks as _checks
     from pytikv.model.upkeep.checks import CheckReport, Problem
     from pytikv.model.watch.changes import RecordChange
+
+    maintain = _checks
 
 __all__ = [
     "Aggregate",
@@ -136,7 +142,7 @@ _LAZY = {
     "plan": "pytikv.model.inferred.changes.deployment",
 }
 """Names that few programs need. They are imported when they are first used."""
-_MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "patterns", "regions"})
+_MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "migrations", "patterns", "regions"})
 
 # A type checker that saw `__getattr__` would accept every misspelt name.
 if not TYPE_CHECKING:

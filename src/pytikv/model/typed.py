@@ -17,7 +17,7 @@ from typing import Any, Generic, TypeAlias, TypeVar, overload
 
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.queries.language.columns import Column, Columns
+from pytikv.model.queries.language.columns import Column, Columns, TypedColumn
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Formula
 from pytikv.model.storage.dispatch import AsyncReadable, AsyncWritable, Readable, Writable
@@ -32,6 +32,7 @@ __all__ = [
     "Filter",
     "Readable",
     "RecordColumn",
+    "TypedColumn",
     "TypedColumns",
     "TypedTable",
     "Writable",
@@ -40,8 +41,10 @@ __all__ = [
 R = TypeVar("R")
 K = TypeVar("K")
 V = TypeVar("V")
-A = TypeVar("A")
-E = TypeVar("E")
+# `TypedColumn` says why the parameters of columns are covariant.
+V_co = TypeVar("V_co", covariant=True)
+A_co = TypeVar("A_co", covariant=True)
+E_co = TypeVar("E_co", covariant=True)
 
 Async: TypeAlias = Coroutine[Any, Any, V]
 """The result of a method that got an asyncio client or transaction."""
@@ -57,16 +60,16 @@ class TypedColumns(Columns):
     __getattr__: None  # type: ignore[misc]  # this removes the method
 
 
-class RecordColumn(Column[V, A]):
+class RecordColumn(TypedColumn[V_co, A_co]):
     """A column of nested records, which has only the fields that a subclass declares."""
 
     __getattr__: None  # type: ignore[misc]  # this removes the method
 
 
-class CollectionColumn(Column[V, V], Generic[V, E]):
-    """A column of lists or sets with elements of type `E`, or of dicts with such keys."""
+class CollectionColumn(TypedColumn[V_co, V_co], Generic[V_co, E_co]):
+    """A column of lists or sets with elements of type `E_co`, or of dicts with such keys."""
 
-    def contains(self, part: E) -> Condition: ...
+    def contains(self, part: E_co) -> Condition: ...  # type: ignore[misc]  # it is covariant on purpose
 
 
 class TypedTable(Table[R], Generic[R, K]):

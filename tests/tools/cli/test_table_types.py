@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+import pytikv
 from pytikv.model import Column, Condition, Select, Table
 from tests.support.command_line import Run
 from tests.support.paths import ROOT
@@ -110,12 +111,12 @@ def test_a_stale_module_that_the_package_imports_can_be_replaced(run: Run, out: 
 @pytest.mark.parametrize(
     ("hint", "column"),
     [
-        ("typing.Optional['int']", "Column[int | None]"),
-        ("typing.Final[int]", "Column[int]"),
-        ("typing.TypeVar('T')", "Column[Any]"),
-        ("typing.Literal[Color.RED]", "Column[Literal[Color.RED], Literal['red'] | Literal[Color.RED]]"),
-        ("pathlib.Path", "Column[Path]"),
-        ("Mode", "Column[Mode, Mode | int]"),
+        ("typing.Optional['int']", "TypedColumn[int | None]"),
+        ("typing.Final[int]", "TypedColumn[int]"),
+        ("typing.TypeVar('T')", "TypedColumn[Any]"),
+        ("typing.Literal[Color.RED]", "TypedColumn[Literal[Color.RED], Literal['red'] | Literal[Color.RED]]"),
+        ("pathlib.Path", "TypedColumn[Path]"),
+        ("Mode", "TypedColumn[Mode, Mode | int]"),
         ("Names", "CollectionColumn[list[str] | None, str]"),
         ("tuple[int, ...]", "CollectionColumn[tuple[int, ...], int]"),
         ("typing.Sequence[Color]", "CollectionColumn[Sequence[Color], Color | Literal['red']]"),
@@ -129,11 +130,51 @@ def test_the_column_of_a_type(run: Run, out: Path, hint: str, column: str) -> No
     assert f"age: {column}\n" in ast.unparse(ast.parse(out.read_text()))
 
 
+@pytest.mark.parametrize(
+    ("hint", "change"),
+    [
+        ("list[str]", "list[str]"),
+        ("list[Color] | None", "list[Any] | None"),
+        ("dict[str, list[Mode]]", "dict[Any, Any]"),
+        ("typing.Optional['User']", "Mapping[str, Any] | User | None"),
+        ("Mail", "Mail"),
+    ],
+)
+def test_the_change_of_a_type(run: Run, out: Path, hint: str, change: str) -> None:
+    declare(TABLES.replace("age: int", f"age: {hint}"))
+    assert run(*WRITE).err == ""
+    assert f"age: Change[{change}]\n" in out.read_text()
+
+
+def declare_second_module(variable: str) -> None:
+    Path("pyproject.toml").write_text('[tool.pytikv]\ntables = ["typed_app/tables.py", "typed_app.hr.tables"]')
+    Path("typed_app/hr").mkdir()
+    text = f"from ..tables import *\n{variable} = Table('staff_with_types', User, key='id')"
+    Path("typed_app/hr/tables.py").write_text(text)
+
+
+def test_the_project_names_the_modules(run: Run, out: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    declare_second_module("staff")
+    monkeypatch.chdir("typed_app/hr")
+    assert run("table", "types", "--out", "../typed.py", "--json").json()["tables"] == ["users", "staff"]
+    importlib.invalidate_caches()
+    typed = importlib.import_module("typed_app.typed")
+    assert (typed.users.name, typed.staff.name) == ("user_with_types", "staff_with_types")
+
+
+def test_two_tables_cannot_share_a_variable(run: Run, out: Path) -> None:
+    declare_second_module("users")
+    done = run("table", "types", "--out", str(out))
+    assert done.code == 2
+    assert "typed_app.tables.users and typed_app.hr.tables.users are different tables" in done.err
+    assert run("--tables", "typed_app.tables", "table", "types", "--out", str(out)).code == 0
+
+
 def test_a_table_does_not_hide_a_type(run: Run, out: Path) -> None:
     declare(TABLES + "list = Select = users\n")
     run(*WRITE)
     assert "-> list2[User]" in out.read_text()
-    assert "class UsersSelect(Select2[User])" in out.read_text()
+    assert "class _UsersSelect(Select2[User])" in out.read_text()
 
 
 @pytest.mark.parametrize(
@@ -175,6 +216,9 @@ def test_what_the_checkers_accept_also_runs() -> None:
 
     assert all(isinstance(one, Condition) for one in right.conditions())
     assert isinstance(right.adults(), Select)
+    assert isinstance(right.chosen_by_a_request("login"), Select)
+    with pytikv.connect("embedded://:memory:") as db:
+        db.run(right.records_from_dicts)
 
 
 @pytest.mark.long

@@ -9,8 +9,8 @@ import typing
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from pytikv.model.records.fields import classes_of
-from pytikv.model.records.hints import arms, arms_but_none, class_of, is_a
+from pytikv.model.records.fields import classes_of, view_of
+from pytikv.model.records.hints import arms, arms_but_none, class_of, is_a, reachable
 from pytikv.model.records.values import is_text_of_pydantic
 from pytikv.tools.table_types.namespace import Namespace
 
@@ -30,10 +30,17 @@ class Annotations:
         return self._union(self._alternatives(hint))
 
     def accepted(self, *hints: Any) -> str:
-        """Return the type of the values that keys, conditions and updates take. It follows `ValueType.typed`."""
+        """Return the type of the values that keys and conditions take. It follows `ValueType.typed`."""
         own = [arm for hint in hints for arm in arms(hint)]
         converted = [other for arm in own for other in _converted_from(arm)]
         return self._union(text for arm in (*own, *converted) for text in self._alternatives(arm))
+
+    def assigned(self, hint: Any, *, takes_dicts: bool) -> str:
+        """Return the type of the values that updates take. `takes_dicts`: the class makes a nested record of a dict."""
+        given = [_with_any_elements(arm) if _converts_elements(arm) else arm for arm in arms(hint)]
+        if takes_dicts and any(map(_is_made_of_dict, given)):
+            given.append(Mapping[str, Any])
+        return self.accepted(*given)
 
     def _any(self) -> str:
         return self._names.imported("typing", "Any")
@@ -133,6 +140,23 @@ def _converted_from(arm: Any) -> list[Any]:
     if is_a(arm, tuple) and (class_of(arm) is not tuple or _converts_members(arm)):
         return [tuple[Any, ...]]
     return []
+
+
+def _is_made_of_dict(arm: Any) -> bool:
+    # The checkers themselves compare a dict with a typed dict.
+    return view_of(arm) is not None and not is_a(arm, dict)
+
+
+def _converts_elements(arm: Any) -> bool:
+    """Tell whether this is a collection whose elements an update may convert, at any depth."""
+    inner = [one for argument in typing.get_args(arm) for one in reachable(argument)] if is_a(arm, Collection) else []
+    return any(_is_made_of_dict(one) or _converted_from(one) not in ([], [one]) for one in inner)
+
+
+def _with_any_elements(arm: Any) -> Any:
+    # A list is invariant, so `list[Address | dict[str, Any]]` would refuse a `list[Address]`.
+    cls, arguments = generic_parts(arm)
+    return types.GenericAlias(cls, tuple(one if one is ... else Any for one in arguments))
 
 
 def _converts_members(arm: Any) -> bool:

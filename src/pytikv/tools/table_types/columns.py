@@ -77,7 +77,7 @@ class Classes:
         if declared == accepted and (elements := element_hints(hint)):
             collection = self._names.imported(BASES, "CollectionColumn")
             return f"{collection}[{declared}, {self._annotations.accepted(*elements)}]"
-        column = self._names.imported("pytikv.model", "Column")
+        column = self._names.imported(BASES, "TypedColumn")
         # As the default of the second argument, pyright widens a literal to its class.
         if declared == accepted and not any(map(choices_of, arms_but_none(hint))):
             return f"{column}[{declared}]"
@@ -98,9 +98,9 @@ class Classes:
 
     @cached_property
     def _type_variables(self) -> str:
-        variables = [self._names.new("_V"), self._names.new("_A")]
+        variables = [self._names.new("_V_co"), self._names.new("_A_co")]
         make = self._names.imported("typing", "TypeVar")
-        self.nested.append("\n".join(f'{name} = {make}("{name}")' for name in variables))
+        self.nested.append("\n".join(f'{name} = {make}("{name}", covariant=True)' for name in variables))
         return ", ".join(variables)
 
 

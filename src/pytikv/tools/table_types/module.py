@@ -1,6 +1,6 @@
 """The text of the generated module.
 
-All its declarations stand under `if TYPE_CHECKING`. At run time it only forwards to the module with the tables, so a
+All its declarations stand under `if TYPE_CHECKING`. At run time it only forwards to the modules with the tables, so a
 stale file cannot break a program, nor the command that replaces it.
 """
 
@@ -13,6 +13,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from pytikv.model import Table
+from pytikv.model.records.hints import is_pydantic_dataclass
 from pytikv.tools.table_types.annotations import Annotations, element_hints
 from pytikv.tools.table_types.columns import BASES, Classes, members_of
 from pytikv.tools.table_types.namespace import Namespace
@@ -39,14 +40,15 @@ if TYPE_CHECKING:
 {declarations}
 else:
     import pytikv.model as _model
-    {import_of_source}
+{imports_of_sources}
 
     _CLASSES = {{
 {aliases}
     }}
+    _HOMES = {{{homes}}}
 
     def __getattr__(name):
-        return _CLASSES.get(name) or getattr(_tables, name)
+        return _CLASSES.get(name) or getattr(_HOMES.get(name, {first_source}), name)
 '''
 
 _METHODS: Final = """\
@@ -56,13 +58,16 @@ class {OwnReturning}({Returning}[{Row}]):
     @{overload}
     def update(self, txn: {AsyncWritable}, /, **{kwargs}: {changes}) -> {Async}[{list}[{Row}]]: ...
 
-class {OwnSelect}({Select}[{Row}]):
+class {Checked}({Select}[{Row}]):
     def where(self, /, *{args}: {Filter}[{Row}], **{kwargs}: {fields}) -> {OwnSelect}: ...
     def returning(self) -> {OwnReturning}: ...
     @{overload}
     def update(self, txn: {Writable}, /, **{kwargs}: {changes}) -> {int}: ...
     @{overload}
     def update(self, txn: {AsyncWritable}, /, **{kwargs}: {changes}) -> {Async}[{int}]: ...
+
+# With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
+{OwnSelect}: {TypeAlias} = {Checked} | {Select}[{Row}]
 
 class {OwnTable}({subclass}{TypedTable}[{Row}, {Key}]):
     @{property}
@@ -84,7 +89,7 @@ class {OwnTable}({subclass}{TypedTable}[{Row}, {Key}]):
 
 _IMPORTS: Final = {
     "builtins": "int list object property tuple",
-    "typing": "TypedDict Unpack overload",
+    "typing": "TypeAlias TypedDict Unpack overload",
     "pytikv": "AsyncTransaction Transaction",
     "pytikv.model": "Returning Select",
     BASES: "Async AsyncReadable AsyncWritable Change Filter Readable TypedColumns TypedTable Writable",
@@ -100,11 +105,12 @@ _AT_RUN_TIME: Final = {
 """The classes that each table gets, and what they are for a program that names them in its annotations."""
 
 
-def module_text(source: ModuleType, tables: Mapping[str, Table[Any]], package: str = "") -> str:
-    """Return the module for some variables of `source`. `package` is its own package, if `source` is there too."""
+def module_text(homes: Mapping[str, ModuleType], package: str = "") -> str:
+    """Return the module for some variables, given with their modules. It imports those of `package` relatively."""
+    tables = {variable: getattr(home, variable) for variable, home in homes.items()}
     # Only a first draft shows which names the fields have at all depths.
-    draft = _Module(Namespace(source, package, tables), tables)
-    return _Module(Namespace(source, package, {*tables, *draft.classes.attributes}), tables).text()
+    draft = _Module(Namespace(package, tables), tables)
+    return _Module(Namespace(package, {*tables, *draft.classes.attributes}), tables).text(homes)
 
 
 def is_same_code(old: str, new: str) -> bool:
@@ -138,15 +144,19 @@ class _Module:
         }
         self._sections = [text for variable, table in tables.items() for text in self._declarations(variable, table)]
 
-    def text(self) -> str:
+    def text(self, homes: Mapping[str, ModuleType]) -> str:
         sections = ["\n".join(self._names.imports()), *self.classes.nested, *self._sections]
         # As assignments, these would hide the declarations from editors that use Jedi.
         aliases = [" ".join(f"{own[kind]!r}: {_AT_RUN_TIME[kind]}," for kind in own) for own in self._own.values()]
+        sources = {home: self._names.new("_tables") for home in dict.fromkeys(homes.values())}
+        imports = [self._names.import_of_module(home.__name__, alias) for home, alias in sources.items()]
         return _MODULE.format(
             mark=MARK,
             exported=sorted(self._own),
             declarations=textwrap.indent("\n\n".join(sections), "    "),
-            import_of_source=self._names.import_of_source("_tables"),
+            imports_of_sources=textwrap.indent("\n".join(imports), "    "),
+            homes=", ".join(f"{variable!r}: {sources[home]}" for variable, home in homes.items()),
+            first_source=next(iter(sources.values())),
             aliases=textwrap.indent("\n".join(aliases), " " * 8),
         )
 
@@ -172,12 +182,15 @@ class _Module:
 
     def _changes(self, table: Table[Any], hints: Mapping[str, Any]) -> dict[str, str]:
         """Return the types of the keywords of `update`."""
-        fields = table.rows.records.fields
-        return {name: f"{self._words['Change']}[{self._annotations.accepted(hints[name])}]" for name in fields}
+        records = table.rows.records
+        takes_dicts = records.kind in ("pydantic", "protobuf") or is_pydantic_dataclass(table.cls)
+        given = {name: self._annotations.assigned(hints[name], takes_dicts=takes_dicts) for name in records.fields}
+        return {name: f"{self._words['Change']}[{text}]" for name, text in given.items()}
 
     def _methods(self, own: Mapping[str, str], table: Table[Any], hints: Mapping[str, Any]) -> str:
         words = self._words | {f"Own{kind}": name for kind, name in own.items()}
         words |= {"Row": self._annotations.declared(table.cls), "Key": self._key(table, hints)}
+        words["Checked"] = self._names.new(f"_{own['Select']}")
         words["fields"] = f"{words['Unpack']}[{own['Fields']}]"
         words["changes"] = f"{words['Unpack']}[{own['Changes']}]"
         if table.rows.records.has_extras:

@@ -9,18 +9,13 @@ import collections
 import functools
 import sys
 from collections.abc import Iterable, Iterator
-from types import ModuleType
 from typing import Any
 
 
 class Namespace:
-    """Gives out names that are not `reserved`.
+    """Gives out names that are not `reserved`. The modules of `package` are imported by their relative names."""
 
-    `source` is the module with the tables. The modules of `package` are imported by their relative names.
-    """
-
-    def __init__(self, source: ModuleType, package: str, reserved: Iterable[str]) -> None:
-        self._source = source
+    def __init__(self, package: str, reserved: Iterable[str]) -> None:
         self._package = package
         self._taken = set(reserved)
         self._imported: dict[tuple[str, str], str] = {}
@@ -68,11 +63,12 @@ class Namespace:
         modules = sorted(by_module, key=lambda name: (name.startswith("."), name not in sys.stdlib_module_names, name))
         return [f"from {module} import {', '.join(by_module[module])}" for module in modules]
 
-    def import_of_source(self, alias: str) -> str:
-        """Return the statement that imports the module with the tables."""
-        module = self._relative(self._source.__name__)
+    def import_of_module(self, name: str, alias: str) -> str:
+        """Return the statement that imports a module with tables."""
+        module = self._relative(name)
         if module.startswith("."):
-            return f"from . import {module[1:]} as {alias}"
+            parent, _, last = module.rpartition(".")
+            return f"from {parent or '.'} import {last} as {alias}"
         return f"import {module} as {alias}"
 
     def _relative(self, module: str) -> str:

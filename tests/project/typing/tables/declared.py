@@ -71,6 +71,8 @@ class Parcel(Box[bytes]):
     anything: Any = None
     codes: list[str] = field(default_factory=list)
     counts: dict[str, int] = field(default_factory=dict)
+    stops: list[Address] = field(default_factory=list)
+    earlier: list[State] = field(default_factory=list)
 
 
 class Wrapped(pydantic.BaseModel, Generic[T]):

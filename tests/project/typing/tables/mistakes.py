@@ -1,4 +1,4 @@
-"""Mistakes that both checkers must report. An ignore comment that a checker does not need fails `make type`."""
+"""Mistakes that the checkers must report. An ignore comment that a checker does not need fails `make type`."""
 
 # Which rule reports a mistake depends on the checker's version, and does not matter.
 # ruff: noqa: PGH003
@@ -41,8 +41,6 @@ def in_conditions() -> None:
     users.select(users.c.age < users.c.email)  # type: ignore  # pyright: ignore
     users.select(users.c.email.length() > "3")  # type: ignore  # pyright: ignore
     users.select(users.c.email.lower() == 3)  # type: ignore  # pyright: ignore
-    users.select().limit(1).where(agee=3)  # type: ignore  # pyright: ignore
-    users.select().where(lambda user: user.agee)  # type: ignore  # pyright: ignore
     users.c.age.in_(["3"])  # type: ignore  # pyright: ignore
     users.c.age.between(1, "3")  # type: ignore  # pyright: ignore
     users.c.age.startswith("3")  # type: ignore  # pyright: ignore
@@ -66,7 +64,16 @@ def in_keys_and_changes(txn: Transaction) -> None:
     users.update(txn, 1, domain="a")  # type: ignore  # pyright: ignore
     users.update(txn, 1, age=users.c.email)  # type: ignore  # pyright: ignore
     users.update(txn, 1, age=users.c.age + "1")  # type: ignore  # pyright: ignore
-    users.select().allow_scan().update(txn, agee=3)  # type: ignore  # pyright: ignore
-    users.select().returning().update(txn, age="3")  # type: ignore  # pyright: ignore
+    parcels.update(txn, (1, 2), to={"city": "Oslo"})  # type: ignore  # pyright: ignore
+    parcels.update(txn, (1, 2), codes=[3])  # type: ignore  # pyright: ignore
     parcels.get(txn, 1)  # type: ignore  # pyright: ignore
     parcels.exists(txn, (1, "2"))  # type: ignore  # pyright: ignore
+
+
+def only_for_pyright(txn: Transaction) -> None:
+    """mypy reduces the union `UsersSelect` to `Select[User]`."""
+    users.select().limit(1).where(agee=3)  # pyright: ignore
+    users.select().where(lambda user: user.agee)  # pyright: ignore
+    users.select().allow_scan().update(txn, agee=3)  # pyright: ignore
+    users.select().returning().update(txn, age="3")  # pyright: ignore
+    users.select(age=3).update(txn, agee=3)  # pyright: ignore

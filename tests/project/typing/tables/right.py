@@ -2,15 +2,19 @@
 
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from typing import Any, Literal, assert_type
+from typing import Any, Literal, TypeVar, assert_type
 from uuid import uuid4
+
+from google.protobuf.type_pb2 import Type
 
 from pytikv import AsyncTransaction, Transaction
 from pytikv.model import Column, Columns, Condition, Desc, Has, Ref, Select, Sum, Table
 
 from . import declared
-from .declared import Address, Box, Parcel, TeamId, User, Wrapped
+from .declared import Address, Box, Parcel, Point, TeamId, User, Visit, Wrapped
 from .typed import UsersSelect, messages, odd, parcels, users, visits
+
+R = TypeVar("R")
 
 # The annotations of programs that know no generated types.
 table: Table[User] = users
@@ -29,6 +33,33 @@ def compare(column: Column, value: object) -> Condition:
 
 def adults() -> UsersSelect:
     return users.select(users.c.age >= 18).order_by(Desc(users.c.age)).limit(3).where(lambda user: user.id % 2)
+
+
+def paged(rows: Select[R]) -> Select[R]:
+    return rows.limit(5)
+
+
+def chosen_by_a_request(sort: str) -> Select[dict[str, Any]]:
+    u, p = users.c, parcels.c
+    order = {"age": u.age, "email": u.email, "login": u.email.lower()}
+    rows = users.select()
+    rows = rows.order_by(Desc(order[sort]))
+    rows = paged(rows)
+    assert_type(paged(users.select()), Select[User])
+    shown = [p.codes, p.counts, p.to, p.at, p.price, p.state, p.size]
+    return parcels.select().only(*shown)
+
+
+def records_from_dicts(txn: Transaction) -> None:
+    given = {"id": uuid4(), "when": datetime.now(UTC), "page": "https://example.com/", "seconds": {"value": 1}}
+    visit = visits.put(txn, Visit.model_validate(given))
+    visits.update(txn, visit.id, seconds={"value": 2})
+    messages.put(txn, Type(name="a"))
+    messages.update(txn, "a", source_context={"file_name": "b"})
+    parcel = Parcel(b"", TeamId(1), 2, Parcel.State.OPEN, "small", Decimal(1), 1.0, 1, None, Point(1, 2), {}, Box(1))
+    parcels.put(txn, parcel)
+    parcels.update(txn, (1, 2), stops=[{"city": "Oslo", "name": "Ann", "length": 1}], earlier=["sent"])
+    parcels.update(txn, (1, 2), stops=parcel.stops)
 
 
 def conditions() -> list[Condition]:

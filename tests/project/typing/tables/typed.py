@@ -17,46 +17,47 @@ if TYPE_CHECKING:
     from builtins import int as int2
     from datetime import date as date2, datetime
     from decimal import Decimal
-    from typing import Any, Literal, TypeVar, TypedDict, Unpack, overload
+    from typing import Any, Literal, TypeAlias, TypeVar, TypedDict, Unpack, overload
     from uuid import UUID
+    from collections.abc import Mapping
     from google.protobuf.source_context_pb2 import SourceContext
     from google.protobuf.type_pb2 import Type
     from pydantic.networks import HttpUrl
     from pytikv import AsyncTransaction, Transaction
-    from pytikv.model import Column as Column2, Returning, Select
-    from pytikv.model.typed import Async, AsyncReadable, AsyncWritable, Change, CollectionColumn, Filter, Readable, RecordColumn, TypedColumns, TypedTable, Writable
+    from pytikv.model import Returning, Select
+    from pytikv.model.typed import Async, AsyncReadable, AsyncWritable, Change, CollectionColumn, Filter, Readable, RecordColumn, TypedColumn, TypedColumns, TypedTable, Writable
     from .declared import Address, Box, Odd, Parcel, Point, Settings, TeamId, User, Visit, Visits, Wrapped
 
-    _V = TypeVar("_V")
-    _A = TypeVar("_A")
+    _V_co = TypeVar("_V_co", covariant=True)
+    _A_co = TypeVar("_A_co", covariant=True)
 
-    class AddressColumn(RecordColumn[_V, _A]):
-        city: Column2[str]
-        length: Column2[int2]
+    class AddressColumn(RecordColumn[_V_co, _A_co]):
+        city: TypedColumn[str]
+        length: TypedColumn[int2]
         former: AddressColumn[Address | None, Address | None]
 
-    class PointColumn(RecordColumn[_V, _A]):
-        x: Column2[int2]
-        y: Column2[int2]
+    class PointColumn(RecordColumn[_V_co, _A_co]):
+        x: TypedColumn[int2]
+        y: TypedColumn[int2]
 
-    class SettingsColumn(RecordColumn[_V, _A]):
-        theme: Column2[str]
+    class SettingsColumn(RecordColumn[_V_co, _A_co]):
+        theme: TypedColumn[str]
 
-    class BoxColumn(RecordColumn[_V, _A]):
-        content: Column2[int2]
+    class BoxColumn(RecordColumn[_V_co, _A_co]):
+        content: TypedColumn[int2]
 
-    class WrappedColumn(RecordColumn[_V, _A]):
-        value: Column2[int2]
+    class WrappedColumn(RecordColumn[_V_co, _A_co]):
+        value: TypedColumn[int2]
 
-    class SourceContextColumn(RecordColumn[_V, _A]):
-        file_name: Column2[str]
+    class SourceContextColumn(RecordColumn[_V_co, _A_co]):
+        file_name: TypedColumn[str]
 
     class UsersColumns(TypedColumns):
-        id: Column2[int2]
-        email: Column2[str]
-        age: Column2[int2]
-        score: Column2[int2 | None]
-        domain: Column2[str]
+        id: TypedColumn[int2]
+        email: TypedColumn[str]
+        age: TypedColumn[int2]
+        score: TypedColumn[int2 | None]
+        domain: TypedColumn[str]
 
     class UsersFields(TypedDict, total=False):
         id: int2
@@ -77,13 +78,16 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[UsersChanges]) -> Async[list[User]]: ...
 
-    class UsersSelect(Select[User]):
+    class _UsersSelect(Select[User]):
         def where(self, /, *conditions2: Filter[User], **fields2: Unpack[UsersFields]) -> UsersSelect: ...
         def returning(self) -> UsersReturning: ...
         @overload
         def update(self, txn: Writable, /, **fields2: Unpack[UsersChanges]) -> int2: ...
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[UsersChanges]) -> Async[int2]: ...
+
+    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    UsersSelect: TypeAlias = _UsersSelect | Select[User]
 
     class UsersTable(TypedTable[User, int2]):
         @property
@@ -105,21 +109,23 @@ if TYPE_CHECKING:
     users: UsersTable
 
     class ParcelsColumns(TypedColumns):
-        content: Column2[bytes]
-        team: Column2[TeamId, int2]
-        number: Column2[int2]
-        state: Column2[Parcel.State, Literal['open', 'sent'] | Parcel.State]
-        size: Column2[Literal['large', 'small'], Literal['large', 'small']]
-        price: Column2[Decimal, Decimal | int2]
-        weight: Column2[float]
-        label: Column2[int2 | str]
+        content: TypedColumn[bytes]
+        team: TypedColumn[TeamId, int2]
+        number: TypedColumn[int2]
+        state: TypedColumn[Parcel.State, Literal['open', 'sent'] | Parcel.State]
+        size: TypedColumn[Literal['large', 'small'], Literal['large', 'small']]
+        price: TypedColumn[Decimal, Decimal | int2]
+        weight: TypedColumn[float]
+        label: TypedColumn[int2 | str]
         to: AddressColumn[Address | None, Address | None]
         at: PointColumn[Point, Point | tuple[Any, ...]]
         settings: SettingsColumn[Settings, Settings]
         inner: BoxColumn[Box[int2], Box[int2]]
-        anything: Column2[Any]
+        anything: TypedColumn[Any]
         codes: CollectionColumn[list[str], str]
         counts: CollectionColumn[dict[str, int2], str]
+        stops: CollectionColumn[list[Address], Address]
+        earlier: CollectionColumn[list[Parcel.State], Literal['open', 'sent'] | Parcel.State]
 
     class ParcelsFields(TypedDict, total=False):
         content: bytes
@@ -137,6 +143,8 @@ if TYPE_CHECKING:
         anything: Any
         codes: list[str] | str
         counts: dict[str, int2]
+        stops: list[Address]
+        earlier: list[Parcel.State]
 
     class ParcelsChanges(TypedDict, total=False):
         content: Change[bytes]
@@ -154,6 +162,8 @@ if TYPE_CHECKING:
         anything: Change[Any]
         codes: Change[list[str]]
         counts: Change[dict[str, int2]]
+        stops: Change[list[Any]]
+        earlier: Change[list[Any]]
 
     class ParcelsReturning(Returning[Parcel]):
         @overload
@@ -161,13 +171,16 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[ParcelsChanges]) -> Async[list[Parcel]]: ...
 
-    class ParcelsSelect(Select[Parcel]):
+    class _ParcelsSelect(Select[Parcel]):
         def where(self, /, *conditions2: Filter[Parcel], **fields2: Unpack[ParcelsFields]) -> ParcelsSelect: ...
         def returning(self) -> ParcelsReturning: ...
         @overload
         def update(self, txn: Writable, /, **fields2: Unpack[ParcelsChanges]) -> int2: ...
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[ParcelsChanges]) -> Async[int2]: ...
+
+    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    ParcelsSelect: TypeAlias = _ParcelsSelect | Select[Parcel]
 
     class ParcelsTable(TypedTable[Parcel, tuple[int2, int2]]):
         @property
@@ -189,9 +202,9 @@ if TYPE_CHECKING:
     parcels: ParcelsTable
 
     class VisitsColumns(TypedColumns):
-        id: Column2[UUID]
-        when: Column2[datetime]
-        page: Column2[HttpUrl, HttpUrl | str]
+        id: TypedColumn[UUID]
+        when: TypedColumn[datetime]
+        page: TypedColumn[HttpUrl, HttpUrl | str]
         seconds: WrappedColumn[Wrapped[int2], Wrapped[int2]]
 
     class VisitsFields(TypedDict, total=False):
@@ -204,7 +217,7 @@ if TYPE_CHECKING:
         id: Change[UUID]
         when: Change[datetime]
         page: Change[HttpUrl | str]
-        seconds: Change[Wrapped[int2]]
+        seconds: Change[Mapping[str, Any] | Wrapped[int2]]
 
     class VisitsReturning(Returning[Visit]):
         @overload
@@ -212,13 +225,16 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: object) -> Async[list[Visit]]: ...
 
-    class VisitsSelect(Select[Visit]):
+    class _VisitsSelect(Select[Visit]):
         def where(self, /, *conditions2: Filter[Visit], **fields2: Unpack[VisitsFields]) -> VisitsSelect: ...
         def returning(self) -> VisitsReturning: ...
         @overload
         def update(self, txn: Writable, /, **fields2: object) -> int2: ...
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: object) -> Async[int2]: ...
+
+    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    VisitsSelect: TypeAlias = _VisitsSelect | Select[Visit]
 
     class VisitsTable(Visits, TypedTable[Visit, UUID]):
         @property
@@ -240,16 +256,16 @@ if TYPE_CHECKING:
     visits: VisitsTable
 
     class OddColumns(TypedColumns):
-        key: Column2[str]
-        date: Column2[date2]
-        until: Column2[date2]
-        int: Column2[int2]
-        Column: Column2[int2]
-        self: Column2[int2]
-        txn: Column2[int2]
-        fields: Column2[int2]
-        conditions: Column2[int2]
-        größe: Column2[int2]
+        key: TypedColumn[str]
+        date: TypedColumn[date2]
+        until: TypedColumn[date2]
+        int: TypedColumn[int2]
+        Column: TypedColumn[int2]
+        self: TypedColumn[int2]
+        txn: TypedColumn[int2]
+        fields: TypedColumn[int2]
+        conditions: TypedColumn[int2]
+        größe: TypedColumn[int2]
 
     class OddFields(TypedDict, total=False):
         key: str
@@ -281,13 +297,16 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[OddChanges]) -> Async[list[Odd]]: ...
 
-    class OddSelect(Select[Odd]):
+    class _OddSelect(Select[Odd]):
         def where(self, /, *conditions2: Filter[Odd], **fields2: Unpack[OddFields]) -> OddSelect: ...
         def returning(self) -> OddReturning: ...
         @overload
         def update(self, txn: Writable, /, **fields2: Unpack[OddChanges]) -> int2: ...
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[OddChanges]) -> Async[int2]: ...
+
+    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    OddSelect: TypeAlias = _OddSelect | Select[Odd]
 
     class OddTable(TypedTable[Odd, str]):
         @property
@@ -309,13 +328,13 @@ if TYPE_CHECKING:
     odd: OddTable
 
     class MessagesColumns(TypedColumns):
-        name: Column2[str]
-        fields: Column2[Any]
-        oneofs: Column2[Any]
-        options: Column2[Any]
+        name: TypedColumn[str]
+        fields: TypedColumn[Any]
+        oneofs: TypedColumn[Any]
+        options: TypedColumn[Any]
         source_context: SourceContextColumn[SourceContext | None, SourceContext | None]
-        syntax: Column2[int2]
-        edition: Column2[str]
+        syntax: TypedColumn[int2]
+        edition: TypedColumn[str]
 
     class MessagesFields(TypedDict, total=False):
         name: str
@@ -331,7 +350,7 @@ if TYPE_CHECKING:
         fields: Change[Any]
         oneofs: Change[Any]
         options: Change[Any]
-        source_context: Change[SourceContext | None]
+        source_context: Change[Mapping[str, Any] | SourceContext | None]
         syntax: Change[int2]
         edition: Change[str]
 
@@ -341,13 +360,16 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[MessagesChanges]) -> Async[list[Type]]: ...
 
-    class MessagesSelect(Select[Type]):
+    class _MessagesSelect(Select[Type]):
         def where(self, /, *conditions2: Filter[Type], **fields2: Unpack[MessagesFields]) -> MessagesSelect: ...
         def returning(self) -> MessagesReturning: ...
         @overload
         def update(self, txn: Writable, /, **fields2: Unpack[MessagesChanges]) -> int2: ...
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[MessagesChanges]) -> Async[int2]: ...
+
+    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    MessagesSelect: TypeAlias = _MessagesSelect | Select[Type]
 
     class MessagesTable(TypedTable[Type, str]):
         @property
@@ -378,6 +400,7 @@ else:
         'OddTable': _model.Table, 'OddSelect': _model.Select, 'OddReturning': _model.Returning, 'OddColumns': _model.Columns, 'OddFields': dict, 'OddChanges': dict,
         'MessagesTable': _model.Table, 'MessagesSelect': _model.Select, 'MessagesReturning': _model.Returning, 'MessagesColumns': _model.Columns, 'MessagesFields': dict, 'MessagesChanges': dict,
     }
+    _HOMES = {'users': _tables, 'parcels': _tables, 'visits': _tables, 'odd': _tables, 'messages': _tables}
 
     def __getattr__(name):
-        return _CLASSES.get(name) or getattr(_tables, name)
+        return _CLASSES.get(name) or getattr(_HOMES.get(name, _tables), name)

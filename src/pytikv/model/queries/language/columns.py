@@ -46,9 +46,11 @@ if TYPE_CHECKING:
 
     V_co = typing_extensions.TypeVar("V_co", covariant=True, default=Any)
     A_contra = typing_extensions.TypeVar("A_contra", contravariant=True, default=V_co)
+    A_co = typing_extensions.TypeVar("A_co", covariant=True, default=V_co)
 else:
     V_co = TypeVar("V_co", covariant=True)
     A_contra = TypeVar("A_contra", contravariant=True)
+    A_co = TypeVar("A_co", covariant=True)
 
 
 _INSTEAD: Final = {
@@ -284,27 +286,27 @@ class Column(Operand, Generic[V_co, A_contra]):
             raise self._type.subject.error(f"{text}: call contains for each value, and join them with & or |")
 
     @_UnlessNested
-    def lower(self) -> Column[str | None]:
+    def lower(self) -> TypedColumn[str | None]:
         """Return the text in lower case, by Unicode 14.0 in every Python. Any other value gives None."""
         return self._called("lower")
 
     @_UnlessNested
-    def casefold(self) -> Column[str | None]:
+    def casefold(self) -> TypedColumn[str | None]:
         """Like `lower`, but as `str.casefold` does it, which also turns "ß" into "ss"."""
         return self._called("casefold")
 
     @_UnlessNested
-    def length(self) -> Column[int | None]:
+    def length(self) -> TypedColumn[int | None]:
         """Return the `len` of a str, bytes, a list, a set or a dict. Any other value gives None."""
         return self._called("length")
 
-    def _called(self, function: str) -> Column:
+    def _called(self, function: str) -> TypedColumn:
         path, subject = self._path.called(FUNCTIONS[function]), self._type.subject
         if path is None:
             raise subject.error(
                 f"contains {names_of(self._type.classes or ()) or 'records'}, which has no {function}()"
             )
-        return _nested_column(path, f"{subject.field}.{function}()")
+        return cast("TypedColumn", _nested_column(path, f"{subject.field}.{function}()"))
 
     def _on_row(self, of_value: Condition) -> Condition:
         """Turn a condition on the value of this column into one on a row."""
@@ -353,6 +355,14 @@ class Column(Operand, Generic[V_co, A_contra]):
         )
 
     __bool__ = __contains__ = __invert__ = __and__ = __rand__ = __or__ = __ror__ = _no_condition
+
+
+class TypedColumn(Column[V_co, A_co]):  # type: ignore[type-var]  # the variance differs on purpose
+    """What type checkers call a column of a known type. It has no instances.
+
+    mypy finds a common type for `[c.age, c.email]` only if all parameters are covariant. That of `Column` cannot be,
+    because a column that is also compared with ints must pass as a `Column[Decimal]`.
+    """
 
 
 _Compared: TypeAlias = R | Column[R | None, Any]

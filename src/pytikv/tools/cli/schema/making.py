@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import json
 import os
-import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -15,7 +14,7 @@ import typer
 from pytikv.tools.cli import confirmation, output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import JsonOption, command
-from pytikv.tools.cli.schema.settings import FolderOption, folder_of, setting
+from pytikv.tools.cli.project import FolderOption, ModulesOption, folder_of, modules_of
 from pytikv.tools.cli.table.modules import module_and_tables
 
 if TYPE_CHECKING:
@@ -23,16 +22,6 @@ if TYPE_CHECKING:
     from pytikv.model.migrations.drafting.answers import FieldGone
     from pytikv.model.migrations.drafting.draft import Draft
     from pytikv.model.migrations.make import Maker
-
-ModulesOption = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--tables",
-        metavar="MODULE",
-        envvar="PYTIKV_TABLES",
-        help="Module with the tables, such as shop.tables. Repeatable. Default: `tables` in pyproject.toml.",
-    ),
-]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -94,20 +83,7 @@ def make(
 
 
 def _tables(given: list[str] | None) -> list[Table[Any]]:
-    if given:
-        return [table for spec in given for table in module_and_tables(spec)[1]]
-    found = setting("tables")
-    if found is None:
-        advice = 'add --tables, or set tables = "shop.tables" under [tool.pytikv] in pyproject.toml'
-        raise Failure("no tables were specified", advice=advice, code=USAGE)
-    if str(found.root) not in sys.path:
-        sys.path.insert(0, str(found.root))
-    specs = [spec.strip() for spec in found.value.split(",")]
-    return _tables([os.path.relpath(found.root / spec) if _is_file(spec) else spec for spec in specs])
-
-
-def _is_file(spec: str) -> bool:
-    return spec.partition(":")[0].endswith(".py")
+    return [table for spec in modules_of(given) for table in module_and_tables(spec)[1]]
 
 
 def _draft(maker: Maker, flags: AnswerFlags, *, asks: bool) -> Draft:

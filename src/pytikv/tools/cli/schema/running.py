@@ -13,7 +13,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import FAILED, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
-from pytikv.tools.cli.schema.settings import FolderOption, folder_of
+from pytikv.tools.cli.project import FolderOption, folder_of
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.upkeep import PaceFlags
 from pytikv.tools.cli.workers import WorkerFlags

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 from types import ModuleType
 from typing import Annotated
@@ -11,13 +12,14 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import JsonOption, command
-from pytikv.tools.cli.table.modules import TablesOption, find_variables
+from pytikv.tools.cli.project import ModulesOption, modules_of
+from pytikv.tools.cli.table.modules import find_variables
 
 
 @command("pytikv table types --tables shop.tables --out shop/typed.py")
 def types(
     out: Annotated[Path, typer.Option(metavar="FILE", help="The module to write.")],
-    tables: TablesOption = None,
+    tables: ModulesOption = None,
     check: Annotated[bool, typer.Option("--check", help="Write nothing, and exit with 1 if FILE is stale.")] = False,
     as_json: JsonOption = False,
 ) -> None:
@@ -30,8 +32,8 @@ def types(
     from pytikv.transfer.dumper import replace_atomically
 
     old = _present_text(out)
-    source, variables = find_variables(tables)
-    new = module_text(source, variables, _shared_package(source, out))
+    homes = _homes(modules_of(tables))
+    new = module_text(homes, _shared_package(homes.values(), out))
     if is_same_code(old, new):
         state, text = "current", f"{out} is up to date"
     elif check:
@@ -40,8 +42,8 @@ def types(
     else:
         with replace_atomically(out) as file:
             file.write(new.encode())
-        state, text = "written", f"wrote {out} with {', '.join(variables)}"
-    output.result({"file": str(out), "state": state, "tables": list(variables)}, text, as_json=as_json)
+        state, text = "written", f"wrote {out} with {', '.join(homes)}"
+    output.result({"file": str(out), "state": state, "tables": list(homes)}, text, as_json=as_json)
     if check and state != "current":
         raise typer.Exit(FAILED)
 
@@ -63,8 +65,21 @@ def _present_text(out: Path) -> str:
     return text
 
 
-def _shared_package(source: ModuleType, out: Path) -> str:
-    """Return the package that has both modules, or an empty text."""
-    if source.__file__ and Path(source.__file__).resolve().parent == out.resolve().parent:
-        return source.__package__ or ""
+def _homes(specs: Iterable[str]) -> dict[str, ModuleType]:
+    """Return the variables that have tables, each with its module. Raises Failure."""
+    homes: dict[str, ModuleType] = {}
+    for source, variables in map(find_variables, specs):
+        for name, table in variables.items():
+            home = homes.setdefault(name, source)
+            if getattr(home, name) is not table:
+                text = f"{home.__name__}.{name} and {source.__name__}.{name} are different tables"
+                raise Failure(text, advice="write one file for each module, with --tables", code=USAGE)
+    return homes
+
+
+def _shared_package(sources: Iterable[ModuleType], out: Path) -> str:
+    """Return the package that has the file and one of the sources, or an empty text."""
+    for source in sources:
+        if source.__file__ and Path(source.__file__).resolve().parent == out.resolve().parent:
+            return source.__package__ or ""
     return ""

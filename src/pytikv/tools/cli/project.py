@@ -1,7 +1,8 @@
-"""The settings of `pytikv schema` in the nearest `pyproject.toml`."""
+"""The settings under `[tool.pytikv]` in the nearest `pyproject.toml`."""
 
 from __future__ import annotations
 
+import os
 import sys
 import tomllib
 from pathlib import Path
@@ -14,6 +15,15 @@ from pytikv.tools.cli.failures import USAGE, Failure
 FolderOption = Annotated[
     str | None,
     typer.Option("--folder", metavar="FOLDER", help="The migration files. Default: `folder` in pyproject.toml."),
+]
+ModulesOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--tables",
+        metavar="MODULE",
+        envvar="PYTIKV_TABLES",
+        help="Module with the tables, such as shop.tables. Repeatable. Default: `tables` in pyproject.toml.",
+    ),
 ]
 
 
@@ -49,6 +59,27 @@ def folder_of(given: str | None) -> Path:
     if found is None or not found.value:
         advice = 'add --folder, or set folder = "shop/migrations" under [tool.pytikv] in pyproject.toml'
         raise Failure("no folder of migrations was specified", advice=advice, code=USAGE)
-    if str(found.root) not in sys.path:
-        sys.path.insert(0, str(found.root))
+    _import_from(found.root)
     return found.root / found.value
+
+
+def modules_of(given: list[str] | None) -> list[str]:
+    """Return the modules of --tables or of the project, which can then be imported. Raises Failure."""
+    if given:
+        return given
+    found = setting("tables")
+    if found is None:
+        advice = 'add --tables, or set tables = "shop.tables" under [tool.pytikv] in pyproject.toml'
+        raise Failure("no tables were specified", advice=advice, code=USAGE)
+    _import_from(found.root)
+    specs = [spec.strip() for spec in found.value.split(",")]
+    return [os.path.relpath(found.root / spec) if _is_file(spec) else spec for spec in specs]
+
+
+def _is_file(spec: str) -> bool:
+    return spec.partition(":")[0].endswith(".py")
+
+
+def _import_from(root: Path) -> None:
+    if str(root) not in sys.path:
+        sys.path.insert(0, str(root))
