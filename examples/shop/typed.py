@@ -51,7 +51,7 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[CustomersChanges]) -> Async[int]: ...
 
-    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    # With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
     CustomersSelect: TypeAlias = _CustomersSelect | Select[Customer]
 
     class CustomersTable(TypedTable[Customer, UUID]):
@@ -102,7 +102,7 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[LoginsChanges]) -> Async[int]: ...
 
-    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    # With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
     LoginsSelect: TypeAlias = _LoginsSelect | Select[Login]
 
     class LoginsTable(TypedTable[Login, str]):
@@ -153,7 +153,7 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[ProductsChanges]) -> Async[int]: ...
 
-    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    # With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
     ProductsSelect: TypeAlias = _ProductsSelect | Select[Product]
 
     class ProductsTable(TypedTable[Product, str]):
@@ -216,7 +216,7 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields: Unpack[OrdersChanges]) -> Async[int]: ...
 
-    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    # With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
     OrdersSelect: TypeAlias = _OrdersSelect | Select[Order]
 
     class OrdersTable(TypedTable[Order, tuple[UUID, UUID]]):
@@ -250,4 +250,6 @@ else:
     _HOMES = {'customers': _tables, 'logins': _tables, 'products': _tables, 'orders': _tables}
 
     def __getattr__(name):
+        if name.startswith('__'):
+            raise AttributeError(name)
         return _CLASSES.get(name) or getattr(_HOMES.get(name, _tables), name)

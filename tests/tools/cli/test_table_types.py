@@ -170,6 +170,27 @@ def test_two_tables_cannot_share_a_variable(run: Run, out: Path) -> None:
     assert run("--tables", "typed_app.tables", "table", "types", "--out", str(out)).code == 0
 
 
+def test_a_plain_folder_is_not_taken_for_a_package(run: Run, out: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("typed_app/__init__.py").unlink()
+    done = run("table", "types", "--tables", "typed_app/tables.py", "--out", str(out))
+    assert done.code == 2
+    assert "--tables typed_app.tables" in done.err
+    run(*WRITE)
+    assert "    from . import tables as _tables" in out.read_text()
+
+    monkeypatch.chdir("typed_app")
+    run("table", "types", "--tables", "tables.py", "--out", "typed.py")
+    forget("tables")
+    assert "    import tables as _tables" in Path("typed.py").read_text()
+
+
+def test_the_module_of_a_package_is_no_package(run: Run, out: Path) -> None:
+    Path("typed_app/__init__.py").write_text(TABLES)
+    run("table", "types", "--tables", "typed_app/__init__.py", "--out", str(out))
+    importlib.invalidate_caches()
+    assert not hasattr(importlib.import_module("typed_app.typed"), "__path__")
+
+
 def test_a_table_does_not_hide_a_type(run: Run, out: Path) -> None:
     declare(TABLES + "list = Select = users\n")
     run(*WRITE)

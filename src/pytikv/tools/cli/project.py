@@ -73,10 +73,11 @@ def modules_of(given: list[str] | None) -> list[str]:
         raise Failure("no tables were specified", advice=advice, code=USAGE)
     _import_from(found.root)
     specs = [spec.strip() for spec in found.value.split(",")]
-    return [os.path.relpath(found.root / spec) if _is_file(spec) else spec for spec in specs]
+    return [os.path.relpath(found.root / spec) if is_file(spec) else spec for spec in specs]
 
 
-def _is_file(spec: str) -> bool:
+def is_file(spec: str) -> bool:
+    """Tell whether a value of --tables names its module by a path."""
     return spec.partition(":")[0].endswith(".py")
 
 

@@ -48,6 +48,8 @@ else:
     _HOMES = {{{homes}}}
 
     def __getattr__(name):
+        if name.startswith('__'):
+            raise AttributeError(name)
         return _CLASSES.get(name) or getattr(_HOMES.get(name, {first_source}), name)
 '''
 

@@ -86,7 +86,7 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[UsersChanges]) -> Async[int2]: ...
 
-    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    # With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
     UsersSelect: TypeAlias = _UsersSelect | Select[User]
 
     class UsersTable(TypedTable[User, int2]):
@@ -179,7 +179,7 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[ParcelsChanges]) -> Async[int2]: ...
 
-    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    # With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
     ParcelsSelect: TypeAlias = _ParcelsSelect | Select[Parcel]
 
     class ParcelsTable(TypedTable[Parcel, tuple[int2, int2]]):
@@ -233,7 +233,7 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: object) -> Async[int2]: ...
 
-    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    # With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
     VisitsSelect: TypeAlias = _VisitsSelect | Select[Visit]
 
     class VisitsTable(Visits, TypedTable[Visit, UUID]):
@@ -305,7 +305,7 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[OddChanges]) -> Async[int2]: ...
 
-    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    # With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
     OddSelect: TypeAlias = _OddSelect | Select[Odd]
 
     class OddTable(TypedTable[Odd, str]):
@@ -368,7 +368,7 @@ if TYPE_CHECKING:
         @overload
         def update(self, txn: AsyncWritable, /, **fields2: Unpack[MessagesChanges]) -> Async[int2]: ...
 
-    # With the union, mypy lets a variable take the result of a function that returns a plain Select.
+    # With only the subclass, mypy would refuse `query = paged(query)` for a function that returns a plain Select.
     MessagesSelect: TypeAlias = _MessagesSelect | Select[Type]
 
     class MessagesTable(TypedTable[Type, str]):
@@ -403,4 +403,6 @@ else:
     _HOMES = {'users': _tables, 'parcels': _tables, 'visits': _tables, 'odd': _tables, 'messages': _tables}
 
     def __getattr__(name):
+        if name.startswith('__'):
+            raise AttributeError(name)
         return _CLASSES.get(name) or getattr(_HOMES.get(name, _tables), name)

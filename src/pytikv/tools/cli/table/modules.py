@@ -100,7 +100,9 @@ def module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
         found = getattr(module, attribute)
     tables = _tables(found)
     if not tables:
-        raise Failure(f"{spec} declares no table", advice="declare tables at the top level of the module", code=USAGE)
+        # A generated module may be stale, and `schema make` would then miss a table.
+        advice = "declare tables at the top level of the module; one that `table types` wrote only refers to them"
+        raise Failure(f"{spec} declares no table", advice=advice, code=USAGE)
     return module, tables
 
 

@@ -12,7 +12,7 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import JsonOption, command
-from pytikv.tools.cli.project import ModulesOption, modules_of
+from pytikv.tools.cli.project import ModulesOption, is_file, modules_of
 from pytikv.tools.cli.table.modules import find_variables
 
 
@@ -68,13 +68,28 @@ def _present_text(out: Path) -> str:
 def _homes(specs: Iterable[str]) -> dict[str, ModuleType]:
     """Return the variables that have tables, each with its module. Raises Failure."""
     homes: dict[str, ModuleType] = {}
-    for source, variables in map(find_variables, specs):
+    for spec in specs:
+        source, variables = find_variables(spec)
+        if is_file(spec):
+            _refuse_unclear_name(source)
         for name, table in variables.items():
             home = homes.setdefault(name, source)
             if getattr(home, name) is not table:
                 text = f"{home.__name__}.{name} and {source.__name__}.{name} are different tables"
                 raise Failure(text, advice="write one file for each module, with --tables", code=USAGE)
     return homes
+
+
+def _refuse_unclear_name(source: ModuleType) -> None:
+    """Raise Failure if a file's folder may be a namespace package or a folder of scripts, whose imports differ."""
+    file = Path(source.__file__ or "")
+    packages = file.parents[: source.__name__.count(".")]
+    if packages and not any((folder / "__init__.py").is_file() for folder in packages):
+        raise Failure(
+            f"{file.parent} has no __init__.py, so it is unclear how programs import {file.name}",
+            advice=f"for a package, pass --tables {source.__name__}; for scripts, run this command in their folder",
+            code=USAGE,
+        )
 
 
 def _shared_package(sources: Iterable[ModuleType], out: Path) -> str:
