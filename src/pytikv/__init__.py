@@ -74,7 +74,6 @@ if TYPE_CHECKING:
     from pytikv import logging
     from pytikv import metrics as metrics
     from pytikv import model as model
-    from pytikv import monitoring as monitoring
     from pytikv import observe as observe
     from pytikv import testing as testing
     from pytikv import tracing as tracing
@@ -206,7 +205,7 @@ _LAZY = {
     "profile": "pytikv.observe.profile",
 }
 _MODULES = frozenset(
-    {"backup", "cluster", "jobs", "k8s", "logging", "metrics", "model", "monitoring", "observe", "testing", "tracing"}
+    {"backup", "cluster", "jobs", "k8s", "logging", "metrics", "model", "observe", "testing", "tracing"}
 )
 """Only `logging` is in `__all__`, because others need packages that may not be installed."""
 

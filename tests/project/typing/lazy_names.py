@@ -9,7 +9,7 @@ async def known() -> None:
     assert_type(pytikv.connect("embedded://:memory:", timeout=2), pytikv.TransactionClient)
     assert_type(await pytikv.connect_async("embedded://:memory:"), pytikv.AsyncTransactionClient)
     print(pytikv.model.Sum, pytikv.model.bulk.load, pytikv.testing.FaultProxy, pytikv.observe.metrics.serve)
-    print(pytikv.backup, pytikv.cluster.LocalCluster, pytikv.k8s, pytikv.monitoring)
+    print(pytikv.backup, pytikv.cluster.LocalCluster, pytikv.k8s)
     print(pytikv.errors.TikvError, pytikv.jobs.JobCancelled, pytikv.types.KeyRange, pytikv.model.errors.RowError)
     print(pytikv.model.deployment.plan, pytikv.model.maintain.CheckReport, pytikv.model.migrations.AddField)
 
