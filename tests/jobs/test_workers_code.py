@@ -51,6 +51,7 @@ CHANGES = {
     "validated field": "import pydantic\nclass X(pydantic.BaseModel):\n  f1: int\n  f22: int\n"
     "  @pydantic.field_validator('f@')\n  def same(cls, value): return value" + USES_X,
     "metaclass": "class M(type): BY = @\nclass X(metaclass=M): pass" + USES_X,
+    "series": "import pandas\nX = pandas.Series([@])" + USES_X,
     "property": "import abc\nclass X(abc.ABC):\n  @property\n  def by(self): return @" + USES_X,
     "tools": "import logging, threading\nX = logging.getLogger('job'), threading.Lock(), {'a', 'b', @}" + USES_X,
     "table": "from tests.jobs.orders import orders\nX = orders(version=@)" + USES_X,
@@ -158,6 +159,14 @@ def test_a_job_that_reaches_too_much_is_compared_by_source(release, monkeypatch)
     release(CHANGES["other module"], "22")
     with pytest.raises(InvalidArgument, match="cannot be compared"):
         of_caller.require_same()
+
+
+def test_an_edit_of_a_module_that_no_digest_shows_gives_a_warning(release):
+    source = "import job_rates\nclass X: by: 'job_rates.Rate'" + USES_X
+    of_caller = Release([release(source, "1")])
+    assert of_caller.warnings() == []
+    release(source, "22")
+    assert "another version of module job_rates" in of_caller.warnings()[0]
 
 
 def test_modules_beyond_the_limit_are_compared_without_parsing(release, monkeypatch):

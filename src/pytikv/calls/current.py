@@ -116,8 +116,8 @@ class deadline(_Surrounding):
     """Limit the time of all calls in a block: `with pytikv.deadline(seconds):`.
 
     Calls that take longer raise DeadlineExceeded, or a more specific error. A nested deadline can only shorten the
-    outer deadline. Make a new object for each block. The first use of a table in a process imports some code, and that
-    time is not counted.
+    outer deadline. Make a new object for each block. The first use of a table in a process imports some code. That time
+    is not counted for the call itself, but it delays the other tasks of an event loop.
 
     Args:
         seconds: Time from the beginning of the block, at least 0. `math.inf` sets no limit, for use with `reserve`.

@@ -192,7 +192,7 @@ def _has_unknown_hook(cls: type) -> bool:
     """Tell whether `pickle` would run Python code of a class that is not known to be harmless."""
     hooks = [getattr(cls, name) for name in ("__getstate__", "__reduce__", "__reduce_ex__")]
     packages = {str(hook.__module__).partition(".")[0] for hook in hooks if inspect.isfunction(hook)}
-    return bool(packages - sys.stdlib_module_names - {"pytikv", "pydantic"})
+    return bool(packages - sys.stdlib_module_names - {"pytikv", "pydantic", "numpy", "pandas"})
 
 
 def _pickled_state(value: Any) -> list[object]:

@@ -79,17 +79,16 @@ class Release:
         return [str(name) for name in differing if own[name].is_complete]
 
     def edited_modules(self) -> list[str]:
-        """In a worker, return the modules with names of the job whose sources may differ from the caller's.
+        """In a worker, return the modules of the job, and those that they import, whose sources may differ from the caller's.
 
         No digest shows all that an import does, such as a change of the environment.
         """
-        used = sorted({name.module for name in self._digests} & self._versions.keys())
-        return [module for module in used if not has_version(module, self._versions[module])]
+        return [module for module, version in self._versions.items() if not has_version(module, version)]
 
     def warnings(self) -> list[str]:
         """Like `require_same`, but return what the caller should log."""
         texts = [_OWN_VALUE.format(name) for name in self.require_same()]
-        return texts + [_EDITED.format(module) for module in self.edited_modules()]
+        return texts + [_EDITED.format(module) for module in self.edited_modules()[:1]]
 
     def _own_digests(self) -> dict[GlobalName, ValueDigest]:
         for module in sorted({name.module for name in self._digests}):
