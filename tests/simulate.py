@@ -1,9 +1,9 @@
-"""`make sim`: the simulations of `pytikv.tools.simulation`, and the kind `app`, which is not in the wheel."""
+"""`make sim`: the simulations of `pytikv.tools.simulation`, and those of applications, which are not in the wheel."""
 
 from pytikv.tools.simulation import simulate
-from tests.application.runs import run_app
+from tests.application.runs import run_app, run_migrations
 
-KINDS = simulate.KINDS | {"app": run_app}
+KINDS = simulate.KINDS | {"app": run_app, "migrations": run_migrations}
 
 if __name__ == "__main__":
     raise SystemExit(simulate.main(kinds=KINDS, command="python -m tests.simulate"))

@@ -7,6 +7,7 @@ import contextlib
 import dataclasses
 import tempfile
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 
 from pytikv import AsyncTransactionClient
 from pytikv.model import Migrations
@@ -14,21 +15,27 @@ from pytikv.model.storage.tuples import encode
 from tests.application import limits
 from tests.application.client import CONFLICTS, Client, Runtime
 from tests.application.program import RECORD_CLASSES, Program
+from tests.application.repository import Repository
 from tests.application.truth.database import time_at
 from tests.application.truth.query import Query
 from tests.application.truth.replay import Event, Replay
 from tests.application.witness import Witness
+from tests.application.workload.changes import draw_releases
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, index_builds
 from tests.application.workload.reads import all_of
-from tests.application.workload.tables import declaration, draw_schema, is_managed
+from tests.application.workload.releases import Releases, View
+from tests.application.workload.tables import declaration, draw_schema, has_releases, is_managed
 from tests.application.workload.writes import first_rows
 
 _PIECES_OF_WORK = 60
+_RELEASES = (3, 4, 4, 5)
 
 
 class Application:
-    def __init__(self, seed: int, prefix: bytes, expected_errors: tuple[type[Exception], ...]) -> None:
+    def __init__(
+        self, seed: int, prefix: bytes, expected_errors: tuple[type[Exception], ...], *, with_releases: bool = True
+    ) -> None:
         draw = Draw(seed, "application")
         self.seed = seed
         self.schema = draw.schema = draw_schema(draw)
@@ -37,13 +44,21 @@ class Application:
         self.counts: collections.Counter[str] = collections.Counter()
         self.history: list[Event] = []
         self._prefix = prefix
-        self._expected_errors = expected_errors
+        self.expected_errors = expected_errors
         self._record_class = draw.choice(RECORD_CLASSES)
         self._builds = index_builds(draw)
         self._is_managed = is_managed(draw)
         self._work_left = _PIECES_OF_WORK
+        self.releases = Releases()
+        self.log: list[str] = []
+        """What the operator has done."""
+        if with_releases and has_releases(draw):
+            self.releases = draw_releases(draw, draw.choice(_RELEASES))
+            self.limits |= limits.draw_lease(seed)
 
     def __str__(self) -> str:
+        if self.releases:
+            return "\n".join([f"limits: {self.limits}", str(self.repository), *self.log])
         return f"managed: {self._is_managed}, limits: {self.limits}\n{self._declarations(with_new_indexes=True)}"
 
     def _declarations(self, *, with_new_indexes: bool) -> str:
@@ -53,7 +68,9 @@ class Application:
     @contextlib.contextmanager
     def deployed(self) -> Iterator[None]:
         """Set the limits and declare the tables. Clients work only inside this block."""
-        with limits.applied(self.limits):
+        with limits.applied(self.limits), tempfile.TemporaryDirectory() as folder:
+            self._folder = Path(folder)
+            self.repository = Repository(self.releases, self._folder, self._prefix)
             self._program = self._old_program = Program(self._declarations(with_new_indexes=False), self._prefix)
             if self._builds:
                 self._program = Program(self._declarations(with_new_indexes=True), self._prefix)
@@ -61,31 +78,42 @@ class Application:
             with self.witness.installed():
                 yield
 
-    def client(self, name: str, db: AsyncTransactionClient, rt: Runtime) -> Client:
+    def client(self, name: str, db: AsyncTransactionClient, rt: Runtime, view: View | None = None) -> Client:
         draw = Draw(self.seed, name)
         draw.schema, draw.limits = self.schema, self.limits
         draw.now = lambda: time_at(self.witness.latest_ts)
-        return Client(
-            name, db, draw, self._program, self._old_program, self.witness, rt, self._expected_errors, self.counts
-        )
+        programs = self._program, self._old_program
+        if view is not None:
+            draw.schema, programs = view.schema, (self.repository.program(view),) * 2
+        return Client(name, db, draw, *programs, self.witness, rt, self.expected_errors, self.counts)
 
     def borders(self) -> list[bytes]:
         """Return keys between and inside the rows and the indexes of each table."""
         parts = [(0,), (0, 1), (0, 4), (1,), (2, "i0", 2), (2, "i1"), (2, "u0"), (3,), (6,)]
         return [self._prefix + encode((name, *part)) for name in self.schema.tables for part in parts]
 
-    async def fill(self, client: Client) -> None:
+    async def fill(self, client: Client, *, may_split: bool = True) -> None:
         """Write the first rows with the release that lacks the new indexes, and split some regions."""
         self.witness.latest_ts = await client.db.current_timestamp()
-        if self._is_managed:
-            with tempfile.TemporaryDirectory() as folder:
-                Migrations(folder).make([self._program.names[name] for name in self.schema.tables], "initial")
-                await Migrations(folder).apply(client.db)
-        old_client = dataclasses.replace(client, program=self._old_program)
+        if self.releases:
+            client = self.client(client.name, client.db, client.rt, self.releases.whole_view(0))
+        is_adopted = self._is_managed and client.draw.has("adoption", 0.25)
+        if self._is_managed and not is_adopted:
+            await self._first_migration().apply(client.db)
+        old_client = dataclasses.replace(client, program=client.old_program)
         for call in first_rows(client.draw):
             await old_client.single(call)
-        if client.draw.has("regions", 0.6):
+        if is_adopted:
+            await self._first_migration().apply(client.db, stopped=True)
+        if may_split and client.draw.has("regions", 0.6):
             await client.db.split(client.draw.some(self.borders(), 1, 6))
+
+    def _first_migration(self) -> Migrations:
+        if self.releases:
+            return self.repository.migrations(0)
+        migrations = Migrations(self._folder)
+        migrations.make([self._program.names[name] for name in self.schema.tables], "initial")
+        return migrations
 
     async def work(self, client: Client) -> None:
         """Take pieces of work until none is left."""
@@ -94,12 +122,14 @@ class Application:
             if self._builds and client.draw.chance(0.06):
                 with client.surviving():
                     await client.job(self._builds.pop())
-            await client.work(is_alone=self.clients == 1 and self._expected_errors == CONFLICTS)
+            await client.work(is_alone=self.clients == 1 and self.expected_errors == CONFLICTS)
             # A build waits for seconds, and should meet writers afterwards.
             await client.rt.sleep(client.draw.expovariate(5 if self._program is not self._old_program else 100))
 
     async def read_everything(self, client: Client) -> None:
         await client.resolve_locks()
+        if self.releases:
+            client = self.client(client.name, client.db, client.rt, self.releases.whole_view(-1))
         for table in self.schema.tables.values():
             await client.single(all_of(Query(table)))
             await client.job(Job(table, f"check({table.name}, txn)"))

@@ -11,9 +11,11 @@ from typing import Any, NamedTuple, Protocol
 
 from pytikv import AsyncTransaction, AsyncTransactionClient, errors
 from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
+from pytikv.model.catalog import leases
 from tests.application.program import Program
 from tests.application.truth.answers import UNKNOWN, Call, Refusal
 from tests.application.truth.database import Database
+from tests.application.truth.rules import Excluded, Rules, rules_of
 from tests.application.truth.schema import Table
 from tests.application.witness import Activity, Witness
 from tests.application.workload.aiming import fruitful_read, read_and_rival, write_against
@@ -21,7 +23,7 @@ from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, draw_job
 from tests.application.workload.pairs import scan_pairs, write_pairs
 from tests.application.workload.reads import draw_read, overlapping_reads
-from tests.application.workload.writes import draw_write, draw_write_in_transaction
+from tests.application.workload.writes import draw_write, draw_write_in_transaction, put, update
 
 CONFLICTS = (errors.WriteConflict, errors.Deadlock, errors.KeyLocked, errors.LockTimeout, errors.TransactionAborted)
 """The errors that other clients can cause."""
@@ -62,6 +64,8 @@ class Client:
     rt: Runtime
     expected_errors: tuple[type[Exception], ...]
     counts: collections.Counter[str]
+    rules: Rules | None = None
+    """The rules during the present piece of work, if migrations change them."""
 
     async def work(self, *, is_alone: bool) -> None:
         """Do one drawn piece of work. `is_alone`: nothing else can write meanwhile."""
@@ -77,6 +81,10 @@ class Client:
         }
         if is_alone and not any("expires" in table.options for table in self.draw.schema.tables.values()):
             kinds[self.lone_transaction] = 12
+        if self.rules is not None:
+            # It is mostly writes that can break a migration.
+            kinds = {self.short_write: 16, self.slow_transaction: 4} | kinds
+            kinds |= {self.overtaken_transaction: 3, self.any_job: 4}
         with self.surviving():
             await self.draw.kind(kinds)(self.draw.table())
 
@@ -147,9 +155,12 @@ class Client:
     async def single_write(self, table: Table) -> None:
         await self.single(draw_write(self.draw, table))
 
+    async def short_write(self, table: Table) -> None:
+        await self.single(self.draw.choice([put, put, update])(self.draw, table))
+
     async def single(self, call: Call) -> Call | None:
         """Make a call with the client in place of a transaction."""
-        activity = self.witness.begin(f"{self.name}: txn = db")
+        activity = self.witness.begin(f"{self.name}: txn = db", self.rules)
         try:
             with self.witness.following(activity), self._ending([activity]):
                 return await self._call(activity, call, self.db)
@@ -163,24 +174,33 @@ class Client:
         snapshot = await self.db.snapshot()
         activity.event.start_ts = ts = int(snapshot.ts)
         activity.event.window = ts, ts
+        if self.rules is not None and self.draw.chance(0.5):
+            await self.rt.sleep(self.draw.uniform(0, 3 * leases.LEASE_S))
         await self._steps(activity, self._draw_reads(table, 4), snapshot)
 
     async def any_job(self, table: Table) -> None:
         await self.job(draw_job(self.draw, table))
 
     async def job(self, job: Job) -> None:
-        activity = self.witness.begin(f"{self.name}: {job.source}", job)
-        activity.event.missed = job.missed
+        activity = self.witness.begin(f"{self.name}: {job.source}", self.rules, job)
         try:
             with self.witness.following(activity):
                 await self.program.run(job.source, self.db)
         except Exception as error:
-            if type(error).__name__ not in job.refusals:
+            if type(error).__name__ not in (*job.refusals, *self._errors_of_other_rules(job)):
                 error.add_note(activity.event.title)
                 raise
         else:
             self.counts["jobs"] += 1
             self.witness.succeed(activity)
+
+    def _errors_of_other_rules(self, job: Job) -> Iterator[str]:
+        """Yield what may end a job because of rules that are being added, or of references that only others declare."""
+        if self.rules is None:
+            return
+        yield from (rule.error for rule in self.rules.uncertain() if not isinstance(rule, Excluded))
+        if "delete_in_steps" in job.source and not set(self.rules.references()) <= set(rules_of(self.draw.schema)):
+            yield from ("ReferenceViolation", "InvalidArgument")
 
     # --- transactions -------------------------------------------------------------------------------------------------
 
@@ -230,6 +250,17 @@ class Client:
         async def body(activity: Activity, txn: AsyncTransaction) -> None:
             await self._steps(activity, self._draw_steps(table, 5), txn)
             await self.rt.sleep(self.draw.choice([0, 0.01, 0.1]))
+
+        await self._transact(body)
+
+    async def slow_transaction(self, table: Table) -> None:
+        """Stay open while the steps of a migration pass."""
+
+        async def body(activity: Activity, txn: AsyncTransaction) -> None:
+            await self._steps(activity, [put(self.draw, table)], txn)
+            await self.rt.sleep(self.draw.uniform(0, 3 * leases.LEASE_S))
+            if self.draw.chance(0.5):
+                await self._steps(activity, self._draw_steps(table, 2), txn)
 
         await self._transact(body)
 
@@ -285,7 +316,7 @@ class Client:
             await txn.commit()
 
     def _begin(self, title: str, txn: AsyncTransaction) -> Activity:
-        activity = self.witness.begin(f"{self.name}: {title}")
+        activity = self.witness.begin(f"{self.name}: {title}", self.rules)
         activity.transactions.append(txn)
         activity.after_ts = activity.event.start_ts = ts = int(txn.start_ts)
         # An optimistic transaction sees its snapshot even if it fails. A pessimistic one may see a mix then.

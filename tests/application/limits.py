@@ -55,6 +55,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         **dict.fromkeys(["PLAIN_WAVE_ROWS", "_RUN_ROWS", "_LOOK_AHEAD", "_SAMPLE"], _COUNT),
         "_SMALL_BYTES": _BYTES,
     },
+    "model.migrations": {"_LIFE_IN_LEASES": (1, 2), "_ROWS_SHOWN": _COUNT, "_ERROR_LENGTH": (1, 40)},
     "model.queries": {
         "FIRST_KEYS": (1, 2, 3, 4),
         "FIRST_PAGE": _COUNT,
@@ -107,8 +108,10 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     )
     | {"MANY": (9,)},
     "model.rows": {"_MAX_KEYS": _COUNT, "_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
+    "model.schemas": {"WIDTH": (20, 40)},
     "model.storage": {"_FEW_ROWS": _COUNT, "_MANY_ROWS": (2, 3)},
     "model.upkeep": dict.fromkeys(["_NOTES", "_KNOWN_ENTRIES", "_BUCKETS"], _COUNT) | {"_LIST_BYTES": _BYTES},
+    "model.upkeep.orphans": {"_ORPHANS_SHOWN": _COUNT},
 }
 """The values that each limit may get."""
 
@@ -121,9 +124,8 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn.state.buffer": "MUST_NOT_EXIST LOCKED* ASSERT_* DELETED UNWRITTEN UNCHANGED",
         "jobs": "FORMAT",
         "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
-        "model.migrations.runner": "FORMAT _ERROR_LENGTH _ROWS_SHOWN _KEPT_VERSIONS _TRIED_ROWS",
-        "model.upkeep.orphans": "_ORPHANS_SHOWN",
-        "model.schemas": "FORMAT WIDTH MAX_RECORDS",
+        "model.migrations.runner": "FORMAT",
+        "model.schemas": "FORMAT MAX_RECORDS",
         "model.expressions": "FORMAT",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
     },
@@ -132,7 +134,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn.retries": "_SPREAD _MORE_EVIDENCE BUSY_PATIENCE _HEAD_START _LAST_LOOK",
         "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
         "model": "*_S _ATTEMPTS _LOST_COMMITS _LOOP_TURNS",
-        "model.migrations.runner": "_REPAIRS _LIFE_IN_LEASES",
+        "model.migrations.runner": "_REPAIRS",
     },
     "beyond it, a call fails or a report is cut, but no method changes": {
         "client.txn": "MAX_KEY_BYTES MAX_SIDE_REQUESTS _MAX_CHECKS _MAX_FAILURES",
@@ -140,6 +142,7 @@ FIXED: dict[str, dict[str, str]] = {
         "model": "_SHOWN _EXPLAINED _MAX_SPLIT KEPT_PROBLEMS",
         "model.queries": "MAX_CURSOR_CHARS MAX_DEPTH MAX_LEVELS MAX_COMBINATIONS MAX_DIGITS _FALLBACK_BYTES "
         "_MAX_ERRORS MAX_RULE_DEPTH",
+        "model.migrations.runner": "_KEPT_VERSIONS _TRIED_ROWS",
         "model.records": "MAX_VALUE_BYTES _MAX_VERSION _MAX_DIGITS",
         "model.references": "MAX_ROWS MAX_BYTES",
         "model.storage": "MAX_SHARDS _MAX_DEPTH",
@@ -161,7 +164,7 @@ FIXED: dict[str, dict[str, str]] = {
         "_STEP_KEY_BYTES STEP_ROWS _SAMPLE_KEYS _SAMPLE_STEPS _COMPARED_ROWS _CALLER_BYTES "
         "_SLOWEST_BYTES_PER_S _RECALLED_ROWS",
     },
-    "the workload has no changed classes, patterns, pipelined transactions or tools": {
+    "the workload has no inferred changes, patterns, pipelined transactions or tools": {
         "client.txn": "_FORCED _MOST_PAIRS _MOST_BYTES",
         **dict.fromkeys(["model.description", "model.patterns", "model.reflection"], "*"),
         **dict.fromkeys(["model.inferred.changes", "model.inferred.description"], "*"),
@@ -183,10 +186,16 @@ def draw_limits(seed: int) -> dict[str, int]:
     return drawn
 
 
+def draw_lease(seed: int) -> dict[str, float]:
+    """Migrations spend most of their time waiting for leases. With short ones, more calls meet their steps."""
+    return {"model.catalog.LEASE_S": random.Random(f"{seed} lease").choice([0.3, 0.3, 0.6, 2.0])}
+
+
 @contextlib.contextmanager
 def applied(limits: dict[str, int]) -> Iterator[None]:
     # A module that was first imported inside the block would keep a tiny value, so all are imported now.
-    modules = {f"{package}.{name}": users_of(package, name) for package in TINY for name in TINY[package]}
+    listed = [f"{package}.{name}" for package in TINY for name in TINY[package]]
+    modules = {limit: users_of(*limit.rsplit(".", 1)) for limit in (*listed, *limits)}
     with contextlib.ExitStack() as stack:
         for limit, value in limits.items():
             name = limit.rpartition(".")[2]

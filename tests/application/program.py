@@ -13,7 +13,9 @@ import msgspec
 
 from pytikv import model
 from pytikv.model import bulk
+from tests.application.truth.answers import Record
 from tests.application.workload.draw import FIELDS
+from tests.application.workload.releases import with_names
 
 
 class Properties:
@@ -115,26 +117,32 @@ async def check(table: model.Table[Any], db: Any, **options: Any) -> None:
 
 
 class Program:
-    """One release of an application."""
+    """One program of one release. `field_names` has the names that it gives to fields, by their ids."""
 
-    def __init__(self, declarations: str, prefix: bytes) -> None:
+    def __init__(self, declarations: str, prefix: bytes, field_names: dict[str, str] | None = None) -> None:
+        self._field_names = field_names or {}
+        self._ids = {name: id_ for id_, name in ({id_: id_ for id_ in FIELDS} | self._field_names).items()}
         self.names = globals() | {name: getattr(model, name) for name in model.__all__}
         self.names |= {"bulk": bulk, "prefix": prefix, "nan": math.nan, "inf": math.inf}
-        exec(declarations, self.names)
+        # Without the future import of this module, the hints of a declared class are evaluated here.
+        exec(compile(with_names(declarations, self._field_names), "<string>", "exec", dont_inherit=True), self.names)
 
     async def run(self, source: str, txn: Any) -> Any:
         """Await an expression, and return its result in the terms of the truth."""
-        return _plain(await eval(source, self.names | {"txn": txn}))
+        return self._plain(await eval(with_names(source, self._field_names), self.names | {"txn": txn}))
 
+    def _plain(self, value: Any) -> Any:
+        if isinstance(value, self.names["Row"]):
+            return Record({id_: self._plain(getattr(value, name)) for name, id_ in self._ids.items()})
+        if isinstance(value, dict):
+            return {self._plain_key(key): self._plain(item) for key, item in value.items()}
+        if isinstance(value, list):
+            return list(map(self._plain, value))
+        if isinstance(value, tuple):
+            return tuple(map(self._plain, value))
+        # Containers take a NaN as equal only to the same object.
+        return value if value == value else math.nan
 
-def _plain(value: Any) -> Any:
-    if isinstance(value, Properties):
-        return {field: _plain(getattr(value, field)) for field in FIELDS}
-    if isinstance(value, dict):
-        return {_plain(key): _plain(item) for key, item in value.items()}
-    if isinstance(value, list):
-        return list(map(_plain, value))
-    if isinstance(value, tuple):
-        return tuple(map(_plain, value))
-    # Containers take a NaN as equal only to the same object.
-    return value if value == value else math.nan
+    def _plain_key(self, key: Any) -> Any:
+        """A key may be the name of a field, also with a function as in `status.lower()`."""
+        return with_names(key, self._ids) if self._field_names and isinstance(key, str) else self._plain(key)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import itertools
 import json
 import random
 import signal
@@ -22,10 +23,13 @@ from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnRun
 from tests.application.application import Application
 from tests.application.client import CONFLICTS, OUTAGES
+from tests.application.deployments import Operator
+from tests.application.fleet import ConcurrentFleet, Main
 from tests.application.truth.replay import Disagreement, Event
 from tests.application.workload.draw import Draw
+from tests.application.workload.tables import has_releases
 
-_PATIENT_S = 120.0
+PATIENT_S = 120.0
 _MOST_CPU_S = 100
 _SHOWN_FRAMES = 6
 
@@ -52,7 +56,7 @@ class AppOutcome(Outcome):
 
 def run_app(seed: int) -> AppOutcome:
     """Run one simulation. Its failure is in the outcome."""
-    run = _AppRun(seed)
+    run = _RunWithReleases(seed) if has_releases(Draw(seed, "world")) else _AppRun(seed)
     app, world = run.app, run.world
     with app.deployed(), _cpu_limit():
         error = run.play()
@@ -60,6 +64,15 @@ def run_app(seed: int) -> AppOutcome:
     return AppOutcome(
         seed, run.options, world.digest, world.now, run.nemesis.faults, error, str(app), app.history, figures
     )
+
+
+def seed_with_releases(number: int) -> int:
+    """Return another seed for each number, whose application has several releases."""
+    return next(seed for seed in itertools.count(100 * number) if has_releases(Draw(seed, "world")))
+
+
+def run_migrations(number: int) -> AppOutcome:
+    return run_app(seed_with_releases(number))
 
 
 @contextlib.contextmanager
@@ -93,7 +106,7 @@ class _AppRun(TxnRun):
     def client_options(self) -> dict[str, Any]:
         options = super().client_options()
         if not self._has_faults:
-            options = {"api_version": options["api_version"], "timeout": _PATIENT_S}
+            options = {"api_version": options["api_version"], "timeout": PATIENT_S}
         return options | {"strict": True}
 
     async def _main(self) -> None:
@@ -110,7 +123,7 @@ class _AppRun(TxnRun):
         return [self.codec.region_key(self.codec.encode_key(key)) for key in self.app.borders()]
 
     async def prepare(self, here: SimRuntime) -> None:
-        async with await self.connect(here, timeout=_PATIENT_S) as db:
+        async with await self.connect(here, timeout=PATIENT_S) as db:
             await self.app.fill(self.app.client("first", db, here))
         if self._has_faults:
             self.start_background("gc", self._collect_garbage)
@@ -118,17 +131,44 @@ class _AppRun(TxnRun):
     async def client(self, rt: SimRuntime, number: int, rng: random.Random) -> None:
         late = LateRequests(rt, self.world.rng.child(f"late {number}"), self.options.late_share)
         db = await self.connect(rt, interceptors=(late.intercept,) if self.options.late_share else ())
-        await self.app.work(self.app.client(f"client {number}", db, rt))
+        await self._work(number, db, rt)
         await attempt(db.close())
 
+    async def _work(self, number: int, db: AsyncTransactionClient, rt: SimRuntime) -> None:
+        await self.app.work(self.app.client(f"client {number}", db, rt))
+
     async def finish(self, here: SimRuntime) -> None:
-        async with await self.connect(here, timeout=_PATIENT_S) as db:
+        async with await self.connect(here, timeout=PATIENT_S) as db:
             await self.app.read_everything(self.app.client("last", db, here))
         records = commit_records(self.engines(), self.codec.decode_key)
         self.app.judge({start_ts: max(by_key.values()) for start_ts, by_key in records.items()})
 
 
-class _WithoutPauses:
+class _RunWithReleases(_AppRun):
+    """Its only first client is the operator, who launches the others."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        self.options = dataclasses.replace(self.options, clients=1)
+        self._mains: dict[str, Main] = {}
+
+    def launch(self, name: str, main: Main) -> None:
+        self._mains[name] = main
+        self.start_client(name)
+
+    def start_client(self, name: str) -> None:
+        # The operator is never killed.
+        if name in self._mains or name not in self.running:
+            super().start_client(name)
+
+    async def _work(self, number: int, db: AsyncTransactionClient, rt: SimRuntime) -> None:
+        if rt.name in self._mains:
+            await self._mains[rt.name](db, rt)
+        else:
+            await Operator(ConcurrentFleet(self.app, self, rt), db.with_options(timeout=PATIENT_S), rt).deploy_all()
+
+
+class WithoutPauses:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(0)
 
@@ -138,11 +178,11 @@ class _WithoutPauses:
 
 async def run_at(url: str, seed: int, **options: Any) -> Application:
     """Run the application of a seed in real time and without faults, under a new prefix. Raises its failure."""
-    app = Application(seed, f"app-{uuid.uuid4().hex}/".encode(), CONFLICTS)
+    app = Application(seed, f"app-{uuid.uuid4().hex}/".encode(), CONFLICTS, with_releases=False)
 
     async def as_client(name: str, work: Any) -> None:
-        async with await AsyncTransactionClient.connect(url, strict=True, timeout=_PATIENT_S, **options) as db:
-            await work(app.client(name, db, _WithoutPauses()))
+        async with await AsyncTransactionClient.connect(url, strict=True, timeout=PATIENT_S, **options) as db:
+            await work(app.client(name, db, WithoutPauses()))
 
     try:
         with app.deployed():

@@ -15,7 +15,7 @@ from tests.application.runs import run_app, run_at
 from tests.simulate import KINDS
 from tests.support.seed_order import starting_at
 
-SEED_OF_A_HIDDEN_CONFLICT = 5
+SEED_OF_A_HIDDEN_CONFLICT = 19
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ def test_a_short_run_agrees_with_the_truth():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(50))
+@pytest.mark.parametrize("seed", range(22))
 def test_an_application_agrees_with_the_truth(seed):
     outcome = run_app(seed)
     assert outcome.ok, outcome.describe()

@@ -17,9 +17,11 @@ from pytikv import AsyncTransaction, Outcome
 from pytikv.client.txn.for_tables.access import OwnTransaction
 from pytikv.client.txn.state.buffer import DELETED, UNCHANGED
 from pytikv.model import Table
+from pytikv.model.migrations.runner.backfills import BackfillJob
 from tests.application.truth.answers import Call
 from tests.application.truth.database import Database, empty
 from tests.application.truth.replay import Disagreement, Event, after
+from tests.application.truth.rules import Rules
 from tests.application.truth.schema import Key, Schema
 from tests.application.workload.jobs import Job
 
@@ -50,10 +52,12 @@ class Witness:
         self._guessed = empty(schema)
         self._layouts = {table.name: table.rows.layout for table in tables}
         self._activities: list[Activity] = []
+        self._backfills: dict[str, Activity] = {}
         self._made: list[AsyncTransaction] = []
 
-    def installed(self) -> contextlib.AbstractContextManager[Any]:
-        initialize = AsyncTransaction.__init__
+    @contextlib.contextmanager
+    def installed(self) -> Iterator[None]:
+        initialize, backfill = AsyncTransaction.__init__, BackfillJob.run
 
         def noting(txn: AsyncTransaction, *arguments: Any) -> None:
             initialize(txn, *arguments)
@@ -61,22 +65,38 @@ class Witness:
             if activity := _current.get():
                 activity.transactions.append(txn)
 
-        return mock.patch.object(AsyncTransaction, "__init__", noting)
+        async def following(job: BackfillJob, schema: Any, function: Any, *arguments: Any) -> Any:
+            if function.__name__ not in self._backfills:
+                raise Disagreement(f"the backfill {function.__name__} runs, although it is not due")
+            with self.following(self._backfills[function.__name__]):
+                return await backfill(job, schema, function, *arguments)
 
-    def begin(self, title: str, job: Job | None = None) -> Activity:
-        self._activities.append(Activity(Event(title), self.latest_ts, job))
+        with mock.patch.object(AsyncTransaction, "__init__", noting), mock.patch.object(BackfillJob, "run", following):
+            yield
+
+    @contextlib.contextmanager
+    def expecting_backfills(self, jobs: Mapping[str, Job], rules: Rules) -> Iterator[None]:
+        """Within this block, migrations must finish these backfills."""
+        self._backfills = {function: self.begin(job.source, rules, job) for function, job in jobs.items()}
+        yield
+        while self._backfills:
+            self.succeed(self._backfills.popitem()[1])
+
+    def begin(self, title: str, rules: Rules | None = None, job: Job | None = None) -> Activity:
+        self._activities.append(Activity(Event(title, missed=job and job.missed, rules=rules), self.latest_ts, job))
         return self._activities[-1]
 
     @contextlib.contextmanager
     def following(self, activity: Activity) -> Iterator[None]:
         """Add the transactions of this block to an activity."""
+        outer = _current.get()
         _current.set(activity)
         try:
             yield
         finally:
             # The task of a killed client ends in the context of another.
             if _current.get() is activity:
-                _current.set(None)
+                _current.set(outer)
 
     def succeed(self, activity: Activity) -> None:
         activity.ended_at = len(self._made)
@@ -132,7 +152,9 @@ class Witness:
         own = written[job.table.name]
         call = Call(f"wrongly_changed(among={list(own)})", lambda db: job.step(db, own))
         title = f"{activity.event.title}, one step"
-        return Event(title, [(call, [])], int(txn.start_ts), int(commit_ts), written=written)
+        return Event(
+            title, [(call, [])], int(txn.start_ts), int(commit_ts), written=written, rules=activity.event.rules
+        )
 
     def _written(self, txn: AsyncTransaction) -> dict[str, dict[Key, bool]]:
         entries = {key: txn._buffer.written(key) for key in txn._buffer.sorted_keys()}

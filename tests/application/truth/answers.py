@@ -53,6 +53,16 @@ class AnyOrder:
         return len(found) == len(self.items[: self.most])
 
 
+class Record(dict[str, Any]):
+    """A row as a class shows it. It equals a row that also has fields which the class omits."""
+
+    def __eq__(self, row: object) -> bool:
+        return self.items() <= row.items() if isinstance(row, dict) else NotImplemented
+
+    def __ne__(self, row: object) -> bool:
+        return not self == row
+
+
 class AnyText:
     """Equals every text that is not empty, such as a cursor."""
 

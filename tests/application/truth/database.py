@@ -7,10 +7,9 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from tests.application.truth.answers import Refused
-from tests.application.truth.schema import CHECKS, Index, Key, Reference, Row, Schema, Table, in_order, values_of
+from tests.application.truth.rules import HasParent, Rule, Rules, Stored, Unique, rules_of
+from tests.application.truth.schema import Index, Key, Reference, Row, Schema, Table, in_order, values_of
 
-Stored = dict[str, dict[Any, Any]]
-"""The rows of each table, also the expired ones. Nothing in it is ever changed in place, so it is a snapshot."""
 PAIRS = "pairs"
 """The entry of `Stored` with the plain keys and their values."""
 
@@ -34,7 +33,7 @@ def ts_at(time: datetime.datetime) -> int:
 class Database:
     """What one transaction sees if it runs alone. After `Refused`, the caller must restore `stored`."""
 
-    def __init__(self, schema: Schema, stored: Stored, start_ts: int) -> None:
+    def __init__(self, schema: Schema, stored: Stored, start_ts: int, rules: Rules | None = None) -> None:
         self.schema = schema
         self.stored = stored
         self.now = time_at(start_ts)
@@ -42,6 +41,7 @@ class Database:
         """The errors that the present call may raise, but need not."""
         self.expiries: list[int] = []
         """The timestamps before which the transaction must commit."""
+        self._rules = rules or Rules(list(rules_of(schema)))
         self._initial = stored
         self._savepoints: list[Stored] = []
 
@@ -80,10 +80,11 @@ class Database:
 
     def insert(self, table: Table, rows: list[Row]) -> list[Row]:
         taken = ["RowExists" for row in rows if self.get(table, table.key_of(row))]
-        return self._store(table, rows, taken)
+        return self._store(table, [table.omitted_values | row for row in rows], taken)
 
     def put(self, table: Table, rows: list[Row]) -> list[Row]:
         stale = ["StaleRow" for row in rows if self._is_stale(table, row)]
+        rows = [(self.get(table, table.key_of(row)) or table.omitted_values) | row for row in rows]
         return self._store(table, rows, stale)
 
     def update(self, table: Table, rows: list[Row], changes: Callable[[Row], Row]) -> list[Row]:
@@ -91,12 +92,20 @@ class Database:
 
     def delete(self, table: Table, rows: list[Row]) -> list[Row]:
         self._cascade(table, rows)
-        for child in self.schema.tables.values():
-            for reference in child.references:
-                orphans = self._orphans(reference, self.rows(child))
-                if orphans and reference.on_delete == "restrict":
-                    raise Refused("ReferenceViolation")
-                self._replace(child, [row | {reference.fields[-1]: None} for row in orphans])
+        for rule in self._rules.references():
+            child = self.schema.tables[rule.table]
+            if not (orphans := rule.broken_by(self.rows(child), self.stored)):
+                continue
+            if rule.reference.on_delete != "restrict":
+                self._replace(child, [row | {rule.reference.fields[-1]: None} for row in orphans])
+                # These rows may be older than a rule that is being added.
+                self.tolerated.update(
+                    one.error for one in self._rules.uncertain() if self._is_broken(one, child, orphans)
+                )
+            elif self._rules.is_certain[rule]:
+                raise Refused(rule.error)
+            else:
+                self.tolerated.add(rule.error)
         return rows
 
     def write_pairs(self, pairs: dict[bytes, bytes | None]) -> None:
@@ -110,13 +119,11 @@ class Database:
 
     def _cascade(self, table: Table, rows: list[Row]) -> None:
         self.remove(table, map(table.key_of, rows))
-        for reference in self.schema.references_to(table):
-            child = self.schema.tables[reference.child]
-            if reference.on_delete == "cascade" and (orphans := self._orphans(reference, self.rows(child))):
+        for rule in self._rules.references():
+            child = self.schema.tables[rule.table]
+            cascades = rule.reference.parent == table.name and rule.reference.on_delete == "cascade"
+            if cascades and (orphans := rule.broken_by(self.rows(child), self.stored)):
                 self._cascade(child, orphans)
-
-    def _orphans(self, reference: Reference, rows: list[Row]) -> list[Row]:
-        return [row for row in rows if row[reference.fields[-1]] is not None and not self.parent(reference, row)]
 
     def _is_stale(self, table: Table, row: Row) -> bool:
         old = self.get(table, table.key_of(row)) or {"revision": 0}
@@ -135,20 +142,21 @@ class Database:
         return rows
 
     def _violations(self, table: Table, written: list[Row]) -> Iterator[str]:
-        for row in written:
-            if not all(CHECKS[check](row) for check in table.checks):
-                yield "CheckViolation"
-        for index in table.unique:
-            entries = [entry for row in self.rows(table) for entry in index.entries(row) if None not in entry]
-            if len(set(entries)) < len(entries):
-                yield "UniqueViolation"
-        for reference in table.references:
-            for orphan in self._orphans(reference, written):
-                if self.is_live(table, orphan):
-                    yield "ReferenceViolation"
-                else:
-                    # An expired row is not stored if its unique value is taken, and then needs no parent.
-                    self.tolerated.add("ReferenceViolation")
+        live = [row for row in written if self.is_live(table, row)]
+        for rule, is_certain in self._rules.is_certain.items():
+            if not self._is_broken(rule, table, written):
+                continue
+            # An expired row is not stored if its unique value is taken, and then needs no parent.
+            is_excused = isinstance(rule, HasParent) and not self._is_broken(rule, table, live)
+            if is_certain and not is_excused:
+                yield rule.error
+            else:
+                self.tolerated.add(rule.error)
+
+    def _is_broken(self, rule: Rule, table: Table, written: list[Row]) -> bool:
+        if rule.table != table.name:
+            return False
+        return bool(rule.broken_by(self.rows(table) if isinstance(rule, Unique) else written, self.stored))
 
     # --- savepoints ---------------------------------------------------------------------------------------------------
 

@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from tests.application.truth.answers import AnyOrder, Call, Refusal, Refused
-from tests.application.truth.database import Database, Stored, empty, ts_at
+from tests.application.truth.database import Database, empty, ts_at
+from tests.application.truth.rules import Rules, Stored
 from tests.application.truth.schema import Key, Row, Schema
 
 _SHOWN_COMMITS = 4
@@ -34,6 +35,8 @@ class Event:
     """The rows that its commit has stored (True) or deleted (False)."""
     missed: Callable[[list[Database]], list[Row]] | None = None
     """For a job that has finished: takes all states of the window, and returns the rows that it has wrongly left."""
+    rules: Rules | None = None
+    """The rules while it ran, if migrations change them."""
 
     def lines(self, steps: int | None = None) -> Iterator[str]:
         end = f"commit_ts {self.commit_ts}" if self.commit_ts else "no commit"
@@ -76,7 +79,7 @@ class Replay:
         for events in itertools.permutations(tied):
             stored = self._versions[-1].stored
             for event in events:
-                db = Database(self._schema, stored, event.start_ts)
+                db = Database(self._schema, stored, event.start_ts, event.rules)
                 if mismatch := _play(event, db):
                     break
                 if any(expiry <= ts for expiry in db.expiries):
@@ -114,7 +117,7 @@ class Replay:
             }
             moments |= {ts for ts in map(ts_at, times - {None}) if low < ts <= high}
         for ts in sorted(moments):
-            yield Database(self._schema, self._versions[self._position(ts)].stored, event.start_ts or ts)
+            yield Database(self._schema, self._versions[self._position(ts)].stored, event.start_ts or ts, event.rules)
 
     def _position(self, ts: int) -> int:
         return bisect.bisect_right(self._versions, ts, key=lambda version: version.ts) - 1
@@ -123,7 +126,7 @@ class Replay:
         """Describe a wrong answer, after the last commits that have changed what the answer should be."""
         causes, before = [], None
         for version in self._versions[: self._position(ts) + 1]:
-            db = Database(self._schema, version.stored, event.start_ts or ts)
+            db = Database(self._schema, version.stored, event.start_ts or ts, event.rules)
             expected = [_expected(db, call, answer) for call, answer in event.steps[: mismatch.step + 1]]
             if repr(expected[-1]) != before:
                 causes += version.commits

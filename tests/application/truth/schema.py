@@ -115,6 +115,10 @@ class Table:
     """Further arguments of the declaration, such as `shards` and `expires`."""
     checks: tuple[str, ...] = ()
     """Some of `CHECKS`."""
+    extra_fields: dict[str, tuple[Any, ...]] = dataclasses.field(default_factory=dict)
+    """The fields that only some classes have, with the values of their types."""
+    omitted_values: Row = dataclasses.field(default_factory=dict)
+    """What a new row gets in the fields that its class omits."""
 
     @property
     def key_fields(self) -> tuple[str, ...]:

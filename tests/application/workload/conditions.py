@@ -47,6 +47,8 @@ class Conditions:
         return dataclasses.replace(self, depth=self.depth + 1, **changes)
 
     def _field(self) -> str:
+        if self.table.extra_fields and self.draw.chance(0.2):
+            return self.draw.choice(list(self.table.extra_fields))
         if self.draw.chance(0.25):
             return self.draw.choice([*SORTABLE, "weight", "tags", "note", "meta['level']"])
         paths = [self.table.key, *(index.parts for index in self.table.indexes)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 import math
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, TypeVar
 
@@ -40,12 +40,18 @@ SORTABLE = (*SCALARS, "bucket", "is_open", *TERMS)
 _LIVES_MS = (None, 3_600_000, -5000, 20, 100, 400, 1500, 5000)
 
 
+def fields_of(table: Table) -> tuple[str, ...]:
+    return *FIELDS, *table.extra_fields
+
+
 class Draw(random.Random):
     """Random choices for one part of a run. All parts of a seed agree on its features."""
 
     schema: Schema
     limits: Mapping[str, int]
     now: Callable[[], datetime.datetime]
+    retired: Container[tuple[str, Any]] = ()
+    """The values that fields must not get."""
 
     def __init__(self, seed: int, part: str) -> None:
         super().__init__(f"{seed} {part}")
@@ -86,6 +92,8 @@ class Draw(random.Random):
         return self.skewed(sorted(self.schema.tables.values(), key=lambda table: -table.ids))
 
     def value(self, table: Table, field: str) -> Any:
+        if values := table.extra_fields.get(field):
+            return self.choice([value for value in values if (field, value) not in self.retired])
         match field:
             case "id":
                 return self.randrange(table.ids)
@@ -124,7 +132,7 @@ class Draw(random.Random):
         return tuple(self.value(table, field) for field in table.key_fields)
 
     def row(self, table: Table) -> Row:
-        return {field: self.value(table, field) for field in FIELDS} | {"revision": 0}
+        return {field: self.value(table, field) for field in fields_of(table)} | {"revision": 0}
 
     def rows(self, table: Table, most: int) -> list[Row]:
         """Draw rows with different keys."""

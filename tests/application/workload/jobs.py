@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable
 
+from tests.application.truth.answers import Record
 from tests.application.truth.database import Database
 from tests.application.truth.query import Query
 from tests.application.truth.schema import Key, Row, Schema, Table
@@ -31,7 +32,7 @@ class Job:
     changes_rows_once: bool = False
 
 
-def _always(due: Callable[[Database], list[Row]]) -> Callable[[list[Database]], list[Row]]:
+def always(due: Callable[[Database], list[Row]]) -> Callable[[list[Database]], list[Row]]:
     """Return a function for the rows that are due and unchanged in all states. A job may miss the others."""
 
     def missed(states):
@@ -76,7 +77,7 @@ def backfill(draw: Draw, table: Table) -> Job:
         return sorted(set(keys) - set(map(table.key_of, rows)))
 
     source = _perhaps_once(draw, f"{query}.backfill", f"txn, raise_price, {_pace(draw)}")
-    return Job(table, source, step, _always(query.rows), changes_rows_once="name=None" not in source)
+    return Job(table, source, step, always(query.rows), changes_rows_once="name=None" not in source)
 
 
 def delete_in_steps(draw: Draw, table: Table) -> Job:
@@ -96,7 +97,7 @@ def delete_in_steps(draw: Draw, table: Table) -> Job:
         refusals += ("ReferenceViolation",)
     if any(f"Has({name}." in source for name in changed):
         refusals += ("InvalidArgument",)
-    return Job(table, source, step, _always(query.rows), refusals)
+    return Job(table, source, step, always(query.rows), refusals)
 
 
 def _changed_by_delete(schema: Schema, table: Table) -> set[str]:
@@ -115,7 +116,7 @@ def sweep(draw: Draw, table: Table) -> Job:
         return [row for row in db.stored[table.name].values() if not db.is_live(table, row)]
 
     source = f"{table.name}.sweep(txn, full={draw.chance(0.3)}, batch={draw.choice([1, 3, 256])})"
-    return Job(table, source, lambda db, written: [key for key in written if db.get(table, key)], _always(expired))
+    return Job(table, source, lambda db, written: [key for key in written if db.get(table, key)], always(expired))
 
 
 def bulk_write(draw: Draw, table: Table) -> Job:
@@ -128,7 +129,7 @@ def bulk_write(draw: Draw, table: Table) -> Job:
 
     def missed(states):
         stored = [row | {"revision": 0} for db in states for row in db.rows(table)]
-        return [row for row in rows.values() if row not in stored]
+        return [row for row in rows.values() if Record(row) not in stored]
 
     options = f"max_bytes={draw.choice([1024, 100_000])}, concurrency={draw.choice([1, 8])}"
     arguments = f"txn, {table.name}, [{', '.join(map(record, rows.values()))}], {options}"

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from tests.application.truth.query import PERMISSIONS, RECORDS, Query, RowFunction
 from tests.application.truth.schema import Reference, Table, names_in, values_of
 from tests.application.workload.conditions import Conditions
-from tests.application.workload.draw import FIELDS, SORTABLE, Draw
+from tests.application.workload.draw import SORTABLE, Draw, fields_of
 
 
 def draw_query(draw: Draw, table: Table) -> Query:
@@ -80,7 +80,7 @@ def _named_index(draw: Draw, conditions: Conditions) -> Query:
 def _order(draw: Draw, table: Table) -> tuple[str, ...]:
     if draw.chance(0.6):
         return _either_direction(draw, _path(draw, table))
-    return draw.directed(draw.some(SORTABLE, 1, 2))
+    return draw.directed(draw.some([*SORTABLE, *table.extra_fields], 1, 2))
 
 
 def _either_direction(draw: Draw, parts: Sequence[str]) -> tuple[str, ...]:
@@ -102,7 +102,7 @@ def draw_form(draw: Draw, table: Table) -> RowFunction:
 
 
 def draw_projection(draw: Draw, table: Table) -> RowFunction:
-    fields = draw_fields(draw, table, FIELDS)
+    fields = draw_fields(draw, table, fields_of(table))
     return draw.choice([RECORDS, RECORDS, only(fields), values(fields[0])])
 
 
@@ -138,7 +138,7 @@ def with_relatives(draw: Draw, table: Table) -> RowFunction:
 def _form_of_relative(draw: Draw, table: Table, needed: tuple[str, ...]) -> RowFunction:
     if draw.chance(0.12):
         return with_relatives(draw, table)
-    fields = tuple(dict.fromkeys(needed + draw_fields(draw, table, FIELDS)))
+    fields = tuple(dict.fromkeys(needed + draw_fields(draw, table, fields_of(table))))
     return draw.choice([RECORDS, only(fields)])
 
 

@@ -7,7 +7,7 @@ from tests.application.truth.query import Query, RowFunction
 from tests.application.truth.schema import Key, Row, Table, in_order
 from tests.application.workload import totals
 from tests.application.workload.conditions import Conditions
-from tests.application.workload.draw import FIELDS, Draw
+from tests.application.workload.draw import Draw, fields_of
 from tests.application.workload.queries import (
     draw_form,
     draw_projection,
@@ -30,13 +30,13 @@ def given(key: Key) -> object:
 
 
 def get(draw: Draw, table: Table, key: Key = ()) -> Call:
-    key, fields = key or draw.key(table), draw.some(FIELDS, 0, 2) or None
+    key, fields = key or draw.key(table), draw.some(fields_of(table), 0, 2) or None
     source = f"{table.name}.get(txn, {given(key)}, fields={fields})"
     return Call(source, lambda db: _part(db.get_until_commit(table, key), fields))
 
 
 def get_many(draw: Draw, table: Table) -> Call:
-    keys, fields = [draw.key(table) for _ in range(draw.randrange(8))], draw.some(FIELDS, 0, 2) or None
+    keys, fields = [draw.key(table) for _ in range(draw.randrange(8))], draw.some(fields_of(table), 0, 2) or None
     source = f"{table.name}.get_many(txn, {list(map(given, keys))}, fields={fields})"
     return Call(source, lambda db: [_part(db.get_until_commit(table, key), fields) for key in keys])
 

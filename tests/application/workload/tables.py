@@ -11,7 +11,7 @@ from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS, Index, Refe
 from tests.application.workload.draw import SCALARS, SORTABLE, TERMS, Draw
 
 _NAMES = ("customers", "orders", "items")
-_UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"), ("code.casefold()",))
+UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"), ("code.casefold()",))
 
 
 def is_managed(draw: Draw) -> bool:
@@ -19,10 +19,15 @@ def is_managed(draw: Draw) -> bool:
     return draw.has("migrations", 0.5)
 
 
+def has_releases(draw: Draw) -> bool:
+    """Tell whether further migrations change them."""
+    return draw.has("migrations", 0.2)
+
+
 def draw_schema(draw: Draw) -> Schema:
     if draw.has("text keys", 0.1):
         return Schema({_NAMES[0]: _table_with_text_keys(draw)})
-    names = _NAMES[: draw.choice([1, 2, 2, 3, 3])]
+    names = _NAMES[: draw.choice([1, 1, 2, 2] if has_releases(draw) else [1, 2, 2, 3, 3])]
     tables = {}
     for above, name in zip((None, *names), names, strict=False):
         references = tuple(_references(draw, name, above))
@@ -90,7 +95,7 @@ def _reference_indexes(draw: Draw, references: tuple[Reference, ...], key: tuple
 
 
 def _indexes(draw: Draw) -> Iterator[Index]:
-    for number, fields in enumerate(draw.some(_UNIQUE, 0, 2)):
+    for number, fields in enumerate(draw.some(UNIQUE, 0, 2)):
         yield Index(f"u{number}", draw.directed(fields), True, _covering(draw, fields), draw.chance(0.2))
     wanted = [draw.some(_indexable(draw, SORTABLE), 1, draw.choice([1, 2, 3])) for _ in range(draw.randint(1, 5))]
     if draw.has("index of elements"):
@@ -147,7 +152,7 @@ def declaration(table: Table, *, with_new_indexes: bool) -> str:
         *(f"{name}={value!r}" for name, value in table.options.items()),
     ]
     if table.checks:
-        checks = [f"'k{number}': {check}" for number, check in enumerate(table.checks)]
+        checks = [f"'k{list(CHECKS).index(check)}': {check}" for check in table.checks]
         arguments.append(f"checks={{{', '.join(checks)}}}")
     return f"{table.name} = Table({table.name!r}, Row, {', '.join(arguments)}, prefix=prefix)"
 

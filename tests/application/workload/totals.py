@@ -100,7 +100,10 @@ def count(draw: Draw, table: Table) -> Call:
 
 
 def count_by(draw: Draw, table: Table) -> Call:
-    query, field = draw_query(draw, table), draw_fields(draw, table, [*SORTABLE, "weight", "tags"])[0]
+    query, field = (
+        draw_query(draw, table),
+        draw_fields(draw, table, [*SORTABLE, "weight", "tags", *table.extra_fields])[0],
+    )
 
     def expect(db):
         found = [value_of(row, field) for row in query.rows(db)]
@@ -132,7 +135,10 @@ def extremes(draw: Draw, table: Table) -> Call:
 
 def groups(draw: Draw, table: Table) -> Call:
     query, totals = draw_query(draw, table), [_total(draw, table) for _ in range(draw.randint(1, 2))]
-    parts, most = draw.directed(draw_fields(draw, table, SORTABLE)), draw.choice([3, 1000, 1000, 1000])
+    parts, most = (
+        draw.directed(draw_fields(draw, table, [*SORTABLE, *table.extra_fields])),
+        draw.choice([3, 1000, 1000, 1000]),
+    )
     order, limit, options = (), draw.choice([None, None, 0, 1, 3]), ""
     # Without a slice, the order of the query is that of the groups. A Desc counts in either place.
     if query.limit is None and not query.offset:

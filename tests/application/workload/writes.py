@@ -11,7 +11,7 @@ from tests.application.truth.database import Database, empty, ts_at
 from tests.application.truth.query import Query
 from tests.application.truth.schema import Key, Row, Table, values_of
 from tests.application.workload import reads
-from tests.application.workload.draw import FIELDS, Draw
+from tests.application.workload.draw import Draw, fields_of
 from tests.application.workload.queries import draw_fields, draw_projection, draw_query
 from tests.application.workload.reads import given
 
@@ -36,7 +36,8 @@ def first_rows(draw: Draw) -> Iterator[Call]:
                 if not db.tolerated:
                     continue
             db.stored = before
-        yield _store_many(table, "put", [row | {"revision": 0} for row in db.stored[table.name].values()])
+        rows = [{field: row[field] for field in fields_of(table)} for row in db.stored[table.name].values()]
+        yield _store_many(table, "put", [row | {"revision": 0} for row in rows])
 
 
 # --- whole rows -------------------------------------------------------------------------------------------------------
@@ -91,7 +92,7 @@ class _Changes(NamedTuple):
 
 
 def _changeable(table: Table) -> list[str]:
-    return [field for field in FIELDS if field not in (*table.key_fields, table.options.get("revision"))]
+    return [field for field in fields_of(table) if field not in (*table.key_fields, table.options.get("revision"))]
 
 
 def _constants(draw: Draw, table: Table) -> Row:

@@ -1,0 +1,299 @@
+"""The operator of an application with releases, who deploys them as the manual says and follows the advice of errors.
+
+It never reads the stored schema. What a store must enforce follows from the releases and the commands that have ended.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, TypeVar
+
+from pytikv import AsyncTransactionClient
+from pytikv.model import SchemaError
+from tests.application.client import Client, Runtime
+from tests.application.fleet import Command, Fleet
+from tests.application.truth.answers import Call
+from tests.application.truth.query import Query
+from tests.application.truth.rules import Excluded, Rule, Rules, Unique
+from tests.application.workload.draw import Draw
+from tests.application.workload.operations import backfill_job, broken, other_steps, repairs
+from tests.application.workload.reads import all_of
+from tests.application.workload.releases import Release, View
+
+T = TypeVar("T")
+
+REPLICAS = {"shop-1": "shop", "shop-2": "shop", "billing": "billing"}
+_SCRIPT = "script"
+_ATTEMPTS = 8
+
+
+class Operator:
+    def __init__(self, fleet: Fleet, db: AsyncTransactionClient, rt: Runtime) -> None:
+        self.db = db
+        self.applied = 0
+        self.finished = 0
+        self._fleet = fleet
+        self._app = fleet.app
+        self._releases = fleet.app.releases
+        self._rt = rt
+        self._draw = Draw(fleet.app.seed, "operator")
+
+    async def deploy_all(self) -> None:
+        last = len(self._releases) - 1
+        await self._roll_out(0)
+        while self.applied < last:
+            await self.deploy(min(last, self.applied + self._draw.choice([1, 1, 1, 2, 3])))
+        if self.finished < last:
+            await self._finish()
+        await self._fleet.serve(4)
+        await self._stop_all()
+
+    async def deploy(self, target: int) -> None:
+        draw, previous = self._draw, self.applied
+        if draw.chance(0.08) or not self._can_run_beside(target):
+            await self._deploy_stopped(target)
+        elif not await self._apply(target):
+            await self._follow_advice(target)
+        else:
+            self._app.counts["skipped releases"] += target - previous - 1
+            if draw.chance(0.3):
+                await self._roll_out(target, draw.randint(1, len(REPLICAS)))
+                await self._roll_back(previous)
+            else:
+                await self._roll_out(target)
+            if draw.chance(0.6):
+                await self._finish()
+
+    async def recover(self, finished: int, *, is_new_store: bool) -> None:
+        """Start the last release on tables that a restore has taken back to an earlier one."""
+        self.finished, target = finished, self.applied
+        with self._backfills(target) as during:
+            try:
+                await self._run("apply", target, during)
+            except SchemaError as error:
+                # Only the old store knows that the releases in between have stopped.
+                if not (is_new_store and self._is_right_refusal(error, target)):
+                    raise
+                await self._run("apply", target, during, stopped=True)
+            await self._retire_values()
+            await self._roll_out(target)
+            await self._run("finish", target, during)
+        await self._expect_finished(target)
+
+    def _can_run_beside(self, target: int) -> bool:
+        views = [*self._fleet.views.values(), *(self._releases.view(self.applied, one) for one in REPLICAS.values())]
+        new = self._releases[self.applied + 1 : target + 1]
+        return all(view.can_insert_for(release) for view in views for release in new)
+
+    async def _follow_advice(self, target: int) -> None:
+        if self.finished < self.applied:
+            await self._finish()
+        elif target > self.applied + 1 and self._draw.chance(0.7):
+            await self.deploy(self.applied + 1)
+        else:
+            await self._deploy_stopped(target)
+
+    def _note(self, what: str, release: int) -> None:
+        self._app.counts[what] += 1
+        self._app.log.append(f"{what}: release {release}, after ts {self._app.witness.latest_ts}")
+
+    # --- programs -----------------------------------------------------------------------------------------------------
+
+    async def _roll_out(self, release: int, replicas: int = len(REPLICAS)) -> None:
+        fleet = self._fleet
+        for replica in self._draw.sample(list(REPLICAS), replicas):
+            if replica not in fleet.views or fleet.views[replica].release != release:
+                await self._replace(replica, release)
+                await fleet.serve(2)
+        if _SCRIPT not in fleet.views:
+            await self._replace(_SCRIPT, release)
+
+    async def _replace(self, replica: str, release: int) -> None:
+        await self._fleet.stop(replica)
+        await self._fleet.start(replica, self._releases.view(release, REPLICAS.get(replica, _SCRIPT)))
+
+    async def _roll_back(self, release: int) -> None:
+        self._note("rollbacks", release)
+        # A pipeline runs `apply` before each deployment, although the store is ahead of this folder.
+        if self._draw.chance(0.5):
+            await self._fleet.run(self._command("apply", release), is_quiet=False)
+        await self._roll_out(release)
+
+    async def _stop_all(self) -> None:
+        await self._fleet.drain()
+        for replica in list(self._fleet.views):
+            await self._fleet.stop(replica)
+
+    # --- commands -----------------------------------------------------------------------------------------------------
+
+    async def _apply(self, target: int) -> bool:
+        """Return False if `apply` rightly refuses to pass an unfinished release."""
+        fleet, before = self._fleet, self._fleet.rules
+        after = self._rules_until_finish(target)
+        during = Rules(before.certain(), after.certain())
+        pending = self._releases[self.finished + 1 : target + 1]
+        try:
+            await self._run("apply", target, during)
+        except SchemaError as error:
+            if not self._is_right_refusal(error, target):
+                raise
+            self._note("refused deployments", target)
+            fleet.change_rules(before)
+            return False
+        assert not any(release.backfills for release in pending[:-1]), "apply has passed an unfinished backfill"
+        self.applied = target
+        await self._settle(after)
+        await self._retire_values()
+        return True
+
+    def _is_right_refusal(self, error: SchemaError, target: int) -> bool:
+        return "--stopped" in str(error) and _may_refuse(self._releases[self.finished + 1 : target + 1])
+
+    def _rules_until_finish(self, target: int) -> Rules:
+        """Of the rules of unfinished releases, only the unique indexes hold."""
+        later = self._releases.rules(range(self.finished, target + 1)).uncertain()
+        return Rules(self._releases.rules_at(self.finished) + [rule for rule in later if isinstance(rule, Unique)])
+
+    async def _finish(self) -> None:
+        fleet, pending = self._fleet, self._releases[self.finished + 1 : self.applied + 1]
+        await self._roll_out(self.applied)
+        # Nobody remembers the script, unless it would meet values that it cannot read.
+        if not all(map(fleet.views[_SCRIPT].can_read, pending)):
+            await self._replace(_SCRIPT, self.applied)
+        script = fleet.views[_SCRIPT]
+        if any(script.is_outdated_by(release) for release in pending if release.number > script.release):
+            fleet.outdated.add(script)
+        await self._complete("finish", self.applied)
+        await fleet.serve(2)
+        if script in fleet.outdated:
+            await self._expect_stop(script)
+            await self._replace(_SCRIPT, self.applied)
+
+    async def _deploy_stopped(self, target: int) -> None:
+        self._note("stopped deployments", target)
+        await self._stop_all()
+        await self._complete("apply", target, stopped=True)
+        await self._roll_out(target)
+
+    async def _complete(self, command: str, target: int, **options: Any) -> None:
+        with self._backfills(target) as during:
+            await self._run(command, target, during, **options)
+        await self._expect_finished(target)
+
+    async def _expect_finished(self, target: int) -> None:
+        self.applied = self.finished = target
+        await self._settle(self._releases.rules([target]))
+        self._fleet.retired.clear()
+        assert set(await self._states(target)) == {"finished"}
+
+    @contextlib.contextmanager
+    def _backfills(self, target: int) -> Iterator[Rules]:
+        """Expect the backfills up to a release within a block, and yield the rules that hold meanwhile."""
+        during = self._releases.rules(range(self.finished, target + 1))
+        due = [one for release in self._releases[self.finished + 1 : target + 1] for one in release.backfills]
+        jobs = {one.name: backfill_job(one, self._app.schema.tables[one.table]) for one in due}
+        with self._app.witness.expecting_backfills(jobs, during):
+            yield during
+        self._app.counts["backfills of migrations"] += len(due)
+
+    async def _run(self, name: str, target: int, during: Rules, **options: Any) -> None:
+        """Run a command. If rows break a new rule, correct them and run it again."""
+        fleet, command = self._fleet, self._command(name, target, **options)
+        fleet.change_rules(during)
+        for attempt in range(_ATTEMPTS):
+            self._note(name, target)
+            activity = self._app.witness.begin(f"{name} of release {target}")
+            try:
+                return await fleet.run(command, is_quiet=attempt > 1)
+            except SchemaError as error:
+                if "Correct the rows" not in str(error):
+                    raise
+                self._note("failed steps", target)
+                self._app.log.append(str(error))
+                reason = Call(f"rows break a new rule: {error}", lambda db: bool(broken(db, during.uncertain())))
+            activity.event.steps.append((reason, True))
+            self._app.witness.succeed(activity)
+            await self._repair(target, during.uncertain())
+        raise AssertionError(f"{name} keeps failing, although the rows are corrected")
+
+    def _command(self, name: str, release: int, **options: Any) -> Command:
+        witness, method = self._app.witness, getattr(self._app.repository.migrations(release), name)
+        options |= {"batch": self._draw.choice([3, 8, 256]), "jobs": self._draw.choice([1, 1, 3])}
+        job = other_steps(f"{name}(**{options}) of release {release}", self._app.schema)
+
+        async def command(db: AsyncTransactionClient, **more: Any) -> None:
+            with witness.following(witness.begin(job.source, job=job)):
+                await method(db, **options, **more)
+
+        return command
+
+    # --- rows ---------------------------------------------------------------------------------------------------------
+
+    async def _retire_values(self) -> None:
+        """Remove the values that a narrower class cannot read, before it is deployed."""
+        coming = self._releases.rules(range(self.finished, self.applied + 1)).uncertain()
+        rules = [rule for rule in coming if isinstance(rule, Excluded) and rule not in self._fleet.rules.certain()]
+        if rules:
+            self._fleet.retired.update((rule.field, rule.value) for rule in rules)
+            await self._repair(self.applied, rules)
+
+    async def _repair(self, target: int, rules: list[Rule]) -> None:
+        await self._fleet.drain()
+        states = await self._states(target)
+        view = self._releases.whole_view([*states, "pending"].index("pending") - 1, is_wide=True)
+        client = self._client(view)
+
+        async def repair() -> None:
+            stored = {}
+            for name, table in view.schema.tables.items():
+                rows = await client.program.run(all_of(Query(table)).source, self.db)
+                stored[name] = {table.key_of(row): row for row in rows}
+            for call in repairs(view, stored, rules):
+                await client.single(call)
+
+        await self._retried(repair)
+
+    async def _settle(self, rules: Rules) -> None:
+        """From now on, all rows must keep some rules."""
+        self._fleet.change_rules(rules)
+        ts = int(await self._retried(self.db.current_timestamp))
+        event = self._app.witness.begin(f"after {self._app.log[-1]}").event
+        event.steps.append((Call("broken rules", lambda db: broken(db, rules.certain())), []))
+        event.window = ts, ts
+        # A later release may drop a field before any program has read it.
+        view = self._releases.whole_view(self.applied, is_wide=True)
+        for table in view.schema.tables.values():
+            await self._retried(functools.partial(self._client(view).single, all_of(Query(table))))
+
+    async def _expect_stop(self, view: View) -> None:
+        """A class with a dropped field gets an error, and never a default."""
+        if not view.lacks_name_in(self._releases[self.applied]):
+            return
+        read = all_of(Query(self._draw.choice(list(view.schema.tables.values()))))
+        with contextlib.suppress(SchemaError):
+            await self._retried(functools.partial(self._client(view).single, read))
+            raise AssertionError(f"the {view} still reads a field that is gone")
+        self._note("stopped scripts", view.release)
+
+    async def _states(self, release: int) -> list[str]:
+        status = functools.partial(self._app.repository.migrations(release).status, self.db)
+        return [file.state for file in await self._retried(status)]
+
+    def _client(self, view: View) -> Client:
+        return self._fleet.client(view, self.db, self._rt)
+
+    async def _retried(self, call: Callable[[], Awaitable[T]]) -> T:
+        while True:
+            with contextlib.suppress(*self._app.expected_errors):
+                return await call()
+            await self._rt.sleep(0.1)
+
+
+def _may_refuse(pending: list[Release]) -> bool:
+    """Tell whether `apply` has a reason not to take a store through these releases at once."""
+    if any(one.backfills or one.touched & later.touched for one, later in itertools.combinations(pending, 2)):
+        return True
+    return bool(pending[-1].backfills) and "drop_field" in pending[-1].changes

@@ -1,0 +1,201 @@
+"""The running programs of an application with releases, and the processes that run its commands."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, Protocol
+
+from pytikv import AsyncTransactionClient, errors
+from pytikv.model import SchemaError
+from pytikv.model.catalog import leases
+from tests.application.application import Application
+from tests.application.client import Client, Runtime
+from tests.application.truth.rules import Rules, rules_of
+from tests.application.workload.draw import Draw
+from tests.application.workload.releases import View
+
+Command = Callable[..., Awaitable[Any]]
+"""`apply` or `finish`."""
+Main = Callable[[AsyncTransactionClient, Runtime], Awaitable[None]]
+
+_PIECES_FOR_A_COMMAND = 12
+_POLL_S = 0.02
+
+
+class Fleet:
+    """Knows what each replica runs, and by which rules its work is judged. Subclasses decide when it works."""
+
+    def __init__(self, app: Application) -> None:
+        self.app = app
+        self.views: dict[str, View] = {}
+        """What each replica runs."""
+        self.outdated: set[View] = set()
+        """The programs that a `finish` may stop."""
+        self.retired: set[tuple[str, Any]] = set()
+        """The values of fields that programs no longer write, because a newer class could not read them."""
+        self.rules = app.releases.rules([0])
+        self._open: list[Rules] = []
+        self._draw = Draw(app.seed, "fleet")
+        self._started = 0
+
+    def change_rules(self, rules: Rules) -> None:
+        self.rules = rules
+        for earlier in self._open:
+            earlier.extend(rules)
+
+    def client(self, view: View, db: AsyncTransactionClient, rt: Runtime) -> Client:
+        self._started += 1
+        client = self.app.client(f"{view}, client {self._started}", db, rt, view)
+        client.draw.retired, client.rules = self.retired, self._rules_for(view)
+        return client
+
+    def _rules_for(self, view: View) -> Rules:
+        """A class may keep the checks and references that it declares, also while the store does not."""
+        return Rules(self.rules.certain(), [*self.rules.is_certain, *rules_of(view.schema)])
+
+    async def _work(self, client: Client, view: View) -> None:
+        with self._following_rules(view) as client.rules:
+            try:
+                await client.work(is_alone=False)
+            except SchemaError:
+                if view not in self.outdated:
+                    raise
+                self.app.counts["calls of outdated programs"] += 1
+
+    @contextlib.contextmanager
+    def _following_rules(self, view: View) -> Iterator[Rules]:
+        rules = self._rules_for(view)
+        self._open.append(rules)
+        yield rules
+        # The commit of a killed client may still arrive, so its rules stay open.
+        self._open.remove(rules)
+
+    async def start(self, replica: str, view: View) -> None:
+        self.views[replica] = view
+
+    async def stop(self, replica: str) -> None:
+        self.views.pop(replica, None)
+
+    async def serve(self, pieces: int) -> None:
+        """Return when the replicas have begun so many pieces of work."""
+        raise NotImplementedError
+
+    async def drain(self) -> None:
+        """Return when no work is in progress. None begins before the next `serve` or `run`."""
+
+    async def run(self, command: Command, *, is_quiet: bool) -> None:
+        """Run a command until it succeeds or raises SchemaError. Unless `is_quiet`, the replicas work meanwhile."""
+        raise NotImplementedError
+
+
+class Processes(Protocol):
+    running: dict[str, int]
+
+    def launch(self, name: str, main: Main) -> None:
+        """Start a process with its own connection. If it is killed, it starts again."""
+
+    def start_client(self, name: str) -> None:
+        """Kill a process, and start it again."""
+
+
+@dataclasses.dataclass
+class _Demand:
+    """How many pieces of work the replicas may still begin, and after how many seconds each does on average."""
+
+    pieces: int = 0
+    pause_s: float = _POLL_S
+
+
+class ConcurrentFleet(Fleet):
+    """Each replica and each command is a process of the simulation."""
+
+    def __init__(self, app: Application, processes: Processes, rt: Runtime) -> None:
+        super().__init__(app)
+        self._processes = processes
+        self._rt = rt
+        self._demand = _Demand()
+        self._busy: set[str] = set()
+
+    async def _until(self, is_done: Callable[[], bool]) -> None:
+        while not is_done():
+            await self._rt.sleep(_POLL_S)
+
+    async def start(self, replica: str, view: View) -> None:
+        await super().start(replica, view)
+        self._processes.launch(replica, functools.partial(self._replica, replica, view))
+
+    async def stop(self, replica: str) -> None:
+        await super().stop(replica)
+        await self._until(lambda: replica not in self._processes.running)
+
+    async def _replica(self, replica: str, view: View, db: AsyncTransactionClient, rt: Runtime) -> None:
+        client = self.client(view, db, rt)
+        self._busy.discard(replica)
+        while replica in self.views:
+            if self._demand.pieces and client.draw.chance(_POLL_S / self._demand.pause_s):
+                self._demand.pieces -= 1
+                self._busy.add(replica)
+                await self._work(client, view)
+                self._busy.discard(replica)
+            await rt.sleep(_POLL_S)
+
+    async def serve(self, pieces: int) -> None:
+        self._demand = _Demand(pieces, 2 * _POLL_S)
+        await self._until(lambda: not self._demand.pieces)
+
+    async def drain(self) -> None:
+        self._demand = _Demand()
+        await self._until(lambda: not self._busy)
+        # A commit whose client has given up can arrive until its lease ends.
+        await self._rt.sleep(leases.LEASE_S)
+
+    async def run(self, command: Command, *, is_quiet: bool) -> None:
+        # The replicas should have fresh leases when a command begins, and use what is left of them at its end.
+        pieces = 0 if is_quiet else len(self.views)
+        await self.serve(pieces)
+        await self._run(command, 0 if is_quiet else _PIECES_FOR_A_COMMAND)
+        await self.serve(pieces)
+
+    async def _run(self, command: Command, pieces: int) -> None:
+        draw, refusals, reports = self._draw, {}, []
+        command = functools.partial(command, on_progress=lambda *report: reports.append(report))
+        pause_s = draw.choice([0.5, 1, 2]) * leases.LEASE_S
+        self._demand = _Demand(pieces, pause_s)
+        names = ["command-1", "command-2"][: draw.choice([1, 1, 1, 2])]
+        for name in names:
+            self._processes.launch(name, functools.partial(self._command, command, name, refusals))
+        if draw.has("killed commands") and draw.chance(0.6):
+            await self._kill_soon(names[0], reports)
+        await self._until(lambda: self._processes.running.keys().isdisjoint(names))
+        if refusals:
+            raise refusals.popitem()[1]
+
+    async def _kill_soon(self, name: str, reports: list[object]) -> None:
+        """Kill a command at any time, or when it has reported progress, which is mostly within a job."""
+        running, count = self._processes.running, self._draw.randint(1, 3)
+        if self._draw.chance(0.4):
+            await self._rt.sleep(self._draw.uniform(0, 4 * leases.LEASE_S))
+        else:
+            await self._until(lambda: len(reports) >= count or name not in running)
+        if name in running:
+            self.app.counts["killed commands"] += 1
+            self._processes.start_client(name)
+
+    async def _command(
+        self, command: Command, name: str, refusals: dict[str, SchemaError], db: AsyncTransactionClient, rt: Runtime
+    ) -> None:
+        while True:
+            try:
+                await command(db)
+            except SchemaError as error:
+                refusals[name] = error
+            except errors.TikvError as error:
+                if not isinstance(error, self.app.expected_errors):
+                    raise
+                self.app.counts["interrupted commands"] += 1
+                await rt.sleep(leases.LEASE_S)
+                continue
+            return

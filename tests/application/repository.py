@@ -1,0 +1,90 @@
+"""The code of each release: its programs, and its folder of migrations, which `Migrations.make` writes."""
+
+from __future__ import annotations
+
+import inspect
+import shutil
+from pathlib import Path
+from typing import Any
+
+from pytikv.model import Migrations
+from tests.application.program import PlainRow, Program, Properties, raise_price
+from tests.application.workload.releases import NOTHING, SERVICES, Release, Releases, View, with_names
+
+# These use fields, so each program needs them with its own names.
+_SHARED_SOURCE = "\n".join(
+    [
+        "from typing import Annotated, Literal",
+        "from msgspec import Meta",
+        inspect.getsource(Properties),
+        inspect.getsource(raise_price),
+    ]
+)
+
+
+class Repository:
+    def __init__(self, releases: Releases, root: Path, prefix: bytes) -> None:
+        self.releases = releases
+        self.files: list[str] = []
+        """The text of each migration that was made so far."""
+        self._root = root
+        self._prefix = prefix
+        self._programs: dict[str, Program] = {}
+
+    def __str__(self) -> str:
+        lines = []
+        for release, text in zip(self.releases, self.files, strict=False):
+            names = {id_: name for id_, name in release.names.items() if name != id_}
+            lines += [f"# release {release.number}, names: {names}, users: {release.users}", text]
+        return "\n".join(lines)
+
+    def program(self, view: View) -> Program:
+        source = _SHARED_SOURCE + view.declarations(PlainRow.__annotations__)
+        key = f"{view} {source}"
+        if key not in self._programs:
+            self._programs[key] = Program(source, self._prefix, view.names)
+        return self._programs[key]
+
+    def migrations(self, number: int) -> Migrations:
+        """Return the folder as a release has it."""
+        while len(self.files) <= number:
+            self._make(self.releases[len(self.files)])
+        return Migrations(self._root / str(number))
+
+    def _make(self, release: Release) -> None:
+        number, answers = release.number, {}
+        migrations = Migrations(self._root / str(number))
+        if number:
+            shutil.copytree(self._root / str(number - 1), migrations.folder)
+            answers = _answers(self.releases[number - 1], release)
+        programs = [self.program(self.releases.view(number, service)) for service in SERVICES]
+        tables = [program.names[name] for program in programs for name in release.tables]
+        path = migrations.make(tables, f"release{number}", **answers)
+        assert path is not None, f"make has not noticed {release.changes}"
+        self.files.append(_with_backfills(path.read_text(), release))
+        path.write_text(self.files[-1])
+        if release is self.releases[-1]:
+            assert migrations.make(tables, "again") is None, "the files do not lead to the declared tables"
+
+
+def _answers(old: Release, new: Release) -> dict[str, Any]:
+    """Return what `make` would ask for."""
+    renames = {name: new.names[id_] for id_, name in old.names.items() if new.names.get(id_, name) != name}
+    dropped = {old.names[id_]: field for id_, field in old.fields.items() if id_ not in new.fields}
+    added = {new.names[id_]: field for id_, field in new.fields.items() if id_ not in old.fields}
+    values = {name: field.safe_value for name, field in dropped.items() if field.is_required}
+    values |= {name: field.missing for name, field in added.items() if field.default is NOTHING}
+
+    def in_all_tables(by_name: dict[str, Any]) -> dict[str, Any]:
+        return {f"{table}.{name}": value for table in new.tables for name, value in by_name.items()}
+
+    return {"renames": in_all_tables(renames), "drops": list(in_all_tables(dropped)), "values": in_all_tables(values)}
+
+
+def _with_backfills(text: str, release: Release) -> str:
+    if not release.backfills:
+        return text
+    functions = [f"def {one.name}(row): return {with_names(one.changes, release.names)}\n" for one in release.backfills]
+    steps = ", ".join(f"Backfill({one.table!r}, {one.name})" for one in release.backfills)
+    later = ", *after" if "\nafter" in text else ""
+    return "".join([text, "from pytikv.model.migrations import Backfill\n", *functions, f"after = [{steps}{later}]\n"])

@@ -1,0 +1,33 @@
+"""Applications with generated migrations: restores, and proof that the simulation notices faults of managed tables."""
+
+import asyncio
+
+import pytest
+
+from pytikv.model.managed.participants import OmittedFields, Validation
+from tests.application.restores import run_with_restores
+from tests.application.runs import run_migrations, seed_with_releases
+from tests.application.truth.replay import Disagreement
+from tests.support.seed_order import starting_at
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.parametrize("number", [28, 57, 228])
+def test_releases_agree_with_the_truth(number):
+    outcome = run_migrations(number)
+    assert outcome.ok, outcome.describe()
+
+
+@pytest.mark.parametrize("number", [28, 57])
+def test_an_application_goes_on_after_restores(number, tmp_path):
+    app = asyncio.run(run_with_restores(seed_with_releases(number), tmp_path))
+    assert app.counts["restores"]
+
+
+@pytest.mark.parametrize("participant", [OmittedFields, Validation])
+def test_some_seed_finds_writes_that_ignore_the_stored_schema(monkeypatch, participant):
+    monkeypatch.setattr(participant, "revise", lambda *_: None)
+    outcomes = map(run_migrations, starting_at(228, 250))
+    failed = next(outcome for outcome in outcomes if not outcome.ok)
+    assert isinstance(failed.error, (Disagreement, AssertionError)), failed.describe()

@@ -1,0 +1,284 @@
+"""Draws what each release changes. A new kind of change is a method with a weight in `_Changes.make_one`."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import itertools
+import re
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS, Index, Reference, Table
+from tests.application.workload.draw import SCALARS, TERMS, Draw
+from tests.application.workload.releases import (
+    CHOICES,
+    NOTHING,
+    NUMBERS,
+    PARENT_IDS,
+    PROGRAMS,
+    SERVICES,
+    Backfill,
+    Field,
+    Release,
+    Releases,
+)
+from tests.application.workload.tables import UNIQUE
+
+_RENAMABLE = (*SCALARS, "weight", "tags", "meta", "until")
+_NAMES = ("color", "rank", "remark", "grade", "memo", "phase", "shape", "tier")
+"""A new field mostly gets the first free name, so names are reused."""
+_GROUPS = {"remark": "text", "memo": "late"}
+"""All programs run in one process, where a name cannot be in two groups."""
+_CLASS_HEADS = (
+    "@dataclasses.dataclass(kw_only=True)\nclass Row(Properties):",
+    "@dataclasses.dataclass(kw_only=True)\nclass Row(Properties):\n    def __post_init__(self): assert self.id >= 0",
+    "class Row(msgspec.Struct, Properties, kw_only=True):",
+    "class Row(msgspec.Struct, Properties, kw_only=True, omit_defaults=True):",
+)
+
+
+def draw_releases(draw: Draw, count: int) -> Releases:
+    classes = {program: draw.choice(_CLASS_HEADS) for program in (*PROGRAMS, "operator")}
+    first = Release(0, dict(draw.schema.tables), {}, {id_: id_ for id_ in _RENAMABLE}, {}, classes)
+    releases, serials = Releases([first]), itertools.count(1)
+    _Changes(draw, first, serials).begin()
+    for number in range(1, count):
+        release = dataclasses.replace(copy.deepcopy(releases[-1]), number=number, backfills=[], changes=[])
+        _Changes(draw, release, serials).make_some(has_free_name="drop_field" in releases[-1].changes)
+        releases.append(release)
+    return releases
+
+
+class _Changes:
+    """Changes a copy of the last release. A method returns False if it finds nothing that it can change."""
+
+    def __init__(self, draw: Draw, release: Release, serials: Iterator[int]) -> None:
+        self._draw = draw
+        self._release = release
+        self._serials = serials
+        self._old = copy.deepcopy(release)
+        self._has_text_keys = any("keys" in table.options for table in release.tables.values())
+        # A backfill beside a drop needs a deployment that stops the programs, so most releases have only one of them.
+        self._may_drop, self._may_backfill = draw.choice([(True, False), (False, True)] * 4 + [(True, True)])
+        release.touched = set()
+
+    def begin(self) -> None:
+        """Give the first release some further fields, and leave some of its rules to single programs."""
+        for _ in range(self._draw.randint(1, 3)):
+            self.add_field()
+        for table in self._release.tables.values():
+            optional = [index.name for index in _optional_indexes(table)]
+            for name in (*optional, *table.checks):
+                self._release.users[table.name, name] = self._some_of(PROGRAMS)
+
+    def make_some(self, *, has_free_name: bool) -> None:
+        if has_free_name and self._draw.chance(0.7):
+            self._make(self.add_field)
+        if self._draw.chance(0.4):
+            self._make(self.drop_field)
+        count = self._draw.randint(1, 4)
+        while len(self._release.changes) < count:
+            self.make_one()
+        # `make` notices none of the following.
+        for id_, field in self._old.fields.items():
+            if self._release.fields.get(id_) == field and len(field.family) > 1 and self._draw.chance(0.4):
+                self._set(id_, default=self._draw.choice(field.type.values))
+        self._release.classes[self._draw.choice(PROGRAMS)] = self._draw.choice(_CLASS_HEADS)
+        if self._draw.chance(0.4):
+            self._backfill([self._table().name], "{'price': row['price'] + 1}")
+
+    def make_one(self) -> None:
+        kinds = {
+            self.add_index: 1.5,
+            self.add_unique_index: 1,
+            self.drop_index: 1,
+            self.add_field: 3,
+            self.rename_field: 3,
+            self.drop_field: 3,
+            self.change_type: 2.5,
+            self.change_check: 1.5,
+            self.change_reference: 1.5,
+            self.add_field_with_reference: 1,
+        }
+        self._make(self._draw.kind(kinds))
+
+    def _make(self, change: Callable[[], bool]) -> None:
+        if change():
+            self._release.changes.append(change.__name__)
+
+    # --- fields -------------------------------------------------------------------------------------------------------
+
+    def add_field(self) -> bool:
+        draw, family = self._draw, self._draw.choice([NUMBERS, CHOICES])
+        if not (name := self._free_name(with_groups=not self._has_text_keys)):
+            return False
+        type_ = draw.choice(family)
+        missing = draw.choice(type_.values)
+        default = draw.choice([missing, missing, NOTHING])
+        # For the first file, `make` asks for no missing values.
+        is_required = default is NOTHING and self._release.number == 0
+        id_ = self._add(name, Field(family, type_, default, missing, is_required, _GROUPS.get(name)))
+        if self._release.number and draw.chance(0.5):
+            self._backfill([self._table().name], f"{{{id_!r}: {type_.values}[(row['size'] or 0) % 2]}}")
+        return True
+
+    def rename_field(self) -> bool:
+        ids = [id_ for id_ in self._untouched() if not self._release.fields[id_].group]
+        if ids and self._draw.chance(0.5):
+            id_, name = self._draw.choice(ids), self._free_name()
+        else:
+            id_ = self._draw.skewed(["size", "code", "status", *_RENAMABLE])
+            name = f"new_{id_}" if self._old.names[id_] == id_ else id_
+        if not name:
+            return False
+        self._release.names[id_] = name
+        return self._touch(id_, name)
+
+    def drop_field(self) -> bool:
+        ids = [id_ for id_ in self._untouched() if self._release.fields[id_].family != PARENT_IDS]
+        if not ids or not self._may_drop:
+            return False
+        id_ = self._draw.skewed(ids)
+        del self._release.fields[id_], self._release.names[id_]
+        for table in self._release.tables.values():
+            self._drop_indexes(table, [one for one in table.indexes if id_ in one.fields + one.covering])
+        return self._touch(id_)
+
+    def change_type(self) -> bool:
+        """Widen a type, narrow it, or both."""
+        ids = [id_ for id_ in self._untouched() if self._release.fields[id_].family != PARENT_IDS]
+        if not ids:
+            return False
+        field = self._release.fields[id_ := self._draw.choice(ids)]
+        type_ = self._draw.choice([one for one in field.family if one != field.type])
+        self._set(id_, type=type_, default=field.default if field.default in type_.values else NOTHING)
+        if field.missing not in type_.values:
+            self._set(id_, is_required=True)
+            self._release.users[id_] = PROGRAMS
+        if not set(field.type.values) <= set(type_.values) and self._draw.chance(0.5):
+            changes = f"None if row[{id_!r}] in {type_.values} else {{{id_!r}: {field.safe_value!r}}}"
+            self._backfill(self._release.tables, changes)
+        return self._touch(id_)
+
+    def _add(self, name: str, field: Field) -> str:
+        id_ = f"x{next(self._serials)}"
+        self._release.fields[id_], self._release.names[id_] = field, name
+        self._release.users[id_] = PROGRAMS if field.is_required else self._some_of(PROGRAMS)
+        self._touch(id_, name)
+        return id_
+
+    def _set(self, id_: str, **changes: Any) -> None:
+        self._release.fields[id_] = dataclasses.replace(self._release.fields[id_], **changes)
+
+    def _untouched(self) -> list[str]:
+        return [id_ for id_ in self._release.fields if id_ not in self._release.touched]
+
+    def _free_name(self, *, with_groups: bool = False) -> str:
+        taken = {*self._old.names.values(), *self._release.names.values()}
+        free = [name for name in _NAMES if name not in taken and (with_groups or name not in _GROUPS)]
+        return self._draw.choice(free[: self._draw.choice([1, 1, 4])] or [""])
+
+    def _backfill(self, tables: Iterable[str], changes: str) -> None:
+        if self._may_backfill:
+            self._release.backfills += [Backfill(f"fill{next(self._serials)}", table, changes) for table in tables]
+
+    # --- rules --------------------------------------------------------------------------------------------------------
+
+    def add_index(self) -> bool:
+        draw = self._draw
+        own = draw.some([id_ for id_, field in self._release.fields.items() if not field.group], draw.chance(0.7), 1)
+        fields, covering = own + draw.some(["status", "size", "code", *TERMS], not own, 2), ()
+        if fields[1:] and not self._has_text_keys and draw.chance(0.3):
+            fields, covering = fields[1:], (*own, "price")
+        users = self._some_of(self._release.users[own[0]] if own else PROGRAMS)
+        return self._add_optional_index(Index(f"n{next(self._serials)}", fields, covering=covering), users)
+
+    def add_unique_index(self) -> bool:
+        index = Index(f"n{next(self._serials)}", self._draw.choice(UNIQUE), is_unique=True)
+        return self._add_optional_index(index, self._some_of(PROGRAMS))
+
+    def drop_index(self) -> bool:
+        table = self._table()
+        old = [one for one in _optional_indexes(table) if one in self._old.tables[table.name].indexes]
+        # An index with the definition of another one has no step of its own.
+        old = [one for one in old if [other.fields for other in table.indexes].count(one.fields) == 1]
+        return bool(old) and self._drop_indexes(table, [self._draw.choice(old)])
+
+    def change_check(self) -> bool:
+        """Add a check, or drop one."""
+        table = self._table()
+        source = self._draw.choice([*CHECKS, *table.checks * 2])
+        checks = tuple(one for one in table.checks if one != source)
+        if source not in self._old.tables[table.name].checks:
+            checks += (source,)
+            self._release.users[table.name, source] = self._some_of(PROGRAMS)
+        self._alter(table, checks=checks)
+        return self._touch(*re.findall(r"c\.(\w+)", source))
+
+    def change_reference(self) -> bool:
+        """Add or drop one that restricts. The truth could not tell from which moment a delete cascades."""
+        table = self._table()
+        others = tuple(one for one in table.references if "owner" not in one.fields)
+        own = [one.on_delete for one in table.references if one not in others]
+        if "owner" in self._release.touched or own not in ([], ["restrict"]):
+            return False
+        if own:
+            self._alter(table, references=others)
+            return self._touch("tenant", "owner")
+        return self._has_parents() and self._refer(table, "owner", "restrict")
+
+    def add_field_with_reference(self) -> bool:
+        if not self._has_parents() or not (name := self._free_name()):
+            return False
+        id_ = self._add(name, Field(PARENT_IDS, PARENT_IDS[0], None, None))
+        return self._refer(self._table(), id_, self._draw.choice(["restrict", "cascade", "set_null"]))
+
+    def _has_parents(self) -> bool:
+        return not self._has_text_keys and "expires" not in self._release.tables["customers"].options
+
+    def _refer(self, table: Table, id_: str, on_delete: str) -> bool:
+        fields = (*self._release.tables["customers"].key_fields[:-1], id_)
+        if all(index.name != f"by_{id_}" for index in table.indexes):
+            table = self._alter(table, indexes=(*table.indexes, Index(f"by_{id_}", fields)))
+            self._release.users[table.name, f"by_{id_}"] = self._release.users.get(id_, PROGRAMS)
+        self._alter(table, references=(*table.references, Reference(table.name, fields, "customers", on_delete)))
+        return self._touch(*fields)
+
+    def _add_optional_index(self, index: Index, users: tuple[str, ...]) -> bool:
+        table = self._table()
+        if any(one.fields == index.fields for one in table.indexes + self._old.tables[table.name].indexes):
+            return False
+        if not self._has_text_keys:
+            index = dataclasses.replace(index, parts=self._draw.directed(index.parts))
+        if self._draw.chance(0.3):
+            index = dataclasses.replace(index, where=self._draw.choice(list(INDEX_CONDITIONS)))
+        self._alter(table, indexes=(*table.indexes, index))
+        self._release.users[table.name, index.name] = users
+        fields = [part.partition(".")[0] for part in index.fields]
+        return self._touch(index.name, *fields, *index.covering, *re.findall(r"c\.(\w+)", index.where))
+
+    def _drop_indexes(self, table: Table, indexes: list[Index]) -> bool:
+        self._alter(table, indexes=tuple(one for one in table.indexes if one not in indexes))
+        return self._touch(*(one.name for one in indexes))
+
+    def _table(self) -> Table:
+        return self._release.tables[self._draw.table().name]
+
+    def _alter(self, table: Table, **changes: Any) -> Table:
+        self._release.tables[table.name] = dataclasses.replace(table, **changes)
+        return self._release.tables[table.name]
+
+    def _some_of(self, programs: tuple[str, ...]) -> tuple[str, ...]:
+        """Choose programs, among them a service, because `make` is not given the tables of the script."""
+        service = self._draw.choice([one for one in programs if one in SERVICES])
+        return tuple(one for one in programs if one == service or self._draw.chance(0.6))
+
+    def _touch(self, *words: str) -> bool:
+        self._release.touched.update(words, (self._old.names.get(word, word) for word in words))
+        return True
+
+
+def _optional_indexes(table: Table) -> list[Index]:
+    """The workload needs one index, and references need theirs."""
+    return [index for index in table.indexes[1:] if not index.name.startswith("by_")]

@@ -1,0 +1,71 @@
+"""What migrations and their operator do to rows, and what must be true of the rows afterwards."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tests.application.truth.answers import Call
+from tests.application.truth.database import Database
+from tests.application.truth.rules import Excluded, HasParent, Rule, Stored
+from tests.application.truth.schema import Key, Row, Schema, Table
+from tests.application.workload.jobs import Job, always
+from tests.application.workload.reads import given
+from tests.application.workload.releases import Backfill, View
+
+
+def backfill_job(backfill: Backfill, table: Table) -> Job:
+    """The truth marks each row that the backfill has changed. So a restore takes that back with the row."""
+    changes = eval(f"lambda row: {backfill.changes}")
+
+    def due(db):
+        return [row for row in db.rows(table) if backfill.name not in row and row | (changes(row) or {}) != row]
+
+    def step(db, written):
+        keys = [key for key, is_stored in written.items() if is_stored]
+        rows = [row for key in keys if (row := db.get(table, key)) and backfill.name not in row and changes(row)]
+        db.update(table, rows, lambda row: changes(row) | {backfill.name: True})
+        return sorted(set(keys) - set(map(table.key_of, rows)))
+
+    return Job(table, str(backfill), step, always(due))
+
+
+def other_steps(command: str, schema: Schema) -> Job:
+    """Only a backfill may change what a row shows. A scan may delete expired rows, which only the last table has."""
+    *_, table = schema.tables.values()
+
+    def step(db, written):
+        return [key for key, is_stored in written.items() if not is_stored and db.get(table, key)]
+
+    return Job(table, command, step)
+
+
+def broken(db: Database, rules: list[Rule]) -> list[Rule]:
+    return [rule for rule in rules if rule.broken_by(db.rows(db.schema.tables[rule.table]), db.stored)]
+
+
+def repairs(view: View, stored: Stored, rules: list[Rule]) -> Iterator[Call]:
+    """Yield the updates that make the rows keep some rules."""
+    for name, table in view.schema.tables.items():
+        changes: dict[Key, Row] = {}
+        for rule in (rule for rule in rules if rule.table == name):
+            for key in map(table.key_of, rule.broken_by(list(stored[name].values()), stored)):
+                changes.setdefault(key, {}).update(_repair(view, rule))
+        if changes:
+            yield _update(table, changes)
+
+
+def _repair(view: View, rule: Rule) -> Row:
+    if isinstance(rule, Excluded):
+        return {rule.field: view.fields[rule.field].safe_value}
+    # With these values, a row passes all checks and is in no unique index.
+    harmless = {"code": None, "size": None, "status": "open"}
+    return harmless | {rule.reference.fields[-1]: None} if isinstance(rule, HasParent) else harmless
+
+
+def _update(table: Table, changes: dict[Key, Row]) -> Call:
+    def expect(db):
+        found = [row for key in changes if (row := db.get(table, key))]
+        db.update(table, found, lambda row: changes[table.key_of(row)])
+        return [db.get(table, key) for key in changes]
+
+    return Call(f"{table.name}.update_many(txn, { {given(key): one for key, one in changes.items()} })", expect)

@@ -1,0 +1,198 @@
+"""The releases of an application, and the class and tables that each of its programs declares.
+
+The workload and the truth call a field by its id, which never changes and is never reused. Only a `View` has its name.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+from tests.application.truth.rules import Excluded, HasParent, Rule, Rules, rules_of
+from tests.application.truth.schema import Schema, Table
+from tests.application.workload.tables import declaration
+
+SERVICES = ("shop", "billing")
+PROGRAMS = (*SERVICES, "script")
+NOTHING = ...
+"""Stands for a default or a missing value that a field does not have."""
+
+
+class Type(NamedTuple):
+    source: str
+    values: tuple[Any, ...]
+
+
+NUMBERS = (
+    Type("int | None", (1, None, -1, 0, 2)),
+    Type("int", (1, -1, 0, 2)),
+    Type("Annotated[int, Meta(ge=0)] | None", (1, None, 0, 2)),
+    Type("Annotated[int, Meta(ge=1)]", (1, 2)),
+)
+CHOICES = (
+    Type("Literal['a', 'b', 'c'] | None", ("a", None, "b", "c")),
+    Type("Literal['a', 'b', 'c']", ("a", "b", "c")),
+    Type("Literal['a', 'b'] | None", ("a", None, "b")),
+    Type("Literal['a', 'c']", ("a", "c")),
+)
+PARENT_IDS = (Type("int | None", (None, 0, 1, 2, 3, 4)),)
+"""A field can change between the types of one family. The first type is the widest, and all have its first value."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Field:
+    """A field beyond those that all applications have."""
+
+    family: tuple[Type, ...]
+    type: Type
+    default: Any
+    missing: Any
+    """Its value in the rows that are older than it, or that a class without it has inserted."""
+    is_required: bool = False
+    group: str | None = None
+
+    @property
+    def safe_value(self) -> Any:
+        """The value that no rule refuses. It is also the fill of a required field that is dropped."""
+        return self.type.values[0]
+
+
+class Backfill(NamedTuple):
+    name: str
+    table: str
+    changes: str
+    """An expression over `row`."""
+
+
+@dataclasses.dataclass
+class Release:
+    number: int
+    tables: dict[str, Table]
+    """With the rules of all programs."""
+    fields: dict[str, Field]
+    names: dict[str, str]
+    """The name of each field, by its id."""
+    users: dict[object, tuple[str, ...]]
+    """The programs that declare a field, index or check, unless all do."""
+    classes: dict[str, str]
+    """The head of each program's class."""
+    backfills: list[Backfill] = dataclasses.field(default_factory=list)
+    touched: set[str] = dataclasses.field(default_factory=set)
+    """The words that its changes concern: ids and names of fields, and names of rules."""
+    changes: list[str] = dataclasses.field(default_factory=list)
+
+
+@dataclasses.dataclass(frozen=True, eq=False)
+class View:
+    """What one program of a release declares."""
+
+    program: str
+    release: int
+    schema: Schema
+    fields: dict[str, Field]
+    names: dict[str, str]
+    class_head: str
+
+    def __str__(self) -> str:
+        return f"{self.program} of release {self.release}"
+
+    def declarations(self, common_fields: dict[str, str]) -> str:
+        lines = [self.class_head, *(f"    {name}: {hint}" for name, hint in common_fields.items())]
+        for id_, field in self.fields.items():
+            default = "" if field.default is NOTHING else f" = {field.default!r}"
+            lines.append(f"    {id_}: {field.type.source}{default}")
+        tables = [declaration(table, with_new_indexes=True) for table in self.schema.tables.values()]
+        return "\n".join([*lines, "c = columns(Row)", *tables])
+
+    def lacks_name_in(self, release: Release) -> bool:
+        return not set(self.names.values()) <= set(release.names.values())
+
+    def is_outdated_by(self, release: Release) -> bool:
+        """Tell whether it declares a field, an index or a reference that a release does not have."""
+        for name, own in self.schema.tables.items():
+            other = release.tables[name]
+            if not {*own.indexes, *own.references} <= {*other.indexes, *other.references}:
+                return True
+        return not self.names.items() <= release.names.items()
+
+    def can_read(self, release: Release) -> bool:
+        shared = self.fields.keys() & release.fields.keys()
+        return all(set(release.fields[id_].type.values) <= set(self.fields[id_].type.values) for id_ in shared)
+
+    def can_insert_for(self, release: Release) -> bool:
+        """Tell whether it has each field whose missing value the classes of a release cannot read."""
+        return all(id_ in self.fields for id_, field in release.fields.items() if field.is_required)
+
+
+def with_names(source: str, names: dict[str, str]) -> str:
+    """Replace the ids of fields in some source."""
+    # A cursor is one word, although it may contain hyphens.
+    return re.sub(r"[\w-]+", lambda word: names.get(word[0], word[0]), source) if names else source
+
+
+class Releases(list[Release]):
+    """Each release has one migration file more than the one before."""
+
+    def view(self, number: int, program: str) -> View:
+        release = self[number]
+        hidden = {subject for subject, users in release.users.items() if program not in users}
+        fields = {id_: field for id_, field in release.fields.items() if id_ not in hidden}
+        return self._view(release, program, fields, hidden)
+
+    def whole_view(self, number: int, *, is_wide: bool = False) -> View:
+        """Return a view with all fields. A wide one can also read the rows that do not fit their types yet."""
+        fields = self[number].fields
+        if is_wide:
+            fields = {id_: dataclasses.replace(field, type=field.family[0]) for id_, field in fields.items()}
+        return self._view(self[number], "operator", fields, set())
+
+    def _view(self, release: Release, program: str, fields: dict[str, Field], hidden: set[object]) -> View:
+        omitted = dict(self._values_of_omitted(release.number))
+        tables = {name: _shown(table, fields, hidden, omitted) for name, table in release.tables.items()}
+        names = {id_: name for id_, name in release.names.items() if id_ not in hidden}
+        return View(program, release.number, Schema(tables), fields, names, release.classes[program])
+
+    def _values_of_omitted(self, number: int) -> Iterator[tuple[str, Any]]:
+        """The rows of the truth have all fields from the start, so a new field changes nothing there."""
+        for id_, field in self._unborn(number).items():
+            yield id_, field.missing
+        for release in self[: number + 1]:
+            for id_, field in release.fields.items():
+                yield id_, field.safe_value if field.is_required else field.missing
+
+    def _unborn(self, number: int) -> dict[str, Field]:
+        """Return the fields that later releases add, as they are at first."""
+        later = {id_: field for release in self[:number:-1] for id_, field in release.fields.items()}
+        return {id_: field for id_, field in later.items() if id_ not in self[number].fields}
+
+    def rules(self, numbers: Iterable[int]) -> Rules:
+        """Return the rules of a store that is somewhere between some finished releases."""
+        return Rules(*(self.rules_at(number) for number in numbers))
+
+    def rules_at(self, number: int) -> list[Rule]:
+        release, unborn = self[number], self._unborn(number)
+        rules = list(rules_of(Schema(release.tables)))
+        for id_, field in (release.fields | unborn).items():
+            excluded = [value for value in field.family[0].values if value not in field.type.values]
+            rules += [Excluded(table, id_, value) for table in release.tables for value in excluded]
+        # The rules of a new field hold before any program can write it.
+        last = rules_of(Schema(self[-1].tables))
+        return rules + [rule for rule in last if isinstance(rule, HasParent) and rule.reference.fields[-1] in unborn]
+
+
+def _shown(table: Table, fields: dict[str, Field], hidden: set[object], omitted: dict[str, Any]) -> Table:
+    groups = dict(table.options.get("groups", {}))
+    for id_, field in fields.items():
+        if field.group:
+            groups[field.group] = [*groups.get(field.group, ()), id_]
+    return dataclasses.replace(
+        table,
+        indexes=tuple(one for one in table.indexes if (table.name, one.name) not in hidden),
+        references=tuple(one for one in table.references if hidden.isdisjoint(one.fields)),
+        checks=tuple(one for one in table.checks if (table.name, one) not in hidden),
+        options=table.options | ({"groups": groups} if groups else {}),
+        extra_fields={id_: field.type.values for id_, field in fields.items()},
+        omitted_values=omitted,
+    )
