@@ -79,7 +79,7 @@ class Release:
         return [str(name) for name in differing if own[name].is_complete]
 
     def edited_modules(self) -> list[str]:
-        """In a worker, return the modules of the job, and those that they import, whose sources may differ from the caller's.
+        """In a worker, return the job's modules and their imports whose sources may differ from the caller's.
 
         No digest shows all that an import does, such as a change of the environment.
         """
