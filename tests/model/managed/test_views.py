@@ -34,7 +34,7 @@ from pytikv.model import (
 from pytikv.model.bulk import load
 from pytikv.model.migrations import AddCheck, AddField, AlterField, AlterTable, DropField, RenameField
 from pytikv.model.migrations.runner.schema_table import table_of
-from pytikv.model.migrations.steps.fields import DropName
+from pytikv.model.migrations.steps.renames import DropName
 from pytikv.model.schemas.declared import schema_of
 from tests.model.managed.stores import KINDS, change, create, dataclass, model, stored, struct, validating_model
 from tests.support.cases import in_turn

@@ -15,7 +15,8 @@ from pytikv.jobs.source_modules import load_module
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Cancel, DataStep
-from pytikv.model.migrations.steps.fields import AddField, DropField, DropName, RenameField
+from pytikv.model.migrations.steps.fields import AddField, DropField
+from pytikv.model.migrations.steps.renames import DropName, RenameField
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schemas.evolution import check_parents, check_schema
 from pytikv.model.schemas.schema import Schema

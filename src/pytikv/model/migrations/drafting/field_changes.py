@@ -11,7 +11,8 @@ from pytikv.model.migrations.drafting.alignment import aligned
 from pytikv.model.migrations.drafting.answers import Answers, FieldGone, ValueNeeded
 from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.steps.base import SchemaStep
-from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, RenameField, SetMissing
+from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, SetMissing
+from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.schemas.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
 from pytikv.model.schemas.fields import Field, Record, records_in
 from pytikv.model.schemas.fit import in_names_of, layout_difference

@@ -28,7 +28,8 @@ from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.steps.data import Backfill
-from pytikv.model.migrations.steps.fields import AddField, DropField, RenameField
+from pytikv.model.migrations.steps.fields import AddField, DropField
+from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.job_ledgers import directory_of
 from pytikv.model.storage.place import Place

@@ -8,7 +8,7 @@ import pytest
 
 from pytikv.model import Ref, SchemaError
 from pytikv.model.migrations import c
-from tests.model.making.folders import fitted, record, table
+from tests.model.migrations.make.folders import fitted, record, table
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from pytikv.model.schemas.hints import type_of
 from pytikv.model.schemas.subtypes import includes, joined
 from pytikv.model.schemas.type_text import type_text
 from pytikv.model.schemas.values import fault_of
-from tests.model.making.folders import record, table
+from tests.model.migrations.make.folders import record, table
 
 T = TypeVar("T")
 DAY = datetime.date(2027, 1, 2)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.model.making.folders import Folder
+from tests.model.migrations.make.folders import Folder
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import pytest
 import pytikv
 from pytikv.model import Migrations
 from pytikv.model.schemas.declared import schema_of
-from tests.model.making.histories import History
+from tests.model.migrations.make.histories import History
 
 
 def bare(type_):

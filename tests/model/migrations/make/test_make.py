@@ -16,7 +16,7 @@ from pytikv.errors import WrongType
 from pytikv.model import Index, Migrations, Ref, SchemaError, Sequence
 from pytikv.model.migrations import c
 from pytikv.model.migrations.make import make
-from tests.model.making.folders import fitted, model, record, table
+from tests.model.migrations.make.folders import fitted, model, record, table
 
 TIME = datetime.datetime | None
 

@@ -1,0 +1,77 @@
+"""The two steps of a rename. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+from pytikv.model.migrations import definitions
+from pytikv.model.migrations.steps.base import MigrationStep, Subject
+from pytikv.model.migrations.steps.fields import FieldStep, check_free
+from pytikv.model.schemas import paths
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.source import Source, literal
+from pytikv.model.schemas.types import ANY
+
+
+class RenameField(FieldStep):
+    """Rename a field. No row is rewritten, and both names work until `finish`."""
+
+    def __init__(self, table: str, name: str, new_name: str) -> None:
+        super().__init__(table, name)
+        self.new_name = definitions.Field(new_name, ANY).name
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        if len(self.path) > 1:
+            return super().touches
+        return self._subjects("field", self.name, self.new_name)
+
+    def apply(self, schema: Schema) -> Schema:
+        field = self.field_in(schema)
+        # After a rollback, a field may get back the name that it still answers to.
+        if self.new_name not in field.former_names:
+            check_free(schema, self._records(schema)[-1], self.new_name)
+        former = tuple(name for name in (*field.former_names, field.name) if name != self.new_name)
+        retired = tuple(name for name in field.retired_names if name != self.new_name)
+        schema = self._with_field(schema, field, name=self.new_name, former_names=former, retired_names=retired)
+        return schema.with_rules_renamed(lambda path: paths.resolved(schema.record, path) or path)
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        back = (self.table, (*self.path[:-1], self.new_name), self.path[-1])
+        return isinstance(earlier, DropName) and (earlier.table, earlier.path, earlier.new_name) == back
+
+    def content(self) -> Any:
+        return [self.name, self.new_name]
+
+    def source(self) -> Source:
+        return self._call(literal(self.new_name))
+
+    def __str__(self) -> str:
+        return f"rename the field {self.table}.{self.name} to {self.new_name}"
+
+
+class DropName(FieldStep):
+    """Stop the old name of a renamed field from working. Each `RenameField` implies it, so files do not list it."""
+
+    def __init__(self, rename: RenameField) -> None:
+        super().__init__(rename.table, rename.name)
+        self.new_name = rename.new_name
+
+    def apply(self, schema: Schema) -> Schema:
+        record, old = self._records(schema)[-1], self.path[-1]
+        field = record.find(old)
+        if field is None or field.name == old:
+            return schema
+        former = tuple(name for name in field.former_names if name != old)
+        field = dataclasses.replace(field, former_names=former, retired_names=(*field.retired_names, old))
+        return self._with_record(schema, record.with_field(field.name, field))
+
+    def content(self) -> Any:
+        return self.name
+
+    def source(self) -> Source:
+        return self._call()
+
+    def __str__(self) -> str:
+        return f"drop the old name {self.table}.{self.name}"
