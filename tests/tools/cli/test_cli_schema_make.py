@@ -38,6 +38,16 @@ def test_check_fails_until_the_file_is_made(run, module, monkeypatch):
     assert run("schema", "make", "data", "--empty").out == "wrote 0003_data.py\n"
 
 
+def test_apply_refuses_files_with_another_prefix_than_the_tables(run, module):
+    first = module.with_name("steps") / "0001_initial.py"
+    text = first.read_text()
+    first.write_text(text.replace('key="id"', 'key="id", prefix=b"dev/"'))
+    refused = run("schema", "apply")
+    assert (refused.code, "but b'dev/' in the migrations" in refused.err) == (1, True)
+    first.write_text(text)
+    assert "create the table guest" in run("schema", "apply").out
+
+
 def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
     declare(module, "email: str; city: str")
     refused = run("schema", "make", "tidy")

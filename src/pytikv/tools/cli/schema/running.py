@@ -13,8 +13,9 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import FAILED, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
-from pytikv.tools.cli.project import FolderOption, folder_of
+from pytikv.tools.cli.project import FolderOption, folder_of, modules_of, setting
 from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.table.modules import module_and_tables
 from pytikv.tools.cli.table.upkeep import PaceFlags
 from pytikv.tools.cli.workers import WorkerFlags
 
@@ -67,6 +68,8 @@ def _run(name: str, flags: RunFlags, workers: WorkerFlags, options: dict[str, An
 
     call = getattr(Migrations(folder_of(flags.folder)), name)
     with contextlib.ExitStack() as stack, _failing():
+        if flags.folder is None and setting("tables"):
+            _refuse_other_prefixes()
         db = stack.enter_context(transaction_client(flags.url, reads=flags.dry_run or name == "finish"))
         options = {**options, "executor": stack.enter_context(workers.executor()), "skip": flags.skip or ()}
         report = _Report(name, flags, stack)
@@ -75,6 +78,25 @@ def _run(name: str, flags: RunFlags, workers: WorkerFlags, options: dict[str, An
         output.result(step, str(step), as_json=flags.as_json)
     if not steps and not flags.as_json:
         output.line("no step is due")
+
+
+def _refuse_other_prefixes() -> None:
+    """A prefix may come from the environment. The files would then migrate tables that this program does not use."""
+    from pytikv.model.migrations.files import load, replay
+
+    try:
+        declared = [table.schema for spec in modules_of(None) for table in module_and_tables(spec)[1]]
+    except Failure as error:
+        # The migrations themselves need none of the application's code.
+        output.warn(f"the prefixes of the tables were not compared with the migrations: {error}")
+        return
+    for name, schema in replay(load(folder_of(None))).items():
+        prefixes = {table.prefix for table in declared if table.name == name}
+        if prefixes and schema.prefix not in prefixes:
+            raise Failure(
+                f"table {name!r} has the prefix {min(prefixes)!r} here, but {schema.prefix!r} in the migrations",
+                advice="let CreateTable take its prefix from the same setting as the table",
+            )
 
 
 @contextlib.contextmanager
