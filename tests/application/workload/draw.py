@@ -110,8 +110,8 @@ class Draw(random.Random):
                 return life_ms and self.now() + datetime.timedelta(milliseconds=life_ms)
             # JSON has no such numbers.
             case "score" if "codec" in table.options and self.has("NaN") and self.chance(0.15):
-                # A key cannot contain NaN.
-                is_indexed = any(field in index.fields for index in table.indexes)
+                # A key cannot contain NaN. If classes omit fields, they also omit indexes.
+                is_indexed = table.omitted_values or any(field in index.fields for index in table.indexes)
                 return self.choice([math.inf, -math.inf, -0.0 if is_indexed else math.nan])
         return self.skewed(VALUES[field])
 
