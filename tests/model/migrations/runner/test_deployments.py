@@ -222,6 +222,9 @@ def test_a_waiting_step_can_be_edited(shop, db):
     assert checked(3).get(db, 1)
     with pytest.raises(CheckViolation):
         users().update(db, 1, credit=-1)
+    shop.write(3).deploy(db)
+    with pytest.raises(SchemaError):
+        checked(3).get(db, 1)
 
 
 @pytest.mark.parametrize("correction", ["", f"{BACKFILL}, %s"])
@@ -241,6 +244,9 @@ def test_an_index_that_comes_back_cancels_its_drop_if_its_field_stays(shop, db, 
     index = 'AddIndex("user", "credit")'
     shop.write(2, index).write(3, "", 'DropIndex("user", "credit"), DropField("user", "credit")').apply(db)
     shop.write(4, f'AddField("user", "credit", int, missing=0, cancels={cancels!r}), {index}')
+    if not cancels:
+        with pytest.raises(SchemaError, match="cancels='0003_step'"):
+            shop.apply(db)
     shop.apply(db, stopped=not cancels)
     shop.finish(db)
     assert (users(index=["credit"]).select(credit=3).count(db), users().check(db).problems) == (found, [])

@@ -135,7 +135,12 @@ def _advanced(folder: Folder, state: State, file: int, *, applied: int = 0, fini
 
 
 def _finished(folder: Folder, state: State, file: int) -> State:
+    if any(record.waiting for record in state.records.values()):
+        state = announced(folder, state)
     for place, record in state.records.items():
+        if record.withdrawn in folder.names[:file] and record.position.applied == file + 1:
+            # The release that declared the rule has stopped, and no later one waits for anything.
+            state = state.with_schema(state.schemas[place].without_announcements()).with_record(place, withdrawn="")
         # A step that has failed may have been removed since.
         later = {key: error for key, error in record.failed.items() if file_of(key) in folder.names[file + 1 :]}
         if later != record.failed:
@@ -215,6 +220,9 @@ def announced(folder: Folder, state: State) -> State:
             continue
         due = [task for task in pending if place in task.places and task.file < record.position.applied]
         steps = {task.key: task.step for task in due if task.step is not None}
+        for key in record.waiting:
+            if key not in steps and key not in record.done:
+                state = state.with_record(place, withdrawn=file_of(key))
         if steps.keys() != record.waiting.keys():
             # The running release may declare a rule whose step was corrected or cancelled, so that stays admitted.
             schema = state.schemas[place].without_announcements().replace(announced=state.schemas[place].announced)

@@ -115,14 +115,15 @@ def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> i
     count, position = min(state.folder.initial, len(folder.names)), state.folder.position
     due = [task for task in pending if task.kind is not Kind.SKIP and task.file >= count]
     opening = {*range(_reached_by_all(state)[0], len(folder.names)), *(one.file for one in due if not one.is_after)}
-    for task in due:
+    # An error must name a drop if there is one, because its advice to finish would delete values.
+    for task in sorted(due, key=lambda one: not isinstance(one.step, DropField)):
         blocked = _first_blocked_file(task, due, opening) if task.is_after else None
         if blocked is None or _is_repeated(state, task):
             continue
         if task.file >= position.finished or blocked >= position.applied:
             raise _blocked(folder, state, task, blocked)
         # A restore has undone a drop, and the running release needs a later step that depends on it.
-        count = task.file + 1
+        count = max(count, task.file + 1)
     _refuse_conversion(folder, state, [task for task in due if task.file >= position.applied])
     return count
 

@@ -68,6 +68,7 @@ class TableRecord:
         failed: The last step that has failed, with its error.
         backfills: The jobs of unfinished backfills that may have changed rows.
         adoption: The file that has adopted the table, until its `finish` has checked the rows.
+        withdrawn: The last file whose rule is still announced, although its step was corrected or cancelled.
         is_closed: Whether the table is `CREATING`; see `catalog.closed_tables`.
         needs_wait: Whether programs may still follow the schema before the stored one.
         needs_purge: Whether rows may have the values of dropped fields.
@@ -83,6 +84,7 @@ class TableRecord:
     running: Running | None = None
     backfills: tuple[str, ...] = ()
     adoption: str = ""
+    withdrawn: str = ""
     is_closed: bool = False
     needs_wait: bool = False
     needs_purge: bool = False
