@@ -73,6 +73,9 @@ def public_names():
     """Yield the public names and the members of public classes, as `pkgutil.resolve_name` takes them."""
     for name in {*(name for module in MODULES.split() for name in names_in(module)), *documented_names()}:
         yield name
+        # Migration files only construct their steps. The members are for the runner.
+        if name.startswith("pytikv.model.migrations:"):
+            continue
         value = pkgutil.resolve_name(name)
         ours = [base for base in getattr(value, "__mro__", ()) if base.__module__.startswith("pytikv")]
         yield from {f"{name}.{member}" for base in ours for member in vars(base) if member[0] != "_"}
