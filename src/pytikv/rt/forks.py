@@ -16,7 +16,7 @@ import atexit
 import contextlib
 
 # Its fork hook takes a lock that an importing thread may need. Hooks run in reverse, so ours must be registered later.
-import logging  # noqa: F401  # pyright: ignore[reportUnusedImport]
+import logging  # noqa: F401  # pyright: ignore[reportUnusedImport]  # only its hook is needed
 import mmap
 import os
 import sys

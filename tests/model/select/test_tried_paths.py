@@ -247,3 +247,11 @@ def test_an_extreme_does_not_depend_on_how_each_path_orders_its_ties(db, new_pre
         low, high = sorted(row.paid_on for row in few)
         query = orders.select(condition, few.__contains__)
         assert query.aggregate(db, low=Min("paid_on"), high=Max("paid_on")) == {"low": low, "high": high}
+
+
+def test_an_unbuilt_index_that_would_order_a_union_does_not_stop_max(db):
+    cls = dataclasses.make_dataclass("Parcel", [("id", int), ("a", int), ("b", int), ("size", int)])
+    Table("parcel", cls, key="id", index=[("a", "size")]).put_many(db, [cls(at, at % 2, at % 3, at) for at in range(6)])
+    parcels = Table("parcel", cls, key="id", index=[("a", "size"), ("b", "size")])
+    query = parcels.select((parcels.c.a == 0) | (parcels.c.b == 0)).allow_scan()
+    assert query.aggregate(db, top=Max("size")) == {"top": 4}

@@ -53,7 +53,7 @@ _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
 }
 
 
-def holds(left: object, symbol: str, right: object) -> bool:
+def holds(left: Any, symbol: str, right: Any) -> bool:
     """Apply the operator of a `Comparison` to two `comparable` values."""
     try:
         return bool(_OPERATORS[symbol](left, right))

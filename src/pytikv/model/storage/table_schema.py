@@ -417,14 +417,17 @@ class _Checker:
         if spec.each is not None and spec.each not in fields:
             raise self.error(f"{what}: each={spec.each!r} must be one of its fields")
         where: Any = spec.where
-        if isinstance(where, Expression):
-            self._check_expression(where, what)
-        elif where is not None and not callable(where):
-            raise self.error(f"{what}: where= must be a function of a record or a condition, not {shown(where)}")
+        self._check_where(where, what)
         parts = self.parts(spec.parts, what, spec.each)
         for covered in spec.covering:
             self.field(covered, what)
         return IndexSchema(name, parts, spec.unique or is_unique, spec.covering, where, spec.each)
+
+    def _check_where(self, where: object, what: str) -> None:
+        if isinstance(where, Expression):
+            self._check_expression(where, what)
+        elif where is not None and not callable(where):
+            raise self.error(f"{what}: where= must be a function of a record or a condition, not {shown(where)}")
 
     def expiry_index(self, field: str, indexes: dict[str, IndexSchema], *, is_text: bool) -> str:
         """Return the name of the index that has all rows in the order of their times. Add it if none is declared."""

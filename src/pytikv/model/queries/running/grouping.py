@@ -22,7 +22,7 @@ from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, 
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.index_scan import trusts_entries
 from pytikv.model.queries.running.observing import noted
-from pytikv.model.queries.running.preparing import prepared, with_subqueries
+from pytikv.model.queries.running.preparing import prepared, tree_of, with_subqueries
 from pytikv.model.queries.running.steps import reader_of_fields
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms_but_none, is_a
@@ -115,6 +115,10 @@ class Grouping(Generic[R]):
             return None
         try:
             ends = [(await prepared(txn, self._rows, plan, is_resumed=False), query) for plan, query in ends]
+            for plan, _ in ends:
+                # Only a union has this order, and its arms need their indexes too.
+                if plan.is_stand_in:
+                    await tree_of(txn, self._rows, plan)
         except SchemaError:
             return None
         return ends if all(planner.is_as_narrow(plan) for plan, _ in ends) else None
