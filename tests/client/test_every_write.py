@@ -365,7 +365,7 @@ WRITES_NOTHING = {
     "Sequence": "",
     "Lease": "guard",
     "Adaptive": "is_pessimistic",
-    "model": "plan",
+    "model": "columns plan",
     "bulk": "",
     "backup": "backup list_backups prune_backups unfinished verify",
 }

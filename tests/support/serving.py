@@ -33,7 +33,7 @@ class Serving:
         except BaseException as error:
             self._failure = error
             self._ready.set()
-            raise
+            return
         self.url = self.server.url
         self._ready.set()
         await self._stop.wait()
@@ -43,7 +43,9 @@ class Serving:
     def __enter__(self) -> Serving:
         self._thread.start()
         assert self._ready.wait(20)
-        assert self._failure is None, self._failure
+        if self._failure is not None:
+            self._thread.join(20)
+            raise self._failure
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -10,7 +10,7 @@ import pickle
 
 import cloudpickle
 
-from pytikv.model import Desc, Index, Sequence, Table
+from pytikv.model import Desc, Index, Sequence, Table, columns
 
 
 @dataclasses.dataclass
@@ -44,7 +44,7 @@ def test_an_unpickled_table_has_every_option(db):
     options = layout | {"unique": iter(["title"]), "index": Index("title", "id"), "keys": "tuple", "version": 1}
     options |= {"renamed": {"name": "title"}, "upgrade": {0: shout}, "expires": "until", "compress": True}
     options |= {"secret": b"s", "ids": Sequence("row", first=7), "revision": "rev", "refs": {}}
-    options |= {"updated": "changed"}
+    options |= {"updated": "changed", "checks": {"titled": columns(New).title != ""}}
     assert {"name", "cls", *options} == set(inspect.signature(Table).parameters)
     table = Table("row", New, **options)
     stored = db.run(table.put_many, [New(1, "a"), New(2, "b")])
@@ -61,6 +61,7 @@ def test_an_unpickled_table_has_every_option(db):
     long = New(3, "c" * 500)
     assert copy.rows.codec.encode(long) == table.rows.codec.encode(long)
     assert copy.upgrades.version == 1
+    assert copy.schema.checks == table.schema.checks != {}
 
 
 def test_the_classes_of_a_script_or_notebook_are_pickled_with_the_table(db):

@@ -18,7 +18,8 @@ from tests.support.scraping import samples_in
 pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 
 PRELUDE = """
-import os, sys, time
+import os, sys, time, warnings
+warnings.filterwarnings("ignore", "This process .* is multi-threaded")
 import pytikv
 from prometheus_client import generate_latest, REGISTRY, CollectorRegistry
 from prometheus_client.multiprocess import MultiProcessCollector, mark_process_dead

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import Reader
+from pytikv.client.txn.for_tables.access import Reader, run_alone
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import CatalogRow
@@ -76,4 +76,6 @@ async def managed_rank(backend: TxnBackend, place: Place) -> int:
 
 async def _recent_row(backend: TxnBackend, place: Place) -> CatalogRow:
     leases = Leases.of(backend, place.catalog_key)
-    return (leases.recent(backend) or await leases.read(backend)).row
+    # A batch asks this before its transactions, and must get their retries.
+    view = leases.recent(backend) or await run_alone(backend, lambda _: leases.read(backend))
+    return view.row

@@ -157,7 +157,9 @@ CALLS = {
 LEFT_OUT = {
     # These refuse an iterator, or do not pass its items to a transaction.
     *("Adaptive.run keys", "Adaptive.is_pessimistic keys", "Condition.of_chain terms", "context.from_headers headers"),
-    "Has.of_chain terms",
+    *("Has.of_chain terms", "Field older_stored_names", "Migrations.make drops", "Migrations.make tables"),
+    # It commits by itself, so the retry of a surrounding transaction loses nothing.
+    "Table.migrate drop",
 }
 _OF_OTHER_JOBS = re.compile(r"pytikv\.(backup|cluster|k8s|logging|metrics|testing|tracing)\b")
 _MANY = re.compile(r"\b(Iterable|Iterator|Sequence|Collection|PairsArgument|Tables)\b")

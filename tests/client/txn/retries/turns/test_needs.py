@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 import random
 
 from pytikv.client.txn.retries.turns.needs import Turn
@@ -30,7 +29,8 @@ def keys_of(turn):
 
 def test_the_prefix_is_the_longest_one_of_all_keys():
     for turn in random_ranges(400):
-        assert turn.prefix() == os.path.commonprefix(keys_of(turn)), turn
+        shared = itertools.takewhile(lambda column: len(set(column)) == 1, zip(*keys_of(turn), strict=False))
+        assert turn.prefix() == bytes(column[0] for column in shared), turn
     assert Turn(b"row").prefix() == b"row"
 
 
