@@ -76,6 +76,8 @@ async def managed_rank(backend: TxnBackend, place: Place) -> int:
 
 async def _recent_row(backend: TxnBackend, place: Place) -> CatalogRow:
     leases = Leases.of(backend, place.catalog_key)
+    if recent := leases.recent(backend):
+        return recent.row
     # A batch asks this before its transactions, and must get their retries.
-    view = leases.recent(backend) or await run_alone(backend, lambda _: leases.read(backend))
+    view = await run_alone(backend, lambda _: leases.read(backend))
     return view.row
