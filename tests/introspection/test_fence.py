@@ -27,8 +27,8 @@ ALLOWED = {
     "server/pd/route_maker.py": {"__code__"},
     # Python 3.11 lacks `inspect.getasyncgenstate`, which reads this documented attribute.
     "calls/iterators.py": {"ag_frame"},
-    # `run` asks whether a method of our own tables takes keywords. A signature would slow each call.
-    "client/txn/retries/arguments.py": {"__code__", "co_flags"},
+    # `run` asks which keywords its function takes. A signature would slow each call.
+    "client/txn/retries/arguments.py": {"__code__", "co_flags", "co_varnames"},
 }
 
 

@@ -16,11 +16,12 @@ from __future__ import annotations
 
 import enum
 import logging
-import sys
 import warnings
 from collections.abc import Callable, Collection, Mapping
 from types import MappingProxyType
 from typing import Any, Final
+
+from pytikv.introspection.frames import level_of_program
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -135,8 +136,4 @@ def report(
 
 def warn_caller(text: str) -> None:
     """Give a UserWarning at the line of the program that has called pytikv, through whichever kind of client."""
-    # `skip_file_prefixes` of `warnings.warn` does this from Python 3.12 on.
-    frame, level = sys._getframe(), 1
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("pytikv."):
-        frame, level = frame.f_back, level + 1
-    warnings.warn(text, stacklevel=level)
+    warnings.warn(text, stacklevel=level_of_program())

@@ -37,7 +37,7 @@ MISTAKES = [
     (lambda t, db: t.select(t.c.id.in_(t.select().values("note"))).all(db), RowError, "contains int"),
     (lambda t, db: list(t.select()), WrongType, "no rows until it runs"),
     (lambda t, db: bool(t.select()), WrongType, r"exists\(db\)"),
-    (lambda t, db: t.c.stock < t.c.id, RowError, r"select\(lambda row: ...\)"),
+    (lambda t, db: t.c.stock < t.c.id + 1, RowError, r"select\(lambda row: ...\)"),
     (lambda t, db: t.select(order_by="id"), RowError, r"call order_by\(...\) on the query"),
     (lambda t, db: t.select(where=same), RowError, r"call where\(...\) on the query"),
     # Options
