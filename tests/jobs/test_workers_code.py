@@ -52,6 +52,7 @@ CHANGES = {
     "  @pydantic.field_validator('f@')\n  def same(cls, value): return value" + USES_X,
     "metaclass": "class M(type): BY = @\nclass X(metaclass=M): pass" + USES_X,
     "series": "import pandas\nX = pandas.Series([@])" + USES_X,
+    "postponed annotation": "class Tax: by: int = @\nclass X: tax: 'list[Tax | X]'" + USES_X,
     "property": "import abc\nclass X(abc.ABC):\n  @property\n  def by(self): return @" + USES_X,
     "tools": "import logging, threading\nX = logging.getLogger('job'), threading.Lock(), {'a', 'b', @}" + USES_X,
     "table": "from tests.jobs.orders import orders\nX = orders(version=@)" + USES_X,

@@ -14,13 +14,14 @@ import functools
 import hashlib
 import inspect
 import pickle
+import re
 import sys
 import types
 import weakref
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final, cast, get_args, get_origin
 
-from pytikv.introspection.module_versions import is_of_program
+from pytikv.introspection.module_versions import is_of_program, namespace_of
 
 MAX_OBJECTS: Final = 100_000
 _MAX_DEPTH: Final = 60
@@ -132,14 +133,17 @@ def _annotations_of(cls: type) -> dict[str, object]:
     except NameError:
         # From Python 3.14 on, they may have names that only type checkers import.
         return {}
-    return {name: _type_outline(hint) for name, hint in annotations.items()}
+    return {name: _type_outline(hint, cls.__module__) for name, hint in annotations.items()}
 
 
-def _type_outline(hint: object) -> object:
+def _type_outline(hint: object, module: str) -> object:
     """Return the classes and texts in a type. Its other parts may keep caches."""
+    if isinstance(hint, str):
+        named = map(namespace_of(module).get, re.findall(r"\w+", hint))
+        return [hint, *(one for one in named if issubclass(type(one), type))]
     if isinstance(hint, (type, *_SCALARS)):
         return hint
-    return [_type_outline(part) for part in (get_origin(hint), *get_args(hint))]
+    return [_type_outline(part, module) for part in (get_origin(hint), *get_args(hint))]
 
 
 def _is_declared(name: str, member: object) -> bool:
