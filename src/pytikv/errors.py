@@ -356,7 +356,7 @@ class CommitUndetermined(TransactionError):
 
     outcome = Outcome.UNDETERMINED
     _primary: bytes | None = None
-    """The wire key at which the store can tell the outcome later."""
+    """The transaction's primary key in wire form. The store records the outcome there."""
 
 
 # --- watches ----------------------------------------------------------------------------------------------------------

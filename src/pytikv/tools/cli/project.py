@@ -64,7 +64,7 @@ def folder_of(given: str | None) -> Path:
 
 
 def modules_of(given: list[str] | None) -> list[str]:
-    """Return the modules of --tables or of the project, which can then be imported. Raises Failure."""
+    """Return the modules that --tables or pyproject.toml names, ready to import. Raises Failure."""
     if given:
         return given
     found = setting("tables")

@@ -18,7 +18,7 @@ from pytikv.tools.table_types.namespace import Namespace
 
 BASES: Final = "pytikv.model.typed"
 _LIBRARIES: Final = ("pydantic", "sqlmodel", "google")
-"""The properties of their base classes, such as `model_extra`, are no data."""
+"""The properties of their base classes, such as `model_extra`, do not count as data."""
 _HIDDEN_BY_COLUMN: Final = frozenset(dir(Column)).difference(FUNCTIONS)
 """Only brackets reach the nested fields with these names."""
 

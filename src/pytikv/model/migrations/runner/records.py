@@ -52,7 +52,7 @@ class Running(NamedTuple):
     since: int
     """A timestamp that tells this attempt from others. A scan holds only while its rule stays in force."""
     schema_before: str
-    """The stored form of the schema that returns if the step fails. By then, the file may no longer have the step."""
+    """The encoded schema to restore if the step fails. By then, the file may no longer have the step."""
 
 
 @dataclasses.dataclass(frozen=True)
