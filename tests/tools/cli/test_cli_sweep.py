@@ -10,6 +10,9 @@ import sys
 import pytest
 
 from tests.support.command_line import on_disk
+from tests.support.deleted_keys import skipped
+
+__all__ = ["skipped"]
 
 MODULE = """
 import dataclasses, datetime
@@ -45,6 +48,15 @@ def test_sweep_deletes_the_expired_rows(table):
     assert json.loads(table("sweep", "ticket", "--full", "--json").out) == {"table": "ticket", "deleted": 0}
     refused = table("sweep", "stub")
     assert (refused.code, "has no rows that expire" in refused.err) == (2, True)
+
+
+def test_sweep_does_not_pass_the_entries_that_an_earlier_command_has_deleted(table, skipped, monkeypatch):
+    # Otherwise it would pass the deleted notes of the last ten seconds.
+    monkeypatch.setattr("pytikv.model.upkeep.sweep.LATE_S", 0)
+    assert table("sweep", "ticket").out == "1 expired row deleted\n"
+    assert (table("sweep", "ticket").code, skipped.take()) == (0, 0)
+    # These are the ticket's entry and its note.
+    assert (table("sweep", "ticket", "--full").code, skipped.take()) == (0, 2)
 
 
 @pytest.mark.long

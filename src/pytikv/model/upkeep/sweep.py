@@ -1,6 +1,6 @@
 """Delete the expired rows of a table, through the index on their time.
 
-Deleted entries slow down every scan across them until garbage collection removes them. So a sweep stores its
+Deleted entries slow down every scan across them until a compaction removes them. So a sweep stores its
 *position*, and the next one scans only the times since then. Three things bring the entries behind the position back
 into view:
 
