@@ -69,8 +69,9 @@ $(HAS)-%: locks/%.txt $(HAS)-base
 	@$(install_locked)
 	@touch $@
 
-tools: ## Install Prometheus, valgrind, Chromium and uWSGI from Debian, which some tests and benchmarks need; without root, only name them
+tools: ## Install Prometheus, valgrind, Chromium, protoc and uWSGI from Debian, which some tests and benchmarks need; without root, only name them
 	@missing=; for tool in prometheus valgrind chromium; do command -v $$tool >/dev/null 2>&1 || missing="$$missing $$tool"; done; \
+	command -v protoc >/dev/null 2>&1 || missing="$$missing protobuf-compiler"; \
 	command -v uwsgi_python3 >/dev/null 2>&1 || missing="$$missing uwsgi-plugin-python3"; \
 	if [ -z "$$missing" ]; then :; \
 	elif [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null 2>&1; then \

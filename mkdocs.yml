@@ -2,10 +2,11 @@ site_name: pytikv
 site_description: The Python data-access stack for TiKV
 docs_dir: docs
 strict: true
+validation: { anchors: warn, omitted_files: warn }
 theme:
   name: material
   font: false
-  features: [navigation.sections, navigation.indexes, navigation.top, content.code.copy, search.suggest]
+  features: [navigation.tabs, navigation.footer, navigation.sections, navigation.indexes, navigation.top, content.code.copy, search.suggest]
   palette:
     - scheme: default
       primary: indigo
@@ -40,95 +41,117 @@ markdown_extensions:
   - pymdownx.superfences
   - pymdownx.snippets: { check_paths: true }
 nav:
-  - Home: index.md
-  - Tutorial: tutorial.md
-  - Coming from another library: howto/migrate.md
-  - How to:
-      - Connect and configure: howto/connect.md
-      - Use a strict client: howto/strict.md
-      - Reach a cluster in Docker: howto/docker.md
-      - Use TLS: howto/tls.md
-      - Read and write in batches: howto/batches.md
-      - Expire and swap keys: howto/ttl-and-cas.md
-      - Use transactions: howto/transactions.md
-      - Use tables and indexes: howto/tables.md
-      - Query a table: howto/queries.md
-      - Totals and groups: howto/totals.md
-      - Look at your data: howto/look-at-data.md
-      - Partial indexes and checks: howto/indexes-and-checks.md
-      - Upserts and bulk updates: howto/upserts.md
-      - Ids and safe saves: howto/ids-and-revisions.md
-      - Rows that expire: howto/table-expiry.md
-      - Types of fields: howto/field-types.md
-      - Type checkers: howto/type-checkers.md
-      - Counters, leases and busy rows: howto/patterns.md
-      - Related rows: howto/related-rows.md
-      - A job queue: howto/job-queue.md
-      - Change a table: howto/change-a-table.md
-      - Watch changes: howto/watch.md
-      - Import and export files: howto/import-export.md
-      - Analyse tables: howto/analyse-tables.md
-      - Handle errors: howto/errors.md
-      - Set deadlines: howto/deadlines.md
-      - Pass on request contexts: howto/context.md
-      - Build a web service: howto/service.md
-      - Django, Flask and Celery: howto/django-flask-celery.md
-      - Test your code: howto/testing.md
-      - Run the development server: howto/serve.md
-      - Run a local cluster: howto/cluster.md
-  - In production:
-      - Run in production: howto/production.md
-      - Run in Kubernetes: howto/kubernetes.md
-      - Keep working when stores fail: howto/resilience.md
-      - Run in three zones: howto/three-zones.md
-      - Metrics, traces and logs: howto/observe.md
-      - Dashboards and alerts: howto/monitoring.md
-      - Find what is slow: howto/find-bottlenecks.md
-      - See which table is hot: howto/heat.md
-      - Benchmark a cluster: howto/bench.md
-      - Back up a store: howto/backup.md
-      - Restore after an accident: howto/restore.md
-      - Restore to any moment: howto/point-in-time.md
-      - Move without downtime: howto/move.md
-      - Large tables: howto/large-tables.md
-      - Collect garbage: howto/gc.md
-      - Share a cluster: howto/resource-groups.md
+  - Manual:
+      - index.md
+      - First steps:
+          - Tutorial: tutorial.md
+          - Connect and configure: howto/connect.md
+          - Raw keys: howto/raw-keys.md
+      - Tables:
+          - Tables and indexes: howto/tables.md
+          - Queries: howto/queries.md
+          - Transactions: howto/transactions.md
+          - Related rows: howto/related-rows.md
+          - Change a table: howto/change-a-table.md
+          - The strict client: howto/strict.md
+      - A reliable service:
+          - Errors: howto/errors.md
+          - Deadlines: howto/deadlines.md
+          - When stores fail: howto/resilience.md
+          - Metrics, traces and logs: howto/observe.md
+          - Test your code: howto/testing.md
+          - A local server or cluster: howto/cluster.md
+      - Production:
+          - Run in production: howto/production.md
+          - Back up: howto/backup.md
+          - Restore: howto/restore.md
+          - Kubernetes: howto/kubernetes.md
+  - Further guides:
+      - Overview: guides.md
+      - Applications:
+          - Coming from another library: howto/migrate.md
+          - A FastAPI service: howto/service.md
+          - Django, Flask and Celery: howto/django-flask-celery.md
+          - Request contexts: howto/context.md
+          - Type checkers: howto/type-checkers.md
+      - More on tables:
+          - Types of fields: howto/field-types.md
+          - Protobuf and readable keys: howto/protobuf.md
+          - Partial indexes and checks: howto/indexes-and-checks.md
+          - Ids and safe saves: howto/ids-and-revisions.md
+          - Upserts and bulk updates: howto/upserts.md
+          - Totals and groups: howto/totals.md
+          - Rows that expire: howto/table-expiry.md
+      - Patterns:
+          - Counters, leases and hot rows: howto/patterns.md
+          - A job queue: howto/job-queue.md
+          - Watch changes: howto/watch.md
+      - Data in bulk:
+          - Look at your data: howto/look-at-data.md
+          - Import and export: howto/import-export.md
+          - Analyse tables: howto/analyse-tables.md
+          - Large tables: howto/large-tables.md
+      - Clusters:
+          - Docker: howto/docker.md
+          - TLS: howto/tls.md
+          - Three zones: howto/three-zones.md
+          - Share a cluster: howto/resource-groups.md
+          - Collect garbage: howto/gc.md
+          - Restore to any moment: howto/point-in-time.md
+          - Move without downtime: howto/move.md
+      - Monitoring:
+          - Dashboards and alerts: howto/monitoring.md
+          - Find what is slow: howto/find-bottlenecks.md
+          - See which table is hot: howto/heat.md
+          - Benchmark a cluster: howto/bench.md
   - Reference:
-      - Clients: reference/api.md
-      - Tables: reference/tables.md
-      - Migration files: reference/migrations.md
-      - Transactions: reference/transactions.md
-      - Queries: reference/queries.md
-      - Earlier forms: reference/earlier-queries.md
-      - Backups: reference/backup.md
-      - Followers: reference/followers.md
-      - Kubernetes: reference/kubernetes.md
-      - Errors: reference/errors.md
-      - Metrics, traces, logs: reference/observe.md
-      - Test tools: reference/testing.md
-      - Configuration: reference/config.md
-      - Command line: reference/cli.md
-      - Local cluster: reference/cluster.md
-      - Features: completeness.md
-      - Supported versions: reference/versions.md
-      - Compatibility and releases: reference/compatibility.md
-      - Glossary: reference/glossary.md
-      - Performance: reference/performance.md
-      - Table format: reference/table-format.md
-      - Tables without migrations: reference/table-changes.md
-  - Design:
+      - reference/index.md
+      - Python API:
+          - Clients: reference/api.md
+          - Tables: reference/tables.md
+          - Migration files: reference/migrations.md
+          - Errors: reference/errors.md
+          - Backups: reference/backup.md
+          - Metrics, traces, logs: reference/observe.md
+          - Kubernetes: reference/kubernetes.md
+          - Test tools: reference/testing.md
+      - Options and commands:
+          - Configuration: reference/config.md
+          - Command line: reference/cli.md
+          - Local servers: reference/cluster.md
+      - Rules and limits:
+          - Transactions: reference/transactions.md
+          - Queries: reference/queries.md
+          - File formats: reference/files.md
+          - Forks and signals: reference/processes.md
+          - Performance: reference/performance.md
+          - Glossary: reference/glossary.md
+      - Versions:
+          - TiKV and Python: reference/versions.md
+          - Differences from client-go: completeness.md
+          - Compatibility and releases: reference/compatibility.md
+          - Changelog: changelog.md
+      - Earlier forms:
+          - Earlier defaults and queries: reference/earlier-queries.md
+          - Earlier calls: reference/earlier-calls.md
+          - Tables without migrations: reference/table-changes.md
+  - Contributors:
       - Source overview: design/overview.md
-      - A raw request: design/request-path.md
-      - A transaction: design/transactions.md
-      - A table's row: design/tables.md
-      - Backups: design/backup.md
-      - A watch: design/watch.md
-      - Runtimes: design/runtimes.md
-      - Stores in trouble: design/resilience.md
-      - Observation: design/observability.md
-      - Server and embedded store: design/server.md
-      - Local cluster: design/cluster.md
       - How correctness is tested: design/correctness.md
+      - Make a release: design/releasing.md
+      - Design:
+          - A raw request: design/request-path.md
+          - A transaction: design/transactions.md
+          - A table's row: design/tables.md
+          - Backups: design/backup.md
+          - A watch: design/watch.md
+          - Runtimes: design/runtimes.md
+          - Stores in trouble: design/resilience.md
+          - Server and embedded store: design/server.md
+          - Local cluster: design/cluster.md
+      - Stored formats:
+          - Tables: reference/table-format.md
+          - Backups: reference/backup-format.md
       - Decisions:
           - decisions/index.md
           - decisions/0001-caller-driven-runtime.md
@@ -153,4 +176,3 @@ nav:
           - decisions/0020-serializable-by-reading-again.md
           - decisions/0021-references.md
           - decisions/0022-stored-schemas.md
-  - Changelog: changelog.md

@@ -1,4 +1,4 @@
-"""The files of a backup are what `docs/reference/backup.md` says, and readers refuse anything else."""
+"""The files of a backup are what `docs/reference/backup-format.md` says, and readers refuse anything else."""
 
 from __future__ import annotations
 

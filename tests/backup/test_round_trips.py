@@ -311,7 +311,7 @@ def test_a_backup_of_format_1_is_restored(data, tmp_path):
 
 
 def test_the_program_in_the_reference_reads_a_backup():
-    page = (ROOT / "docs" / "reference" / "backup.md").read_text()
+    page = (ROOT / "docs" / "reference" / "backup-format.md").read_text()
     program = {}
     exec(page.partition("```python")[2].partition("```")[0], program)
     assert dict(program["pairs"](SAMPLE))[b"key_3"] == b"3"

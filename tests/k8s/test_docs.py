@@ -28,7 +28,8 @@ EXAMPLES = sorted((ROOT / "docs" / "examples" / "k8s").glob("*.yaml"))
 
 
 def blocks(language: str, namespace: str) -> list[str]:
-    found = re.findall(rf"^```{language}\n(.*?)^```$", PAGE.read_text(), re.MULTILINE | re.DOTALL)
+    text = PAGE.read_text() + (ROOT / "docs" / "reference" / PAGE.name).read_text()
+    found = re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     return [block.replace("shop", namespace) for block in found]
 
 

@@ -62,7 +62,7 @@ def documented_names():
     """Yield the names that the docs describe or import."""
     for page in [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]:
         text = page.read_text()
-        for module, name in re.findall(r"^::: (pytikv[\w.]*)\.(\w+)$", text, re.MULTILINE):
+        for module, name in re.findall(r"^::: (pytikv[a-z0-9_.]*)\.(\w+)$", text, re.MULTILINE):
             if f"{module}.{name}" not in MODULES.split():
                 yield f"{module}:{name}"
         for module, names in re.findall(r"^ *from (pytikv[\w.]*) import ([\w, ]+)$", text, re.MULTILINE):

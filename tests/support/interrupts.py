@@ -91,7 +91,7 @@ class Interrupt:
         if event not in ("call", "c_return") or self._within not in frame.f_code.co_filename:
             return
         if getattr(function, "__name__", "") == "__enter__":
-            # Here Python 3.14 leaks the lock of any `with` statement; see docs/reference/versions.md.
+            # Here Python 3.14 leaks the lock of any `with` statement; see docs/reference/processes.md.
             return
         if event == "call" and not _checks_for_signals(frame):
             return

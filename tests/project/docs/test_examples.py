@@ -24,9 +24,7 @@ from tests.support.paths import ROOT
 from tests.support.serving import Serving
 
 PAGES = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
-ON_SERVERS = [
-    ROOT / "docs" / "howto" / f"{name}.md" for name in ("batches", "context", "tables", "transactions", "ttl-and-cas")
-]
+ON_SERVERS = [ROOT / "docs" / "howto" / f"{name}.md" for name in ("raw-keys", "observe", "tables", "transactions")]
 MEMORY = "embedded://:memory:"
 
 

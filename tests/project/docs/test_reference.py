@@ -46,9 +46,12 @@ def test_attempts_names_its_successor(client: type[TransactionClient | AsyncTran
     assert "New programs should use `run`" in (inspect.getdoc(client.attempts) or "")
 
 
-def test_the_members_of_a_table_begin_with_select_and_end_with_the_earlier_calls() -> None:
+def test_the_members_of_a_table_begin_with_select_and_the_earlier_calls_stand_apart() -> None:
     section = (REFERENCE / "tables.md").read_text().split("::: pytikv.model.Table\n")[1].split("\n\n")[0]
     listed = re.findall(r"- (\w+)", section)
-    assert set(listed) == {name for name in dir(Table) if not name.startswith("_")}, "update docs/reference/tables.md"
+    earlier = re.findall(r"::: pytikv.model.Table.(\w+)", (REFERENCE / "earlier-calls.md").read_text())
+    assert sorted(listed + earlier) == [name for name in dir(Table) if name[0] != "_"], (
+        "update docs/reference/tables.md"
+    )
     assert listed[0] == "select"
-    assert set(listed[-len(EARLIER_CALLS) :]) == set(EARLIER_CALLS)
+    assert set(earlier) == set(EARLIER_CALLS)

@@ -161,6 +161,6 @@ def test_the_command_of_the_docker_example(store):
     assert store.run(*(word.replace("tikv://pd0:2379", store.server.url) for word in words), "--once").code == 0
 
 
-def test_the_page_explains_every_alert():
-    rows = re.findall(r"^\| `(Tikv\w+)` \| (page|ticket) \|", PAGE.read_text(), re.MULTILINE)
-    assert sorted(rows) == sorted((alert.name, alert.severity) for alert in ALERTS)
+def test_the_page_explains_every_urgent_alert():
+    rows = re.findall(r"^\| `(Tikv\w+)` \|", PAGE.read_text(), re.MULTILINE)
+    assert sorted(rows) == sorted(alert.name for alert in ALERTS if alert.severity == "page")

@@ -1,4 +1,4 @@
-"""The files of a log: the commits after a backup's timestamp. `docs/reference/backup.md` describes the format.
+"""The files of a log: the commits after a backup's timestamp. `docs/reference/backup-format.md` has the format.
 
 Each *run* of a follower writes its own numbered *segments*, and its own *head*, which lists the runs that make up the
 log. So a run that was replaced and wakes up late does no harm, even where the file system has no conditional writes.

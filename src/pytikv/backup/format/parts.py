@@ -1,4 +1,4 @@
-"""Parts: the files that hold the pairs of a backup. `docs/reference/backup.md` describes their format.
+"""Parts: the files that hold the pairs of a backup. `docs/reference/backup-format.md` describes their format.
 
 A part holds *blocks*. A block is what one request reads.
 """

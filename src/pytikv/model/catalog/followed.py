@@ -1,7 +1,7 @@
 """Tables in the target of a copy that follows its source.
 
 Their writers use the source, and never see what a program stores in the copy's catalog row. So only the follower may
-change that row. `docs/reference/backup.md` describes the markers that show such a range.
+change that row. `docs/reference/backup-format.md` describes the markers that show such a range.
 """
 
 from __future__ import annotations

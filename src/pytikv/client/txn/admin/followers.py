@@ -1,4 +1,4 @@
-"""The notes that followers keep in their source. `docs/reference/backup.md` describes their format.
+"""The notes that followers keep in their source. `docs/reference/backup-format.md` describes their format.
 
 A follower (`backup --follow`, `copy --follow`) gets no change for a range delete. So a range delete first removes the
 notes of the followers of its range, and a follower passes changes on only while its note exists.

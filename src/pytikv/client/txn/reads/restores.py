@@ -1,4 +1,4 @@
-"""The records that restores and copies leave in their target. `docs/reference/backup.md` describes their format.
+"""The records that restores and copies leave in their target. `docs/reference/backup-format.md` has their format.
 
 Restored pairs get new commit timestamps, and values may go back in time. Watches and leases ask here whether that has
 happened to their keys.
