@@ -33,7 +33,7 @@ TO_BLOCKING: Renames = (
 TO_ASYNCIO: Renames = ((r"\bLocal(?=[A-Z])", "AsyncLocal"),)
 
 CLIENT_RESULTS = {
-    "_Self": "type(self)({}, self._rt)",
+    "SelfT": "type(self)({}, self._rt)",
     "BatchWriter": "BatchWriter({}, self._rt)",
     "RawBatchWriter": "RawBatchWriter({}, self._rt)",
 }

@@ -154,7 +154,7 @@ FIXED: dict[str, dict[str, str]] = {
     "it is the size of a cache of the standard library": {"client.txn": "_CACHE_SIZE _CACHED_CONTEXTS"},
     "it is the default of an argument, which the workload draws": {
         "model.batch": "_CONCURRENCY",
-        "model.bulk": "_CONCURRENCY _WAVE_BYTES",
+        "model.bulk": "CONCURRENCY WAVE_BYTES",
         "model.storage": "BATCH",
     },
     "the workload has no files, threads or worker processes": {

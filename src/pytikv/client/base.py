@@ -43,7 +43,7 @@ class OpenClient(Protocol):
 ConnectTarget = str | Sequence[str] | OpenClient
 
 BackendT = TypeVar("BackendT", bound=Backend)
-_Self = TypeVar("_Self", bound="AsyncBase[Any]")
+SelfT = TypeVar("SelfT", bound="AsyncBase[Any]")
 
 
 def client_config(target: str | Sequence[str], options: Mapping[str, Any]) -> tuple[Target, ClientConfig]:
@@ -122,7 +122,7 @@ class AsyncBase(Generic[BackendT]):
         return f"<{type(self).__name__} {place} {state}>"
 
     @classmethod
-    def connect(cls: type[_Self], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> Connecting[_Self]:
+    def connect(cls: type[SelfT], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> Connecting[SelfT]:
         """Connect to `target`, a URL or a list of PD addresses. `options` are the fields of `ClientConfig`.
 
         `target` may also be an open client of any class. The new client then has that client's store, keyspace and
@@ -133,7 +133,7 @@ class AsyncBase(Generic[BackendT]):
         return Connecting(cls._connect(target, options))
 
     @classmethod
-    async def _connect(cls: type[_Self], target: ConnectTarget, options: Mapping[str, Any]) -> _Self:
+    async def _connect(cls: type[SelfT], target: ConnectTarget, options: Mapping[str, Any]) -> SelfT:
         # The import is here so that blocking programs do not load asyncio.
         from pytikv.rt.aio import AioRuntime
 
@@ -147,7 +147,7 @@ class AsyncBase(Generic[BackendT]):
             raise
 
     @classmethod
-    async def _open(cls: type[_Self], rt: Runtime, target: ConnectTarget, options: Mapping[str, Any]) -> _Self:
+    async def _open(cls: type[SelfT], rt: Runtime, target: ConnectTarget, options: Mapping[str, Any]) -> SelfT:
         given: Any = getattr(target, "_last_core", target)
         is_client = isinstance(given, AsyncBase)
         place, config = _config_like(given, options) if is_client else client_config(given, options)
@@ -164,7 +164,7 @@ class AsyncBase(Generic[BackendT]):
         return await cls._open_place(rt, place, config)
 
     @classmethod
-    async def _open_place(cls: type[_Self], rt: Runtime, place: Target, config: ClientConfig) -> _Self:
+    async def _open_place(cls: type[SelfT], rt: Runtime, place: Target, config: ClientConfig) -> SelfT:
         backend = await cls._open_backend(rt, place, config)
         url = str(dataclasses.replace(place, keyspace=config.keyspace))
         connection = Connection(rt, backend, _anchored(place), url)
@@ -208,7 +208,7 @@ class AsyncBase(Generic[BackendT]):
     async def _finish(self, backend: Any) -> None:
         """End the background work within `timeout`. No new calls begin any more."""
 
-    async def __aenter__(self: _Self) -> _Self:
+    async def __aenter__(self: SelfT) -> SelfT:
         return self
 
     async def __aexit__(
@@ -248,7 +248,7 @@ class AsyncBase(Generic[BackendT]):
         borders = await self._backend.region_borders(low, high)
         return list(map(KeyRange, [low, *borders], [*borders, high]))
 
-    def _view(self: _Self, options: Mapping[str, Any]) -> _Self:
+    def _view(self: SelfT, options: Mapping[str, Any]) -> SelfT:
         """Return a client with other options. None keeps an option."""
         changes = {name: value for name, value in options.items() if value is not None}
         fixed = [name for name in changes if name not in self._VIEW_OPTIONS]

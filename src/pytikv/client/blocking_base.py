@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 CoreT = TypeVar("CoreT", bound=AsyncBase[Any])
-_Self = TypeVar("_Self", bound="BlockingBase[Any]")
+SelfT = TypeVar("SelfT", bound="BlockingBase[Any]")
 
 _HANDLER_WAIT_S: Final = 1.0
 
@@ -135,7 +135,7 @@ class BlockingBase(Generic[CoreT]):
         text = repr(self._last_core).replace("Async", "", 1)
         return text.replace(" closed>", " inherited>") if isinstance(self._last_core._backend, Forked) else text
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__(self: SelfT) -> SelfT:
         return self
 
     def __exit__(
@@ -160,7 +160,7 @@ class BlockingBase(Generic[CoreT]):
             self._rt.close()
 
     @classmethod
-    def connect(cls: type[_Self], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> _Self:
+    def connect(cls: type[SelfT], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> SelfT:
         """Connect to `target`, a URL or a list of PD addresses. `options` are the fields of `ClientConfig`.
 
         `target` may also be an open client of any class. The new client then has that client's store, keyspace and

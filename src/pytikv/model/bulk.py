@@ -79,8 +79,8 @@ LoadReport.__module__ = Refused.__module__ = __name__
 
 R = TypeVar("R")
 
-_WAVE_BYTES: Final = 192 << 10  # on a cluster, two transactions for each of the eight that run at once
-_CONCURRENCY: Final = 8
+WAVE_BYTES: Final = 192 << 10  # on a cluster, two transactions for each of the eight that run at once
+CONCURRENCY: Final = 8
 _MAX_SPLIT: Final = 1024
 
 
@@ -109,8 +109,8 @@ def load(
     max_errors: int = 0,
     checkpoint: str | Path | None = None,
     split: int = 0,
-    max_bytes: int = _WAVE_BYTES,
-    concurrency: int = _CONCURRENCY,
+    max_bytes: int = WAVE_BYTES,
+    concurrency: int = CONCURRENCY,
     on_progress: OnLoad | None = None,
     drop_columns: bool | Collection[str] = False,
     reset_fields: bool | Collection[str] = False,
@@ -138,8 +138,8 @@ def load(
     max_errors: int = 0,
     checkpoint: str | Path | None = None,
     split: int = 0,
-    max_bytes: int = _WAVE_BYTES,
-    concurrency: int = _CONCURRENCY,
+    max_bytes: int = WAVE_BYTES,
+    concurrency: int = CONCURRENCY,
     on_progress: OnLoad | None = None,
     drop_columns: bool | Collection[str] = False,
     reset_fields: bool | Collection[str] = False,
@@ -166,8 +166,8 @@ def load(
     max_errors: int = 0,
     checkpoint: str | Path | None = None,
     split: int = 0,
-    max_bytes: int = _WAVE_BYTES,
-    concurrency: int = _CONCURRENCY,
+    max_bytes: int = WAVE_BYTES,
+    concurrency: int = CONCURRENCY,
     on_progress: OnLoad | None = None,
     drop_columns: bool | Collection[str] = False,
     reset_fields: bool | Collection[str] = False,

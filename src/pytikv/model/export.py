@@ -45,7 +45,7 @@ __all__ = ["ExportReport", "export"]
 # Pickles name this module, in which every release finds the class.
 ExportReport.__module__ = __name__
 
-_CONCURRENCY: Final = 4
+CONCURRENCY: Final = 4
 
 
 @overload  # generated
@@ -59,7 +59,7 @@ def export(
     null: str = "",
     types: Mapping[str, Any] | None = None,
     ts: int | None = None,
-    concurrency: int = _CONCURRENCY,
+    concurrency: int = CONCURRENCY,
     on_progress: OnExport | None = None,
     spreadsheet: bool = False,
     executor: Executor | None = None,
@@ -76,7 +76,7 @@ def export(
     null: str = "",
     types: Mapping[str, Any] | None = None,
     ts: int | None = None,
-    concurrency: int = _CONCURRENCY,
+    concurrency: int = CONCURRENCY,
     on_progress: OnExport | None = None,
     spreadsheet: bool = False,
     executor: Executor | None = None,
@@ -92,7 +92,7 @@ def export(
     null: str = "",
     types: Mapping[str, Any] | None = None,
     ts: int | None = None,
-    concurrency: int = _CONCURRENCY,
+    concurrency: int = CONCURRENCY,
     on_progress: OnExport | None = None,
     spreadsheet: bool = False,
     executor: Executor | None = None,

@@ -65,14 +65,14 @@ T = TypeVar("T")
 P = TypeVar("P")
 Ts = TypeVarTuple("Ts")
 
-_Backfill = Callable[[T], Mapping[str, object] | None]
+BackfillFunction = Callable[[T], Mapping[str, object] | None]
 
 
 class _Table(Protocol):
     queries: Queries[Any]
 
 
-class _TableOf(Protocol[P]):
+class TableOf(Protocol[P]):
     def select(self) -> Select[P]: ...
 
 
@@ -214,10 +214,10 @@ class Select(Subquery, Generic[T]):
 
     @overload
     def with_related(
-        self: Select[tuple[*Ts]], parent: _TableOf[P] | Select[P], *, via: Via = None
+        self: Select[tuple[*Ts]], parent: TableOf[P] | Select[P], *, via: Via = None
     ) -> Select[tuple[*Ts, P | None]]: ...
     @overload
-    def with_related(self, parent: _TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, P | None]]: ...
+    def with_related(self, parent: TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, P | None]]: ...
     def with_related(self, parent: object, *, via: Via = None) -> Select[Any]:
         """Return each row in a tuple with the row that it refers to, or with None. A further call extends the tuple.
 
@@ -231,10 +231,10 @@ class Select(Subquery, Generic[T]):
 
     @overload
     def with_children(
-        self: Select[tuple[*Ts]], children: _TableOf[P] | Select[P], *, via: Via = None
+        self: Select[tuple[*Ts]], children: TableOf[P] | Select[P], *, via: Via = None
     ) -> Select[tuple[*Ts, list[P]]]: ...
     @overload
-    def with_children(self, children: _TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, list[P]]]: ...
+    def with_children(self, children: TableOf[P] | Select[P], *, via: Via = None) -> Select[tuple[T, list[P]]]: ...
     def with_children(self, children: object, *, via: Via = None) -> Select[Any]:
         """Return each row in a tuple with a list of the rows that refer to it. A further call extends the tuple.
 
@@ -438,7 +438,7 @@ class Select(Subquery, Generic[T]):
     def backfill(
         self,
         db: TransactionClient,
-        function: _Backfill[T],
+        function: BackfillFunction[T],
         *,
         batch: int = BATCH,
         on_progress: OnProgress | None = None,
@@ -452,7 +452,7 @@ class Select(Subquery, Generic[T]):
     def backfill(
         self,
         db: AsyncTransactionClient,
-        function: _Backfill[T],
+        function: BackfillFunction[T],
         *,
         batch: int = BATCH,
         on_progress: OnProgress | None = None,
@@ -465,7 +465,7 @@ class Select(Subquery, Generic[T]):
     def backfill(
         self,
         db: object,
-        function: _Backfill[T],
+        function: BackfillFunction[T],
         *,
         batch: int = BATCH,
         on_progress: OnProgress | None = None,

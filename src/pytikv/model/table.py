@@ -95,7 +95,7 @@ __all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 R = TypeVar("R")
 F = TypeVar("F")
 
-_IndexSpec: TypeAlias = KeySpec | Index | Column | tuple[FieldSpec | Column, ...]
+IndexSpec: TypeAlias = KeySpec | Index | Column | tuple[FieldSpec | Column, ...]
 
 _DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_parser", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
@@ -155,8 +155,8 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         cls: type[R],
         *,
         key: KeySpec,
-        unique: Iterable[_IndexSpec] = (),
-        index: Iterable[_IndexSpec] = (),
+        unique: Iterable[IndexSpec] = (),
+        index: Iterable[IndexSpec] = (),
         codec: str | None = None,
         groups: Mapping[str, Sequence[str]] | None = None,
         shards: int = 0,

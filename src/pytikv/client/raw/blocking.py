@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.admin.gc import GcReport
     from pytikv.client.txn.admin.range_task import OnProgress
 
-_Self = TypeVar("_Self", bound="RawClient")
+SelfT = TypeVar("SelfT", bound="RawClient")
 
 
 class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: ignore[override]  # `Scans` only reads `_core` and `_rt`
@@ -42,7 +42,7 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
     _CORE = AsyncRawClient
 
     def with_options(
-        self: _Self,
+        self: SelfT,
         *,
         cf: str | None = None,
         timeout: float | None = None,
@@ -50,7 +50,7 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         atomic: bool | None = None,
         priority: str | None = None,
         **options: Unpack[RawViewOptions],
-    ) -> _Self:
+    ) -> SelfT:
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, request_source, resource_group,

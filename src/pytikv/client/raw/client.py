@@ -57,7 +57,7 @@ PairsArgument = (
 """Pairs of a batch_put: a mapping, or an iterable of (key, value) and (key, value, ttl)."""
 
 T = TypeVar("T")
-_Self = TypeVar("_Self", bound="AsyncRawClient")
+SelfT = TypeVar("SelfT", bound="AsyncRawClient")
 
 
 class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
@@ -94,7 +94,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
             self._connection.collector = start_collections(backend.txn_backend, backend.config.gc_interval)
 
     def with_options(
-        self: _Self,
+        self: SelfT,
         *,
         cf: str | None = None,
         timeout: float | None = None,
@@ -102,7 +102,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         atomic: bool | None = None,
         priority: str | None = None,
         **options: Unpack[RawViewOptions],
-    ) -> _Self:
+    ) -> SelfT:
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, request_source, resource_group,

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
-_Self = TypeVar("_Self", bound="AsyncTransactionClient")
+SelfT = TypeVar("SelfT", bound="AsyncTransactionClient")
 _DEFAULT_OPTIONS = txn_options({})
 _MAX_ATTEMPTS = 1_000_000
 
@@ -93,13 +93,13 @@ class AsyncTransactionClient(AsyncAdministration):
         await engine.Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
 
     def with_options(
-        self: _Self,
+        self: SelfT,
         *,
         timeout: float | None = None,
         replica_read: str | None = None,
         priority: str | None = None,
         **options: Unpack[ViewOptions],
-    ) -> _Self:
+    ) -> SelfT:
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,

@@ -34,7 +34,7 @@ from pytikv.observe.telemetry import Telemetry
 from pytikv.types import Versioned
 
 T = TypeVar("T")
-_Self = TypeVar("_Self", bound="ObservedTransaction")
+SelfT = TypeVar("SelfT", bound="ObservedTransaction")
 _Work = Callable[..., Coroutine[Any, Any, T]]
 
 
@@ -88,10 +88,10 @@ class ObservedTransaction(AsyncTransaction):
             facts["isolation"] = self._options.isolation
         return facts
 
-    def _begin(self: _Self) -> CoroutineType[Any, Any, _Self]:
+    def _begin(self: SelfT) -> CoroutineType[Any, Any, SelfT]:
         return _record(self, "txn_begin", self._begin_and_note)
 
-    async def _begin_and_note(self: _Self) -> _Self:
+    async def _begin_and_note(self: SelfT) -> SelfT:
         await super()._begin()
         assert isinstance(self._writes, ObservedWrites)
         self._writes.facts = self._facts()

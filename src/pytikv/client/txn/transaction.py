@@ -68,7 +68,7 @@ _SHARED_SAVEPOINT: Final = (
 _APPLIED: Final = Outcome.APPLIED
 _NOT_APPLIED: Final = Outcome.NOT_APPLIED
 _UNDETERMINED: Final = Outcome.UNDETERMINED
-_Self = TypeVar("_Self", bound="AsyncTransaction")
+SelfT = TypeVar("SelfT", bound="AsyncTransaction")
 
 
 class AsyncTransaction(AsyncScans):
@@ -135,10 +135,10 @@ class AsyncTransaction(AsyncScans):
 
     # --- begin and state ----------------------------------------------------------------------------------------------
 
-    def __await__(self: _Self) -> Generator[Any, Any, _Self]:
+    def __await__(self: SelfT) -> Generator[Any, Any, SelfT]:
         return self._begin().__await__()
 
-    async def _begin(self: _Self) -> _Self:
+    async def _begin(self: SelfT) -> SelfT:
         """Fetch start_ts. Raises InvalidArgument if the transaction has already begun."""
         if self._life.state is not NEW:
             raise InvalidArgument("the transaction has already begun")
@@ -181,7 +181,7 @@ class AsyncTransaction(AsyncScans):
         self._start_ts, self._id = given, own_id
         return own_id
 
-    async def __aenter__(self: _Self) -> _Self:
+    async def __aenter__(self: SelfT) -> SelfT:
         if self._life.state is NEW:
             await self._begin()
         self._enter_block(runner_of(self._backend.rt))

@@ -43,7 +43,7 @@ __all__ = ["Snapshot", "Transaction", "TransactionAttempts", "TransactionClient"
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
-_Self = TypeVar("_Self", bound="TransactionClient")
+SelfT = TypeVar("SelfT", bound="TransactionClient")
 _NOT_ASYNC = "run needs a plain function here; an async one is for AsyncTransactionClient"
 
 
@@ -81,13 +81,13 @@ class TransactionClient(Administration[AsyncTransactionClient]):
             tries.end()
 
     def with_options(
-        self: _Self,
+        self: SelfT,
         *,
         timeout: float | None = None,
         replica_read: str | None = None,
         priority: str | None = None,
         **options: Unpack[ViewOptions],
-    ) -> _Self:
+    ) -> SelfT:
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,

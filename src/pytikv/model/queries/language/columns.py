@@ -159,33 +159,33 @@ class Column(Operand, Generic[V_co, A_contra]):
     def _subjects(self) -> Iterable[Subject]:
         return (self._path.root,)
 
-    def __eq__(self, value: _Compared[A_contra] | None) -> Condition:  # type: ignore[override]  # `==` builds a condition
+    def __eq__(self, value: Compared[A_contra] | None) -> Condition:  # type: ignore[override]  # `==` builds a condition
         if isinstance(value, Column):
             return self._compared("==", value)
         return self._on_row(one_of(self._type.subject, self._members(self._type, (value,))))
 
-    def __ne__(self, value: _Compared[A_contra] | None) -> Condition:  # type: ignore[override]  # `!=` builds a condition
+    def __ne__(self, value: Compared[A_contra] | None) -> Condition:  # type: ignore[override]  # `!=` builds a condition
         return ~(self == value)
 
     def __hash__(self) -> int:
         return hash(self._type.subject)
 
-    def __lt__(self, value: _Compared[A_contra]) -> Condition:
+    def __lt__(self, value: Compared[A_contra]) -> Condition:
         if isinstance(value, Column):
             return self._compared("<", value)
         return self._on_row(between(self._type.subject, None, self._bound(value)))
 
-    def __le__(self, value: _Compared[A_contra]) -> Condition:
+    def __le__(self, value: Compared[A_contra]) -> Condition:
         if isinstance(value, Column):
             return self._compared("<=", value)
         return self._on_row(between(self._type.subject, None, self._bound(value), includes_high=True))
 
-    def __gt__(self, value: _Compared[A_contra]) -> Condition:
+    def __gt__(self, value: Compared[A_contra]) -> Condition:
         if isinstance(value, Column):
             return self._compared(">", value)
         return self._on_row(between(self._type.subject, self._bound(value), None, includes_low=False))
 
-    def __ge__(self, value: _Compared[A_contra]) -> Condition:
+    def __ge__(self, value: Compared[A_contra]) -> Condition:
         if isinstance(value, Column):
             return self._compared(">=", value)
         return self._on_row(between(self._type.subject, self._bound(value), None))
@@ -201,7 +201,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         check_comparable(self._type, operator, other._type)
         return FieldComparison(self._path, operator, other._path)
 
-    def between(self, low: _Compared[A_contra], high: _Compared[A_contra]) -> Condition:
+    def between(self, low: Compared[A_contra], high: Compared[A_contra]) -> Condition:
         """Return the condition `low <= field <= high`. As in SQL, it includes both ends."""
         return (self >= low) & (self <= high)
 
@@ -365,7 +365,7 @@ class TypedColumn(Column[V_co, A_co]):  # type: ignore[type-var]  # the variance
     """
 
 
-_Compared: TypeAlias = R | Column[R | None, Any]
+Compared: TypeAlias = R | Column[R | None, Any]
 """The other side of a comparison: a value, or a column of such values."""
 _TextColumn: TypeAlias = Column[str | bytes | None, Any] | Column[Any, str] | Column[Any, bytes]
 """A column that has texts, perhaps among other values."""
