@@ -20,12 +20,11 @@ Tasks that work for many calls first call `forget_ambient`, and so do the proces
 
 from __future__ import annotations
 
-import contextlib
 import math
 import sys
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextvars import ContextVar, Token
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from pytikv._context_vars import reset_variable
 from pytikv.calls.context import NOBODY, CallContext
@@ -33,6 +32,9 @@ from pytikv.calls.service_classes import Sla
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.rt.clock import ambient_clock
 from pytikv.rt.forks import in_every_child
+
+if TYPE_CHECKING:
+    from pytikv.rt.interface import Runtime
 
 
 class Ambient(NamedTuple):
@@ -117,7 +119,7 @@ class deadline(_Surrounding):
 
     Calls that take longer raise DeadlineExceeded, or a more specific error. A nested deadline can only shorten the
     outer deadline. Make a new object for each block. The first use of a table in a process imports some code. That time
-    is not counted for the call itself, but it delays the other tasks of an event loop.
+    is not counted for the task that waits for it, and an event loop goes on meanwhile.
 
     Args:
         seconds: Time from the beginning of the block, at least 0. `math.inf` sets no limit, for use with `reserve`.
@@ -290,15 +292,15 @@ def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Corout
     return run
 
 
-@contextlib.contextmanager
-def deadline_paused() -> Iterator[None]:
-    """Add the time of a block to the ambient deadline. For imports that only a process's first call can choose."""
+async def import_for_call(rt: Runtime, *modules: str) -> None:
+    """Import modules that only a process's first call can choose, and add that time to the ambient deadline."""
     now = ambient_clock.get()
     began = now()
-    yield
+    for name in modules:
+        await rt.import_module(name)
     ambient = _ambient.get()
     if ambient is not None and ambient.deadline is not None:
-        _ambient.set(ambient._replace(deadline=ambient.deadline + now() - began))
+        _ambient.set(ambient._replace(deadline=ambient.deadline + (now() - began)))
 
 
 def forget_ambient() -> None:

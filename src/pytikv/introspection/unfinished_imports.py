@@ -50,6 +50,11 @@ def remove() -> None:
             del sys.modules[name]
 
 
+def is_imported(name: str) -> bool:
+    """Tell whether an import of a module would return at once. `sys.modules` also has those that are half imported."""
+    return name in sys.modules and name not in of_other_threads()
+
+
 def of_other_threads() -> list[str]:
     """Return the names of the modules whose locks other threads hold."""
     try:

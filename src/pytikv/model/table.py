@@ -28,7 +28,6 @@ import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar, overload
 
-from pytikv.calls.current import deadline_paused
 from pytikv.calls.iterators import take_all
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -500,8 +499,7 @@ class _Origin(NamedTuple):
     def bound(self, schema: Schema) -> Rows[Any]:
         """Return the table's rows under a stored schema. Raises SchemaError."""
         # The import is here because many programs have no managed table.
-        with deadline_paused():
-            from pytikv.model.managed.binding import bound
+        from pytikv.model.managed.binding import bound
 
         return bound(self.relations, self.arguments, schema)
 

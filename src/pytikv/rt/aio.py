@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import importlib
 import logging
 import random
 import weakref
@@ -21,6 +22,7 @@ from functools import partial
 from typing import Any, Final, NoReturn, TypeVar, cast
 
 from pytikv.errors import ClientClosed, InvalidArgument
+from pytikv.introspection.unfinished_imports import is_imported
 from pytikv.rt.aio_sockets import AioListener, AioTransport, listen, open_connection
 from pytikv.rt.aio_timers import AioTimer, Alarms
 from pytikv.rt.clock import monotonic, wall_time
@@ -131,6 +133,7 @@ class AioRuntime(WithoutLeases):
         self._is_forked = False
         self._spawned: set[asyncio.Task[Any]] = set()
         self._executor: futures.Executor | None = None
+        self._imports: dict[str, asyncio.Future[Any]] = {}
         self._connected: weakref.WeakSet[AioTransport] = weakref.WeakSet()
         _keep_reads_on_the_heap()
         in_child(self, AioRuntime._leave_to_parent)
@@ -325,6 +328,24 @@ class AioRuntime(WithoutLeases):
             if str(error).endswith(("after shutdown", "after interpreter shutdown")):
                 return None
             raise
+
+    async def import_module(self, name: str) -> None:
+        """See `Runtime.import_module`."""
+        if is_imported(name):
+            return
+        running = self._imports.get(name)
+        if running is None or running.done():
+            # This thread ends with the import, so a program that had no threads can still fork safely.
+            executor = futures.ThreadPoolExecutor(1, "pytikv-import")
+            try:
+                running = self._imports[name] = self._loop.run_in_executor(executor, importlib.import_module, name)
+            except RuntimeError:
+                # Python starts no further thread, for example at its exit.
+                importlib.import_module(name)
+                return
+            finally:
+                executor.shutdown(wait=False)
+        await asyncio.shield(running)
 
     async def connect(
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: TlsContext | None = None

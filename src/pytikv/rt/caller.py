@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import importlib
 import random
 import sys
 import threading
@@ -368,6 +369,10 @@ class CallerRuntime:
     async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
         """See `Runtime.run_blocking`: calls the function directly."""
         return function(*args)
+
+    async def import_module(self, name: str) -> None:
+        """See `Runtime.import_module`: imports it directly."""
+        importlib.import_module(name)
 
     async def connect(
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: TlsContext | None = None

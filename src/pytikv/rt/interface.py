@@ -250,6 +250,10 @@ class Runtime(Protocol):
         """
         ...
 
+    async def import_module(self, name: str) -> None:
+        """Import a module. `rt.aio` does so in another thread, and the tasks that ask meanwhile wait for that one."""
+        ...
+
     async def connect(
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: TlsContext | None = None
     ) -> Transport:

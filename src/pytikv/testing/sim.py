@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import hashlib
 import heapq
+import importlib
 import itertools
 import logging
 import random
@@ -186,6 +187,10 @@ class SimRuntime(Loop, WithoutLeases):
         result = function(*args)
         await self.sleep(self.rng.uniform(0, self.blocking_max_s))
         return result
+
+    async def import_module(self, name: str) -> None:
+        """Takes no time and no turn, so that a run does not depend on what its process has imported before."""
+        importlib.import_module(name)
 
     async def connect(
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: object = None

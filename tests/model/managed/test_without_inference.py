@@ -88,7 +88,7 @@ for command in ("table ls", "table show login", "table get user 1 --tables table
     try:
         main()
     except SystemExit as end:
-        # The doctor also warns of clocks and of a busy machine.
+        # The doctor also warns of a busy machine.
         assert not end.code or command.startswith("doctor"), command
 
 print("done", flush=True)
@@ -106,4 +106,4 @@ def test_only_a_table_without_migrations_needs_the_inference(tmp_path):
     assert done.stdout.endswith("done\n"), done.stdout + done.stderr
     assert "2 tables, nothing to do" in done.stdout
     # The last line of the program shows that the guard works.
-    assert "import InferredRules" in done.stderr
+    assert "_import_inference" in done.stderr

@@ -21,7 +21,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from pytikv._properties import cached_property
-from pytikv.calls.current import deadline_paused
+from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
     Reader,
@@ -94,10 +94,9 @@ class Catalog:
     @cached_property
     def inferred(self) -> InferredRules:
         """The rules of a table without migrations. A program with only managed tables never imports them."""
-        with deadline_paused():
-            from pytikv.model.inferred.rules import InferredRules
+        from pytikv.model.inferred.rules import InferredRules
 
-            made = InferredRules(self, self._stored, self._options)
+        made = InferredRules(self, self._stored, self._options)
         # Threads that come here at once must get the same object.
         rules: InferredRules = vars(self).setdefault("inferred", made)
         return rules
@@ -128,7 +127,15 @@ class Catalog:
     async def _admit(self, backend: TxnBackend) -> None:
         if self.ignored is not None:
             self.ignored.report(strict=backend.config.strict)
+        if self._rules is None:
+            await self._import_inference(backend)
         await self.rules.admit(backend)
+
+    async def _import_inference(self, backend: TxnBackend) -> None:
+        await import_for_call(backend.rt, "pytikv.model.inferred.rules")
+        # This part needs msgspec, which a table of protobuf messages does not.
+        if self.declaration.records.kind != "protobuf":
+            await import_for_call(backend.rt, "pytikv.model.inferred.description.class_types")
 
     async def _view(self, backend: TxnBackend, moment: int) -> View:
         """Return a view that holds at a timestamp. Raises SchemaError if the table cannot find its rows."""

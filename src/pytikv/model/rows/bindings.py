@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
-from pytikv.calls.current import deadline_paused
+from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of, read_ts, reads_before, reads_newest
 from pytikv.model.catalog.closed_tables import refuse_closed
@@ -44,6 +44,12 @@ class Bindings(Generic[T]):
         """The backend of the last call, its leases, their view, and the rows for it."""
         self.has_schemas = False
         """Whether the table was managed in any store."""
+
+    @property
+    def latest(self) -> tuple[T, View] | None:
+        """The rows and the view of the last call, if its table was managed."""
+        _, _, view, rows = self._last
+        return (rows, view) if view.row.schema else None
 
     def known(self, txn: Reader) -> T | None:
         """Like `on`, if the last answer still holds. Otherwise return None."""
@@ -78,9 +84,9 @@ class Bindings(Generic[T]):
             return rows
         schema = None
         if view.row.schema:
-            # The import is here because many programs have no managed table.
-            with deadline_paused():
-                from pytikv.model.catalog.stored_schema import schema_in
+            # The imports are here because many programs have no managed table.
+            await import_for_call(backend.rt, "pytikv.model.catalog.stored_schema", "pytikv.model.managed.binding")
+            from pytikv.model.catalog.stored_schema import schema_in
 
             schema = await schema_in(backend, self._place, view)
         return self.to(view.row.schema, schema)
