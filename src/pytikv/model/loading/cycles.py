@@ -168,7 +168,7 @@ def _without_parents(rows: Rows[Any], new: NewRow[Any]) -> dict[str, Any]:
     """Return the changes after which a row refers to no row of its table, or else to itself."""
     key_fields = rows.schema.key_fields
     changes: dict[str, Any] = {}
-    for link in rows.writer.own_links:
+    for link in rows.writer.own_links.values():
         if nullable := nullable_fields(rows, link.fields):
             changes |= dict.fromkeys(nullable)
             continue

@@ -55,9 +55,8 @@ class WaitingRows:
         """Return the encoded key of the parent in the same table that an error misses."""
         if not isinstance(error, ReferenceViolation):
             return None
-        for link in self._rows.writer.own_links:
-            if (error.table, error.field) == (link.child.name, link.name):
-                return self._rows.layout.encoded(error.key)
+        if error.table == self._rows.schema.name and error.field in self._rows.writer.own_links:
+            return self._rows.layout.encoded(error.key)
         return None
 
     def line_of_parent(self, error: TikvError) -> int | None:

@@ -6,6 +6,7 @@ The schema says what the indexes and references are, and the row says which of t
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Mapping
 from typing import Any
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -19,6 +20,7 @@ from pytikv.model.catalog.rules import Rules
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.new_rows import Encoder
+from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.fit import Fit
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.stored_form import digest_of
@@ -91,10 +93,17 @@ class BoundDeclaration(Declaration):
 
     def _own_link(self, link: Link) -> Link | None:
         """Return a link with the names that its fields have in the index entries. None: it is of a later schema."""
-        fields = self._fields if self._encoder.is_direct else self.stored_schema.fields
-        own = {name: key for key, field in fields.items() for name in field.stored_names}
-        found = tuple(next((own[name] for name in names if name in own), "") for names in link.names)
-        return link._replace(fields=found) if all(found) else None
+        return _named_like(link, self._fields if self._encoder.is_direct else self.stored_schema.fields)
+
+    def link_in_class(self, link: Link) -> Link | None:
+        """Return a link with the class's names of its fields. None: the class omits one."""
+        return _named_like(link, self._fields)
+
+
+def _named_like(link: Link, fields: Mapping[str, Field]) -> Link | None:
+    own = {name: key for key, field in fields.items() for name in field.stored_names}
+    found = tuple(next((own[name] for name in names if name in own), "") for names in link.names)
+    return link._replace(fields=found) if all(found) else None
 
 
 class _BoundRules(Rules):

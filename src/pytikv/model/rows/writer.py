@@ -291,14 +291,23 @@ class Writer(Generic[R]):
         return error._orphans if isinstance(error, ReferenceViolation) else {}  # noqa: SLF001 (not for programs)
 
     @property
-    def own_links(self) -> list[Link]:
-        """The references from the table to itself that its latest write had to keep."""
-        return [link for link in self.way.steps.duty.links if link.target.place == link.child]
+    def own_links(self) -> dict[str, Link]:
+        """The references from the table to itself that its latest write had to keep, by their names in errors."""
+        links = {link.name: link for link in self.way.steps.duty.links}
+        if latest := self._bindings.latest:
+            # A stored schema may have references that the class does not declare.
+            rows, view = latest
+            for stored in rows.catalog.duty_of(view).links:
+                if link := rows.catalog.declaration.link_in_class(stored):
+                    links[stored.name] = link
+        return {name: link for name, link in links.items() if link.target.place == link.child}
 
     def own_parents(self, new: NewRow[R]) -> list[bytes]:
         """Return the stored keys of the rows in this table that a row of `put_operation` refers to."""
         write = self.request(PUT)
-        return [key for one in self.way.steps.participants for key in one.own_parents(write, new)]
+        if self._bindings.has_schemas:
+            write.duty = write.duty._replace(links=tuple(self.own_links.values()))
+        return [key for one in self.way.participants for key in one.own_parents(write, new)]
 
     def in_order(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         """Return puts of this table so that parents come before their children, except in cycles."""
