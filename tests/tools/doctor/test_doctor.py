@@ -268,6 +268,14 @@ def test_an_embedded_store() -> None:
         assert seen.severity(name) == "ok", seen.words(name)
 
 
+@pytest.mark.long
+def test_the_clock_of_a_store_that_was_just_reopened(tmp_path: Path) -> None:
+    url = f"embedded://{tmp_path}/store"
+    pytikv.connect(url).close()
+    seen = Seen(url)
+    assert seen.severity("clock") == "ok", seen.words("clock")
+
+
 @pytest.mark.skipif(not GOSERVER.exists(), reason="the neutral Go server is not built (make bench builds it)")
 def test_a_server_of_another_implementation() -> None:
     command = [str(GOSERVER), "-stores", "3", "-regions", "12", "-txn", "-until-eof"]

@@ -73,6 +73,8 @@ class ClockSample(NamedTuple):
     before_ms: float
     oracle_ms: float
     after_ms: float
+    lead_ms: float = 0
+    """How far the timestamp may be ahead although the clock is right."""
 
 
 class StoreLatency(NamedTuple):

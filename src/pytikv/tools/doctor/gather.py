@@ -53,6 +53,8 @@ _DELAYS: Final = 100
 _TICK_S: Final = 0.001
 _DELAYS_S: Final = 0.5  # enough to find contention, on a slow machine too
 _UNITS: Final = {unit: 1 << (10 * power) for power, unit in enumerate(("B", "KiB", "MiB", "GiB", "TiB", "PiB"))}
+# An embedded store begins at the limit that it has last saved, which `server.pd.state.tso` keeps this far ahead.
+_LEAD_AT_OPENING_MS: Final = 3_000
 _HEALTH_CHECK_S: Final = 1.0
 _STATES: Final = {0: "Up", 1: "Offline", 2: "Tombstone"}
 
@@ -155,11 +157,11 @@ async def clocks(site: Site, deadline: float) -> list[ev.ClockSample]:
     txn = site.txn
     if txn is None and site.cluster is None:
         raise CannotCheck(site.txn_error or "no connection")
-    samples = []
+    samples, lead_ms = [], _LEAD_AT_OPENING_MS if site.is_embedded else 0
     for _ in range(10):
         before = site.rt.time()
         ts = await (txn.timestamp(deadline) if txn is not None else site.need_cluster().pd.tso.get(deadline))
-        samples.append(ev.ClockSample(before * 1000, ts.physical_ms, site.rt.time() * 1000))
+        samples.append(ev.ClockSample(before * 1000, ts.physical_ms, site.rt.time() * 1000, lead_ms))
     return samples
 
 

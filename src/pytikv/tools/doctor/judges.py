@@ -151,6 +151,8 @@ def clocks(found: Sequence[ev.ClockSample]) -> list[Finding]:
     # PD's time was read at some point of the round trip, and advances in steps of up to 50 ms.
     offset_ms = best.oracle_ms - (best.before_ms + best.after_ms) / 2
     error_ms = round_trip_ms / 2 + 50
+    if offset_ms > error_ms:
+        error_ms += best.lead_ms
     shown = (
         f"this machine is {abs(offset_ms):,.0f} ms {'behind' if offset_ms > 0 else 'ahead of'} PD,"
         f" plus or minus {error_ms:,.0f} ms ({len(found)} samples, best round trip {round_trip_ms:,.1f} ms)",
