@@ -6,8 +6,10 @@ import collections
 import contextlib
 import dataclasses
 import tempfile
+import warnings
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from unittest import mock
 
 from pytikv import AsyncTransactionClient
 from pytikv.model import Migrations
@@ -30,6 +32,15 @@ from tests.application.workload.writes import first_rows
 
 _PIECES_OF_WORK = 60
 _RELEASES = (3, 4, 4, 5)
+
+
+@contextlib.contextmanager
+def _without_advice() -> Iterator[None]:
+    # The operator shares its process with all releases, and with the uncollected tables of earlier runs.
+    with mock.patch("pytikv.model.migrations.runner.declarations.declared_rows", list), warnings.catch_warnings():
+        # A generated upsert means each value of its record, also one that equals the field's default.
+        warnings.filterwarnings("ignore", ".* may lose data: upsert replaces", UserWarning)
+        yield
 
 
 class Application:
@@ -75,7 +86,7 @@ class Application:
             if self._builds:
                 self._program = Program(self._declarations(with_new_indexes=True), self._prefix)
             self.witness = Witness(self.schema, [self._program.names[name] for name in self.schema.tables])
-            with self.witness.installed():
+            with self.witness.installed(), _without_advice():
                 yield
 
     def client(self, name: str, db: AsyncTransactionClient, rt: Runtime, view: View | None = None) -> Client:

@@ -215,6 +215,21 @@ def test_an_omitted_value_of_an_element_without_an_id_is_neither_lost_nor_moved(
     script.update(db, 1, lines=[])
 
 
+def test_the_advice_for_an_element_without_an_id_works(db):
+    Line, Seen = dataclass("Line", sku=str, off=(int, 0)), dataclass("Line", sku=str)
+    lines = [Line(sku="tv", off=5), Line(sku="tv", off=6), Line(sku="pen", off=1), Line(sku="ink")]
+    whole, old = managed(db, users(lines=list[Line]), {"lines": lines}), users(lines=list[Seen])
+
+    def write(skus):
+        old.update(db, 1, lines=[Seen(sku=sku) for sku in skus.split()])
+        return [line.off for line in whole.get(db, 1).lines]
+
+    assert write("tv tv pen pad") == [5, 6, 1, 0]
+    with pytest.raises(RowError, match="remove the element and all that look like it"):
+        write("tv car pen pad")
+    assert (write("pen pad"), write("tv car pen pad")) == ([1, 0], [0, 0, 1, 0])
+
+
 def test_elements_that_look_alike_are_not_confused_until_their_field_is_to_be_dropped(db):
     Line, Seen = dataclass("Line", sku=str, size=(str, "")), dataclass("Line", sku=str)
     whole = managed(db, users(lines=list[Line]), {"lines": [Line(sku="t", size=size) for size in "SL"]})

@@ -44,6 +44,7 @@ def test_apply_refuses_files_with_another_prefix_than_the_tables(run, module):
     first.write_text(text.replace('key="id"', 'key="id", prefix=b"dev/"'))
     refused = run("schema", "apply")
     assert (refused.code, "but b'dev/' in the migrations" in refused.err) == (1, True)
+    assert run("schema", "apply", "--folder", "steps").code == 1
     first.write_text(text)
     assert "create the table guest" in run("schema", "apply").out
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import logging
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from pytikv._properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -22,18 +23,22 @@ from pytikv.model.references.relations import Relations, children_of
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas.declared import declared_schema
-from pytikv.model.schemas.fit import Fit, fit
+from pytikv.model.schemas.fit import Fit, fit, waiting_rules
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.stored_form import digest_of
 from pytikv.model.storage.place import Place
 
 R = TypeVar("R")
 
+logger: Final = logging.getLogger("pytikv")
+
 
 def bound(relations: Relations, options: Mapping[str, Any], schema: Schema) -> Rows[Any]:
     """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit."""
     declared = relations.rows
     own, view = _compared(declared, options, schema)
+    for rule in waiting_rules(own, schema):
+        logger.warning("table %r: %s has no effect until pytikv schema finish", schema.name, rule)
     rows = BoundRows(declared.records, own, schema, view, declared.bindings, options["ids"])
     rows.catalog.ignored = declared.catalog.ignored
     rows.catalog.declaration.children = declared.catalog.declaration.children

@@ -168,8 +168,9 @@ class TranslatedBody(Body[R]):
         except AmbiguousElementError as error:
             text = (
                 f"has an element with a value in {error.omitted!r}, which the class omits, and this write changes or "
-                f"replaces that element, so the value could be lost: declare {error.omitted!r}, or give the elements "
-                "a field 'id'. To replace the element, remove it in one write and add the new one in another"
+                f"replaces that element, so the value could be lost: write it with a class that has {error.omitted!r}. "
+                "To give the value up, first remove the element and all that look like it, in a write of its own. "
+                "Elements that each have another value in a field 'id' can always be changed"
             )
             raise self._records.error(text, error.field) from None
 

@@ -17,6 +17,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.migrations.files import load
 from pytikv.model.migrations.runner.calls import run_async, run_blocking
+from pytikv.model.migrations.runner.declarations import warn_of_prefixes
 from pytikv.model.migrations.runner.loop import Options
 from pytikv.model.migrations.runner.planning import Command, skip_name
 from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus, status_of
@@ -45,6 +46,9 @@ class Migrations:
 
     Run `apply` before each deployment and `finish` after it, in every environment. Both can be repeated after an
     interruption, and any number of programs may call them at once: one does the work, and the others wait for it.
+
+    Declare the tables before these calls. They then log a warning if a table has another prefix than in the files, or
+    if its validators change indexed values in its first 1,000 rows.
     """
 
     def __init__(self, folder: str | os.PathLike[str]) -> None:
@@ -134,12 +138,17 @@ class Migrations:
 
         Raises SchemaError if a finished step was edited, or if another folder owns a table.
         """
-        return in_client(db, _status, Folder(load(self.folder)))
+        return in_client(db, _status, self._loaded())
+
+    def _loaded(self) -> Folder:
+        folder = Folder(load(self.folder))
+        warn_of_prefixes(folder.places)
+        return folder
 
     def _run(self, db: object, command: Command, given: dict[str, Any]) -> Any:
         if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
             raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
-        folder = Folder(load(self.folder))
+        folder = self._loaded()
         options = _checked(folder, command, given)
         if folder.places and not options.dry_run:
             check_write(backend_of(core_of(db)), "a migration", folder.name)

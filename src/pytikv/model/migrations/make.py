@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
@@ -15,9 +16,12 @@ from pytikv.model.migrations.drafting.differences import differences
 from pytikv.model.migrations.drafting.draft import Draft
 from pytikv.model.migrations.drafting.file_text import file_text
 from pytikv.model.migrations.files import load, migration_of, replay
+from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
 from pytikv.model.table import ReflectedTable, Table
+
+logger: Final = logging.getLogger("pytikv")
 
 
 def make(
@@ -34,7 +38,11 @@ def make(
     check_migration_name(name)
     maker = Maker(folder, tables)
     draft = maker.draft(Answers(renames, drops, values))
-    return maker.write(name, draft) if draft.entries or empty else None
+    if draft.entries or empty:
+        return maker.write(name, draft)
+    if reminder := maker.reminder:
+        logger.warning("%s", reminder)
+    return None
 
 
 def check_migration_name(name: object) -> None:
@@ -60,6 +68,12 @@ class Maker:
     def undeclared(self) -> list[str]:
         """The tables of the folder that were not given."""
         return sorted(self._schemas.keys() - {one.name for one in self._declared})
+
+    @property
+    def reminder(self) -> str:
+        """Why a release may need a file although nothing has changed, or an empty text."""
+        steps = [step for last in self._migrations[-1:] for step in last.after if step.is_data]
+        return f"the last file has `{steps[0]}` in `after`. {OWN_FILE}" if steps else ""
 
     def draft(self, answers: Answers) -> Draft:
         """Return the steps that the folder lacks. Raises SchemaError, which may ask for a further answer."""

@@ -12,11 +12,12 @@ import functools
 import itertools
 import weakref
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import SchemaError
 from pytikv.model.references.declaration import AnyTable, Ref, Reference, parent_name, refusal_of
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.place import Place
 
 _numbers: Final = itertools.count()
@@ -118,6 +119,11 @@ def declared_at(place: Place) -> Relations | None:
         if (one.rows.schema.name, one.rows.schema.prefix) == (place.name, place.prefix):
             return one
     return None
+
+
+def declared_rows() -> list[Rows[Any]]:
+    """Return the rows of all tables that this program declares."""
+    return [one.rows for one in _all()]
 
 
 def children_of(parent: Place) -> dict[Place, Declaration]:

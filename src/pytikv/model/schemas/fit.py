@@ -15,7 +15,7 @@ from pytikv.model.schemas.fields import Field, Record, definitions_in, records_i
 from pytikv.model.schemas.pairing import field_for, paired_records
 from pytikv.model.schemas.paths import resolved
 from pytikv.model.schemas.rule_text import key_source
-from pytikv.model.schemas.schema import FIELD_OPTIONS, Schema
+from pytikv.model.schemas.schema import FIELD_OPTIONS, Reference, Schema
 from pytikv.model.schemas.source import one_line
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.type_text import type_text
@@ -112,7 +112,26 @@ def _unknown_rules(declared: Schema, stored: Schema) -> Iterator[str]:
             yield f"the check {name!r} as it is declared"
     for ref in declared.refs:
         if ref not in (*stored.refs, *announced.refs):
-            yield f"the reference of {', '.join(ref.fields)} to {ref.parent!r} with on_delete={ref.on_delete!r}"
+            yield _reference_text(ref)
+
+
+def waiting_rules(declared: Schema, stored: Schema) -> Iterator[str]:
+    """Name the rules of a class that fits which are only announced, and which it cannot keep on its own.
+
+    They would delete rows that the old release still uses, and a rollback could not bring these back.
+    """
+    own = in_names_of(declared.replace(indexes={}), stored)
+    if own.expires not in (None, stored.expires):
+        yield f"expires={declared.expires!r}"
+    for ref in own.refs:
+        # A program's deletes do follow its own `restrict`, if the reference exists.
+        kept = [one._replace(on_delete="restrict") for one in stored.refs]
+        if ref not in (*stored.refs, *kept):
+            yield _reference_text(ref)
+
+
+def _reference_text(ref: Reference) -> str:
+    return f"the reference of {', '.join(ref.fields)} to {ref.parent!r} with on_delete={ref.on_delete!r}"
 
 
 class _Matcher:

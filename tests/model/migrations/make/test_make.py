@@ -333,6 +333,24 @@ def test_a_note_names_what_could_surprise(folder, fields, name, note):
     assert note in folder.text.replace("\n    #", "")
 
 
+@pytest.mark.parametrize(
+    ("around", "is_noted"),
+    [
+        (lambda line: list[line], True),
+        (lambda line: dict[str, list[line]], True),
+        (lambda line: record("Cart", lines=list[line]), True),
+        (lambda line: list[record("Part", line=line)], True),
+        (lambda line: list[record("Part", id=int, line=line)], False),
+        (lambda line: list[list[record("Part", id=int, line=line)]], True),
+        (lambda line: dict[str, line], False),
+    ],
+)
+def test_a_note_names_a_new_field_in_elements_without_an_id(folder, around, is_noted):
+    folder.make(table({"x": around(record("Line", sku=str))}))
+    folder.make(table({"x": around(record("Line", sku=str, off=(int, 0)))}))
+    assert ("The old release cannot edit" in folder.text) == is_noted
+
+
 @pytest.mark.long
 def test_an_empty_file_keeps_a_release_from_passing_a_backfill(folder):
     migrations = Migrations(folder.path)

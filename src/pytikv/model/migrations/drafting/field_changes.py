@@ -23,13 +23,27 @@ from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import literal, one_line
 from pytikv.model.schemas.subtypes import includes, is_same, joined
 from pytikv.model.schemas.type_text import file_value, type_text
-from pytikv.model.schemas.types import Type, arms_of, inner_types, is_nullable, map_records, outline, record_name, union
+from pytikv.model.schemas.types import (
+    Type,
+    arms_of,
+    inner_types,
+    is_nullable,
+    kind_of,
+    map_records,
+    outline,
+    record_name,
+    union,
+)
 from pytikv.model.schemas.values import fault_of
 
 _EMPTY_VALUES: Final[tuple[Any, ...]] = (None, "", 0, False, [], {})
 _NEVER: Final = "9999-01-01T00:00:00Z"
 _REFUSED_DEFAULT: Final = (
     " This includes the new default, so inserts that use it will fail. Change the default one release later."
+)
+_WITHOUT_ID: Final = (
+    "The old release cannot edit a list element that has another value than `missing` here, since the elements have "
+    "no `id`. If it edits them, store other values only after finish."
 )
 _NARROWED: Final = (
     "The new release cannot read rows that do not fit. Backfill them one release earlier, or before this step with "
@@ -145,21 +159,26 @@ class FieldChanges:
             "stored_name": field.stored_name,
         }
         self.added.append(AddField(table, name, type_, missing=missing, **options))
-        self._expand(self.added[-1], self._note_on_old_values(field, path))
+        note = self._note_on_old_values(field, path)
+        if self._is_in_element_without_id(path):
+            note = f"{_WITHOUT_ID} {note}".strip()
+        self._expand(self.added[-1], note)
 
     def _note_on_old_values(self, field: Field, path: Path) -> str:
         if any(one.name == path[-1] for one in self._stored(path[:-1]).dropped):
             return "It does not get the values of the dropped field. To keep these, add cancels= with its file."
         if self.schema.has_extras and len(path) == 1:
             return "It gets the values of any extra member of this name."
-        if len(path) > 1 and self._is_in_list(path) and "id" not in self._stored(path[:-1]).fields:
-            return "The old release cannot edit an element that has a value in this field, since elements have no `id`."
         if field.default == "factory":
             return "Stored rows get `missing`, and not the result of the default factory."
         return ""
 
-    def _is_in_list(self, path: Path) -> bool:
-        return any("items" in arm for arm in arms_of(self.schema.fields[path[0]].type))
+    def _is_in_element_without_id(self, path: Path) -> bool:
+        row, *around = records_along(self.schema.record, path[:-1])
+        fields = [field for record in (row, *around) for field in record.fields.values()]
+        # A record may also contain itself, in a field that the path does not name.
+        types = [field.type for field in fields if field.name in path or not records_in(field.type)]
+        return any(_lists_without_id(type_, record) for type_ in types for record in around)
 
     def _compare_field(self, field: Field, own: Field, path: Path) -> None:
         name = ".".join(path)
@@ -222,6 +241,18 @@ class FieldChanges:
         elif not widens and not is_same(old, new):
             note = f"Was {type_text(old)}. Stored values stay, so each new name must mean what the old one did."
             self._draft.add(Stage.LOOSEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
+
+
+def _lists_without_id(type_: Type, record: Record, containers: tuple[str, ...] = ()) -> bool:
+    """Tell whether a type has a record within a list element that no `id` identifies."""
+    for arm in arms_of(type_):
+        # An id identifies only the record itself, and no container around it.
+        unidentified = containers[:-1] if "id" in record.fields else containers
+        if record_name(arm) == record.name and "list" in unidentified:
+            return True
+        if any(_lists_without_id(inner, record, (*containers, kind_of(arm))) for inner in inner_types(arm)):
+            return True
+    return False
 
 
 def _gained(old: Type, new: Type) -> str:

@@ -19,6 +19,10 @@ from pytikv.model.schemas.schema import OPTIONS, Schema
 from pytikv.model.storage.table_schema import IndexSchema
 
 _WAITS: Final = "The table keeps its present rule until finish."
+_NO_EFFECT: Final = (
+    "Until finish, this has no effect, even in the new release. To bind both releases from apply on, move it to the "
+    "end of `before`."
+)
 
 
 class RuleChanges:
@@ -107,8 +111,10 @@ class RuleChanges:
             # The rows of the old release have None in such a field, so they refer to nothing.
             if any(one.name in ref.fields for one in self._added_empty):
                 self._draft.add(Stage.EXPAND, step)
-            else:
+            elif any(one.fields == ref.fields for one in self._schema.refs):
                 self._draft.add(Stage.REFER, step, _WAITS)
+            else:
+                self._draft.add(Stage.REFER, step, _NO_EFFECT)
 
     def _options(self, declared: Schema) -> None:
         for option in OPTIONS:
@@ -119,6 +125,8 @@ class RuleChanges:
             is_unnoticed = option in ("ids", "has_extras") or any(one.name == new for one in self._added)
             if is_unnoticed and not old:
                 self._draft.add(Stage.EXPAND, step)
+            elif option == "expires" and not old:
+                self._draft.add(Stage.TIGHTEN, step, _NO_EFFECT)
             else:
                 self._draft.add(Stage.TIGHTEN, step, _WAITS)
 

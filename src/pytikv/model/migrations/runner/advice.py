@@ -9,7 +9,9 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.planning import Command
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.migrations.steps.fields import AddField, DropField
+from pytikv.model.migrations.steps.rules import AddReference
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.rows.expiry import is_expired
 
@@ -29,6 +31,8 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         if not tasks:
             raise SchemaError(text)
         yield text
+    if command == "apply":
+        yield from _left_for_finish(folder, state, tasks)
     for task in tasks:
         if task.kind is not Kind.STEP or not task.job:
             continue
@@ -40,6 +44,19 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
                 f"{subject} is in `before`, so it misses what the old release writes from now on. Unless that release "
                 "keeps the result up to date, also list a Backfill in `after`"
             )
+
+
+def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> Iterator[str]:
+    """Name the steps without which a release gets no error, but may get wrong results."""
+    keys = {task.key for task in planned}
+    for task in folder.tasks:
+        if task.file < state.folder.position.finished or task.key in keys or not state.is_pending(task):
+            continue
+        step, text = task.step, f"`{task}` of {folder.names[task.file]} has no effect until pytikv schema finish"
+        if task.is_data:
+            yield f"{text}. {OWN_FILE}"
+        elif isinstance(step, AddReference) or (isinstance(step, AlterTable) and "expires" in step.options):
+            yield f"{text}, so the new release must not rely on it before"
 
 
 def _has_changed_rows(state: State, task: Task) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from pytikv.introspection.syntax_trees import function_syntax
 from pytikv.jobs.source_modules import source_of
@@ -12,6 +12,12 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.definitions import field_names
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.storage.table_schema import check_name
+
+OWN_FILE: Final = (
+    "A release that relies on its result needs a later file (pytikv schema make NAME --empty), so that apply stops it "
+    "in a store that has not finished the step"
+)
+"""Such a release may have the same classes and files as the one before, so only its author can tell them apart."""
 
 
 class DataStep(MigrationStep):

@@ -77,6 +77,8 @@ def make(
     path = None
     if name and (draft.entries or empty) and not check and not dry_run:
         path = maker.write(name, draft)
+    elif not draft.entries and maker.reminder:
+        output.warn(maker.reminder)
     _report(draft, path, as_json=as_json)
     if check and draft.entries:
         raise Failure("the classes have changes that no migration has", advice="run pytikv schema make NAME")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -68,7 +69,7 @@ def _run(name: str, flags: RunFlags, workers: WorkerFlags, options: dict[str, An
 
     call = getattr(Migrations(folder_of(flags.folder)), name)
     with contextlib.ExitStack() as stack, _failing():
-        if flags.folder is None and setting("tables"):
+        if setting("tables") and _is_of_project(folder_of(flags.folder)):
             _refuse_other_prefixes()
         db = stack.enter_context(transaction_client(flags.url, reads=flags.dry_run or name == "finish"))
         options = {**options, "executor": stack.enter_context(workers.executor()), "skip": flags.skip or ()}
@@ -80,23 +81,24 @@ def _run(name: str, flags: RunFlags, workers: WorkerFlags, options: dict[str, An
         output.line("no step is due")
 
 
+def _is_of_project(folder: Path) -> bool:
+    own = setting("folder")
+    return own is not None and (own.root / own.value).resolve() == folder.resolve()
+
+
 def _refuse_other_prefixes() -> None:
-    """A prefix may come from the environment. The files would then migrate tables that this program does not use."""
+    """Import the project's tables. `Migrations` only warns of their prefixes, since it cannot know that they belong."""
     from pytikv.model.migrations.files import load, replay
+    from pytikv.model.migrations.runner.declarations import PREFIX_ADVICE, other_prefixes
 
     try:
-        declared = [table.schema for spec in modules_of(None) for table in module_and_tables(spec)[1]]
+        declared = [table.schema.place for spec in modules_of(None) for table in module_and_tables(spec)[1]]
     except Failure as error:
         # The migrations themselves need none of the application's code.
-        output.warn(f"the prefixes of the tables were not compared with the migrations: {error}")
+        output.warn(f"the tables were not compared with the migrations: {error}")
         return
-    for name, schema in replay(load(folder_of(None))).items():
-        prefixes = {table.prefix for table in declared if table.name == name}
-        if prefixes and schema.prefix not in prefixes:
-            raise Failure(
-                f"table {name!r} has the prefix {min(prefixes)!r} here, but {schema.prefix!r} in the migrations",
-                advice="let CreateTable take its prefix from the same setting as the table",
-            )
+    for text in other_prefixes([schema.place for schema in replay(load(folder_of(None))).values()], declared):
+        raise Failure(text, advice=PREFIX_ADVICE)
 
 
 @contextlib.contextmanager

@@ -1,0 +1,50 @@
+"""The runner waits until no other client trusts an older schema. These tests run in virtual time."""
+
+import pytest
+
+from pytikv import AsyncTransactionClient
+from pytikv.model import SchemaError, Table
+from tests.model.managed.stores import dataclass
+from tests.model.migrations.runner.shop import USER, User, users
+from tests.model.rows.test_round_trips import simulate
+
+
+@pytest.fixture
+def beside_old_client(folder, monkeypatch):
+    """Run `work(db, other, rt)`, where the other client has just taken a lease on the first schema."""
+    # Without its waits, a command would end well within this time.
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 20.0)
+
+    async def prepared(work, db, rt):
+        await folder.write(1, USER % "").apply(db)
+        async with await AsyncTransactionClient._open(rt, "tikv://server:2379", {"api_version": 2}) as other:
+            await users().put(other, User(1, "ann"))
+            return await work(db, other, rt)
+
+    return lambda work: simulate(lambda db, rt: prepared(work, db, rt))
+
+
+def test_after_apply_every_client_keeps_a_new_field(folder, beside_old_client):
+    new = Table("user", dataclass("User", id=int, level=int), key="id")
+
+    async def work(db, other, rt):
+        await folder.write(2, 'AddField("user", "level", int, missing=0)').apply(db)
+        await new.update(db, 1, level=7)
+        await users().put(other, User(1, "bob"))
+        return await new.get(db, 1)
+
+    assert beside_old_client(work).level == 7
+
+
+@pytest.mark.long
+def test_the_scan_for_a_check_sees_what_was_written_under_the_older_schema(folder, beside_old_client):
+    async def write_late(other, rt):
+        await rt.sleep(15)
+        await users().put(other, User(0, "bob", -1))
+
+    async def work(db, other, rt):
+        folder.write(2, 'AddCheck("user", "no_debt", c.credit >= 0)')
+        with pytest.raises(SchemaError, match="failed to add the check"):
+            await rt.gather(folder.apply(db), write_late(other, rt))
+
+    beside_old_client(work)
