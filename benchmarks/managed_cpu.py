@@ -1,6 +1,6 @@
 """Compares the CPU time of writes to a managed table with that of the same class without migrations.
 
-python benchmarks/managed_cpu.py [ROUNDS]
+python benchmarks/managed_cpu.py [ROUNDS [PART OF A CASE'S NAME]]
 
 Both tables are in one embedded store, where a call has no network to hide behind. They take turns in short rounds, and
 the figure is the median of the rounds' ratios.
@@ -13,9 +13,10 @@ import statistics
 import sys
 import tempfile
 import time
+import types
 import typing
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
 
 import report
 from report import Line
@@ -48,16 +49,50 @@ class NextUser(User):
     plan: str = "free"
 
 
-_FormerUser: Final = dataclasses.make_dataclass(
-    "User", [("remark" if name == "note" else name, hint) for name, hint in typing.get_type_hints(User).items()]
-)
-_CASES: Final[dict[str, tuple[list[type], dict[str, Any]]]] = {
-    "the class of the schema": ([User], {}),
-    "a check": ([User], {"checks": {"credit": columns(User).credit >= 0}}),
-    "a renamed field": ([_FormerUser, User], {}),
-    "an omitted field": ([NextUser], {}),
+@dataclasses.dataclass
+class Item:
+    """A record in a list."""
+
+    sku: str
+    note: str | None
+
+
+@dataclasses.dataclass
+class Buyer:
+    """A class that writes ten nested records."""
+
+    id: int
+    email: str
+    city: str = "Oslo"
+    credit: int = 0
+    items: list[Item] = dataclasses.field(default_factory=lambda: [Item(f"sku{at}", "gift") for at in range(10)])
+
+
+def _former(cls: type, **others: Any) -> Any:
+    """Return a class as it was when `note` was called `remark`."""
+    hints = typing.get_type_hints(cls) | others
+    return dataclasses.make_dataclass(cls.__name__, [(name.replace("note", "remark"), hints[name]) for name in hints])
+
+
+class Case(NamedTuple):
+    """The class that writes, those of the migrations, the path of a renamed field, and further options."""
+
+    writer: type
+    history: list[type]
+    renamed: str = ""
+    options: Mapping[str, Any] = {}
+
+
+_BUYERS: Final = [_former(Buyer, items=types.GenericAlias(list, _former(Item))), Buyer]
+_CASES: Final = {
+    "the class of the schema": Case(User, [User]),
+    "a check": Case(User, [User], options={"checks": {"credit": columns(User).credit >= 0}}),
+    "an omitted field": Case(User, [NextUser]),
+    "a list": Case(Buyer, [Buyer]),
+    "a renamed field": Case(User, [_former(User), User], "remark"),
+    "a rename in a list": Case(Buyer, _BUYERS, "items.remark"),
+    "a rename in a msgpack list": Case(Buyer, _BUYERS, "items.remark", {"codec": "msgpack"}),
 }
-"""The classes of the migrations, and further options."""
 
 Call = Callable[[pytikv.TransactionClient, Table[User], list[User]], object]
 
@@ -77,15 +112,15 @@ _CALLS: Final[dict[str, Call]] = {
 }
 
 
-def _table(name: str, cls: type, options: dict[str, Any]) -> Table[Any]:
+def _table(name: str, cls: type, options: Mapping[str, Any]) -> Table[Any]:
     return Table(name, cls, key="id", unique=["email"], index=["city"], **options)
 
 
-def _migrate(db: pytikv.TransactionClient, classes: list[type], options: dict[str, Any]) -> None:
+def _migrate(db: pytikv.TransactionClient, case: Case) -> None:
     with tempfile.TemporaryDirectory() as folder:
-        for at, cls in enumerate(classes):
-            renames = {"managed.remark": "note"} if at else None
-            Migrations(folder).make([_table("managed", cls, options)], "step", renames=renames)
+        for at, cls in enumerate(case.history):
+            renames = {f"managed.{case.renamed}": "note"} if at else None
+            Migrations(folder).make([_table("managed", cls, case.options)], "step", renames=renames)
         Migrations(folder).apply(db)
 
 
@@ -93,7 +128,7 @@ def _times(db: pytikv.TransactionClient, tables: list[Table[User]], rounds: int)
     """Return the CPU seconds of each round, by the call and the table."""
     times: dict[tuple[str, str], list[float]] = {}
     for number in range(1, rounds + 1):
-        rows = [User(id, f"user{id}@example.com") for id in range(number * _ROWS, (number + 1) * _ROWS)]
+        rows = [tables[0].cls(id, f"user{id}@example.com") for id in range(number * _ROWS, (number + 1) * _ROWS)]
         tables.reverse()
         for name, call in _CALLS.items():
             for table in tables:
@@ -111,16 +146,18 @@ def _line(title: str, managed: list[float], plain: list[float]) -> Line:
     return Line(title, unit="x", value=median, goal=_GOAL, detail=detail, spread=(low, high))
 
 
-def lines(rounds: int) -> list[Line]:
-    """Return one line for each case and call."""
+def lines(rounds: int, chosen: str = "") -> list[Line]:
+    """Return one line for each call and each case whose name contains `chosen`."""
     found = []
-    for case, (classes, options) in _CASES.items():
+    for title, case in _CASES.items():
+        if chosen not in title:
+            continue
         with pytikv.connect("embedded://:memory:") as db:
-            _migrate(db, classes, options)
-            times = _times(db, [_table(name, User, options) for name in ("managed", "unbound")], rounds)
-        found += [_line(f"{call} with {case}", times[call, "managed"], times[call, "unbound"]) for call in _CALLS]
+            _migrate(db, case)
+            times = _times(db, [_table(name, case.writer, case.options) for name in ("managed", "unbound")], rounds)
+        found += [_line(f"{call} with {title}", times[call, "managed"], times[call, "unbound"]) for call in _CALLS]
     return found
 
 
 if __name__ == "__main__":
-    report.show(lines(int(sys.argv[1]) if len(sys.argv) > 1 else 60))
+    report.show(lines(int(sys.argv[1]) if len(sys.argv) > 1 else 60, *sys.argv[2:3]))

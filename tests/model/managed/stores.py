@@ -1,11 +1,13 @@
 """Store schemas without migration files, so that a test can stop between any two steps."""
 
 import dataclasses
+import datetime
 
 import msgspec
 import pydantic
 
 from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.model import Table
 from pytikv.model.catalog.families import first_rows
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
@@ -100,3 +102,14 @@ def pydantic_dataclass(name, /, **fields):
 
 
 KINDS = [dataclass, struct, terse_struct, model, validating_model, pydantic_dataclass]
+PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
+
+
+def users(kind=dataclass, options=None, /, **fields):
+    return Table("user", kind("User", id=int, **fields), key="id", **(options or {}))
+
+
+def managed(db, table, *rows):
+    create(db, table)
+    table.put_many(db, [table.cls(id=id, **row) for id, row in enumerate(rows, 1)])
+    return table

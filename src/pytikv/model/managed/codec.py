@@ -1,20 +1,33 @@
-"""The codec of a class under a stored schema: the class's own `Body`, with a `translation` around it. No I/O."""
+"""The codec of a class under a stored schema: the class's own `Body`, with a `translation` around it. No I/O.
+
+A whole body takes the first of these that can translate it: `json_keys`, `renaming`, `translation`.
+"""
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
 
-from pytikv.model.managed import needs
-from pytikv.model.managed.translation import AmbiguousElementError, Context, Members, RecordTranslation, older_names
+from pytikv._interrupts import pass_interrupt
+from pytikv._properties import cached_property
+from pytikv.model.managed import json_keys, needs
+from pytikv.model.managed.translation import (
+    AmbiguousElementError,
+    Context,
+    Members,
+    NoFastPathError,
+    RecordTranslation,
+    older_names,
+)
 from pytikv.model.records.bodies import Body, body_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.extras import may_have_extras
 from pytikv.model.records.renames import resolved
-from pytikv.model.schemas.fit import Fit, RecordFit
+from pytikv.model.schemas.fit import Fit
 from pytikv.model.schemas.hints import tag_of
 from pytikv.model.schemas.schema import Schema
 
@@ -43,26 +56,46 @@ class TranslatedBody(Body[R]):
         self._group_of = {field.stored_name: field.group for field in schema.fields.values()}
         self._group_of |= {old: self._group_of[name] for old, name in self._older.items()}
         self._groups = [None, *needs.groups_in_use(fit, schema)]
-        self._own_members = frozenset(self._stored_names.values())
         self.has_groups = len(self._groups) > 1
-        self.has_nested = bool(needs.nested_in(fit))
         self.translates_reads = needs.translates_reads(records, [fit.record])
         self.translates_writes = needs.translates_writes(records, [fit.record]) or tag_of(records.cls) != self._tag
         self.typed, self.encode_whole = self._own.typed, self._own.encode_whole
         self._shown_quickly: Callable[[bytes], bytes] = self._shown_slowly
-        self._written_quickly: Callable[[bytes], bytes] = self._written_slowly
-        self._prepare_translations(needs.nested_in(fit))
-
-    def _prepare_translations(self, nested: Sequence[RecordFit]) -> None:
+        self.written: Callable[[bytes], bytes] = self._written_slowly
+        """Returns the stored form of a body that the class has encoded from a whole record."""
+        self.reads_back_directly = False
+        """Whether `read_back` gives the record that a read of the stored body would."""
         if self.translates_reads:
-            self.typed = self._typed
-            if not self._older and not needs.translates_reads(self._records, nested):
-                self._shown_quickly = self._translation.quick_shown()
+            self._prepare_reads(fit, schema)
         if self.translates_writes:
-            if (encode := self._own.encode_whole) is not None:
-                self.encode_whole = lambda record: self._written_quickly(encode(record))
-            if not self._older and not needs.translates_writes(self._records, nested):
-                self._written_quickly = self._translation.quick_written(self._tag)
+            self._prepare_writes(fit, schema)
+
+    def _prepare_reads(self, fit: Fit, schema: Schema) -> None:
+        records, own = self._records, self._own
+        self.typed = self._typed
+        renames = needs.replaceable_keys(records, fit.record, schema)
+        if renames is not None and own.typed is not None and not needs.has_wrong_defaults(records, fit.record):
+            self.typed = json_keys.reader(renames, own.typed, self._typed)
+
+        is_deep = needs.translates_reads(records, needs.nested_in(fit))
+        with contextlib.suppress(NoFastPathError):
+            self._shown_quickly = self._translation.quick_shown(() if is_deep else None).function(self._shown_slowly)
+            # The fast path never has to choose among the records of a union.
+            self.reads_back_directly = needs.encodes_all_fields(records, fit.record) and own.encode_whole is not None
+
+    def _prepare_writes(self, fit: Fit, schema: Schema) -> None:
+        if (encode := self._own.encode_whole) is not None:
+            self.encode_whole = lambda record: self.written(encode(record))
+        renames = needs.replaceable_keys(self._records, fit.record, schema)
+        if renames is not None and needs.encodes_all_fields(self._records, fit.record):
+            self.written = json_keys.writer(renames)
+            return
+
+        is_deep = needs.translates_writes(self._records, needs.nested_in(fit))
+        with contextlib.suppress(NoFastPathError):
+            renaming = self._translation.quick_written(() if is_deep else None)
+            tagged = renaming._replace(added={**self._tag, **renaming.added}, ignored=self._tag.keys())
+            self.written = tagged.function(self._written_slowly)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -126,25 +159,38 @@ class TranslatedBody(Body[R]):
             return body
         if names is None:
             return self.written(body)
-        members = self._translation.written(self.split(body))
-        unwanted = self._group_of.keys() - map(self._stored_names.get, names) - self._as_extras
+        members = self.split(self.written(body))
+        unwanted = {*self._group_of, *self._tag}.difference(map(self._stored_names.get, names), self._as_extras)
         return self.join(
             {name: members[name] for name in sorted(members) if self._older.get(name, name) not in unwanted}
         )
 
-    def written(self, body: bytes) -> bytes:
-        """Return the stored form of a body that the class has encoded from a whole record."""
-        try:
-            return self._written_quickly(body)
-        except msgspec.ValidationError:
-            return self._written_slowly(body)
+    def read_back(self, record: R) -> tuple[R, bytes]:
+        """Return a record as the class decodes its own body, and the stored form of that body."""
+        assert self._own.encode_whole is not None
+        assert self._own.typed is not None
+        body = self._own.encode_whole(record)
+        return self._own.typed(body), self.written(body) if self.translates_writes else body
 
     def _written_slowly(self, body: bytes) -> bytes:
         return self.join(self._tag | self._translation.written(self.split(body)))
 
     def may_have_omitted(self, body: bytes) -> bool:
         """Tell whether a put must look closer at the only body of the row that it replaces."""
-        return self.has_nested or bool(self._translation.fills) or not self._own_members.issuperset(self.split(body))
+        if self._decode_declared is None:
+            return True
+        try:
+            self._decode_declared(body)
+        except msgspec.ValidationError:
+            return True
+        return False
+
+    @cached_property
+    def _decode_declared(self) -> Callable[[bytes], object] | None:
+        try:
+            return self._translation.only_declared()._replace(ignored=self._tag.keys()).decoder()
+        except NoFastPathError:
+            return None
 
     def updated(
         self,
@@ -198,6 +244,14 @@ class ManagedCodec(RowCodec[R]):
             records, schema.codec, version=schema.version, compress=schema.compress, plain=is_plain, body=body
         )
         self.is_translated = body.translates_reads
+
+    def _read_back(self, record: R) -> tuple[R, bytes]:
+        if self.translated.reads_back_directly and type(record) is self._records.cls:
+            try:
+                return self.translated.read_back(record)
+            except Exception:  # the call below raises an error that names the field
+                pass_interrupt()
+        return super()._read_back(record)
 
     def version_of(self, value: bytes) -> int:
         """Return the version of the schema. The older versions that adopted rows may have mean nothing any more."""

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from pytikv.model.description.field_types import LIMITS
+from pytikv.model.managed import json_keys
 from pytikv.model.records.classes import Records
 from pytikv.model.records.extras import may_have_extras
+from pytikv.model.records.fields import Field as ClassField
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import class_of, is_model, reachable
-from pytikv.model.schemas.fields import Field
+from pytikv.model.schemas.fields import Field, records_in
 from pytikv.model.schemas.fit import FieldFit, Fit, RecordFit
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.subtypes import includes
@@ -36,40 +38,82 @@ def _has_other_name(field: FieldFit) -> bool:
     return field.declared.stored_name != field.stored.stored_name or bool(field.stored.older_stored_names)
 
 
+def _class_fields(records: Records[Any]) -> list[ClassField]:
+    return [one for view in filter(None, map(view_of, reachable(records.cls))) for one in view.fields]
+
+
 def constant_fields(records: Records[Any]) -> set[str]:
     """Return the names of the fields that have a constant default, wherever the class has them."""
-    fields = [one for view in filter(None, map(view_of, reachable(records.cls))) for one in view.fields]
+    fields = _class_fields(records)
     return {one.name for one in fields} - {one.name for one in fields if not one.constant}
 
 
-def translates_reads(records: Records[Any], fits: Iterable[RecordFit]) -> bool:
-    """Tell whether the class itself could decode other values from some stored records than the schema says."""
-    sees_unknown = records.runs_code or may_have_extras(records.cls)
-    views = filter(None, map(view_of, reachable(records.cls)))
+def _fields_within(fits: Iterable[RecordFit]) -> list[FieldFit]:
+    return [field for record in _records_within(fits) for field in record.fields]
+
+
+def _hides_fields(fits: Iterable[RecordFit]) -> bool:
+    return any(record.omitted or record.stored.dropped for record in _records_within(fits))
+
+
+def _with_other_missing(records: Records[Any], fits: Iterable[RecordFit]) -> Iterator[Field]:
+    """Yield the fields to which the class itself would not give the missing value of the schema."""
     # A description gives the missing value None to each nullable field that has no constant of its type.
-    not_none = {one.name for view in views for one in view.fields if not one.constant or one.constant[0] is not None}
-    for record in _records_within(fits):
-        if sees_unknown and (record.omitted or record.stored.dropped):
-            return True
-        for field in record.fields:
-            missing = field.stored.missing
-            if _has_other_name(field) or missing not in ((), field.declared.missing):
-                return True
-            if missing == (None,) and field.declared.name in not_none:
-                return True
-    return False
+    not_none = {one.name for one in _class_fields(records) if not one.constant or one.constant[0] is not None}
+    for own, stored, _ in _fields_within(fits):
+        if stored.missing not in ((), own.missing) or (stored.missing == (None,) and own.name in not_none):
+            yield own
 
 
-def translates_writes(records: Records[Any], fits: Iterable[RecordFit]) -> bool:
+def translates_reads(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
+    """Tell whether the class itself could decode other values from some stored records than the schema says."""
+    if (records.runs_code or may_have_extras(records.cls)) and _hides_fields(fits):
+        return True
+    return any(map(_has_other_name, _fields_within(fits))) or any(_with_other_missing(records, fits))
+
+
+def has_wrong_defaults(records: Records[Any], fit: RecordFit) -> bool:
+    """Tell whether the class would misread a row that lacks a field, and not just refuse it."""
+    optional = {one.name for one in _class_fields(records) if one.default is not None}
+    return any(own.may_be_absent or own.name in optional for own in _with_other_missing(records, [fit]))
+
+
+def translates_writes(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
     """Tell whether the class itself would encode some new records with other members than the schema asks for."""
+    if may_have_extras(records.cls) and _hides_fields(fits):
+        return True
+    return any(map(_has_other_name, _fields_within(fits))) or _adds_members(records, fits)
+
+
+def _adds_members(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
+    """Tell whether a new record must be stored with fields that the class does not encode."""
     configs = [getattr(class_of(arm), "__struct_config__", None) for arm in reachable(records.cls)]
     omits_defaults = any(config is not None and config.omit_defaults for config in configs)
-    for record in _records_within(fits):
-        if omits_defaults or (may_have_extras(records.cls) and (record.omitted or record.stored.dropped)):
-            return True
-        if any(map(_has_other_name, record.fields)) or any(field.fill for field in record.omitted):
-            return True
-    return False
+    return any(omits_defaults or any(one.fill for one in record.omitted) for record in _records_within(fits))
+
+
+def replaceable_keys(records: Records[Any], fit: RecordFit, schema: Schema) -> dict[str, str] | None:
+    """Return the stored names of the renamed members, if `json_keys` can translate the bodies of a class."""
+    if schema.codec != "json" or schema.tag or records.runs_code or may_have_extras(records.cls):
+        return None
+    if any(one.older_stored_names for record in _records_within([fit]) for one in record.stored.fields.values()):
+        return None
+    fields = _fields_within([fit])
+    for type_ in [one.type for own, stored, _ in fields for one in (own, stored)]:
+        kinds = list(map(kind_of, _arms_within(type_)))
+        # The keys of a dict are the user's data, and the names of its members tell which record of a union it is.
+        if "dict" in kinds or "any" in kinds or kinds.count("record") > 1:
+            return None
+    if any(records_in(own.type) and not paired for own, _, paired in fields):
+        return None
+    return json_keys.replaceable([(own.stored_name, stored.stored_name) for own, stored, _ in fields])
+
+
+def encodes_all_fields(records: Records[Any], fit: RecordFit) -> bool:
+    """Tell whether the bodies of a class have just its fields, and their stored forms differ only in names."""
+    if may_have_extras(records.cls) or _adds_members(records, [fit]):
+        return False
+    return not any(one.declared.may_be_absent for one in _fields_within([fit]))
 
 
 def omits_fields(records: Records[Any], fit: Fit, schema: Schema) -> bool:

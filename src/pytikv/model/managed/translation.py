@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pytikv._properties import cached_property
+from pytikv.model.managed.renaming import Hints, Renaming, one_of
 from pytikv.model.records.renames import resolved, with_old_names
 from pytikv.model.schemas.fields import Field, Record, definitions_in
 from pytikv.model.schemas.fit import FieldFit, RecordFit
@@ -27,6 +28,14 @@ from pytikv.model.schemas.values import typed
 
 Members = dict[str, Any]
 """The members of a record. Those of a row stay undecoded unless they contain records."""
+
+
+_Outer = tuple["RecordTranslation", ...] | None
+"""The records around a nested one."""
+
+
+class NoFastPathError(Exception):
+    """A record has older names, contains itself, or is in a tuple or in a union with another record or a dict."""
 
 
 class AmbiguousElementError(Exception):
@@ -115,18 +124,33 @@ class RecordTranslation:
             own |= {name: one for name, one in self.unknown(stored).items() if name not in self._stored_names}
         return own
 
-    def quick_shown(self) -> Callable[[bytes], bytes]:
-        """Like `shown` for a body, if no nested record and no older name needs a translation.
-
-        The function raises ValidationError for an unknown member that the class may read.
-        """
+    def quick_shown(self, outer: _Outer = ()) -> Renaming:
+        """Return the fast path of `shown`. Raises NoFastPathError. `outer=None` leaves nested records alone."""
         names = {stored: shown for shown, stored in self._stored_names.items()}
         ignored = self._taken - names.keys() if self._context.shows_unknown else None
-        return _renaming(self._context.library, names, self._supplied, {}, ignored)
+        inner = self._inner_hints(RecordTranslation.quick_shown, outer)
+        return Renaming(self._context.library, names, inner, self._supplied, ignored=ignored)
 
-    def quick_written(self, tag: Members) -> Callable[[bytes], bytes]:
-        """Like `quick_shown`, for `written`. It also adds a tag."""
-        return _renaming(self._context.library, self._stored_names, self._defaults, tag | self.fills, tag.keys())
+    def quick_written(self, outer: _Outer = ()) -> Renaming:
+        """Like `quick_shown`, for `written`."""
+        by_stored = self._inner_hints(RecordTranslation.quick_written, outer)
+        inner = {shown: by_stored[name] for shown, name in self._stored_names.items() if name in by_stored}
+        return Renaming(self._context.library, self._stored_names, inner, self._defaults, self.fills)
+
+    def only_declared(self, outer: _Outer = ()) -> Renaming:
+        """Like `quick_shown`, for a renaming that changes nothing, and refuses every member that the class lacks."""
+        # Where a row lacks such a field, its missing value may have something that the class omits.
+        if self.fills or any(self._missing.get(name) for name in self._inner):
+            raise NoFastPathError
+        names = {name: name for name in self._stored_names.values()}
+        return Renaming(self._context.library, names, self._inner_hints(RecordTranslation.only_declared, outer))
+
+    def _inner_hints(self, quick: Callable[[RecordTranslation, _Outer], Renaming], outer: _Outer) -> dict[str, Hints]:
+        if self._older or self in (outer or ()):
+            raise NoFastPathError
+        if outer is None:
+            return {}
+        return {name: inner.hints(lambda one: quick(one, (*outer, self))) for name, inner in self._inner.items()}
 
     def unknown(self, stored: Members) -> Members:
         """Return the members that never were fields."""
@@ -162,7 +186,7 @@ class RecordTranslation:
                 # The record has a value, which a fill must not replace.
                 members.pop(name, None)
         for name, inner in self._inner.items():
-            if name in members:
+            if name in members and members[name] != old.get(name):
                 try:
                     members[name] = inner.kept(decoded(old.get(name, self._missing.get(name))), decoded(members[name]))
                 except AmbiguousElementError as error:
@@ -192,27 +216,6 @@ class RecordTranslation:
 def _has_right_default(field: FieldFit, context: Context) -> bool:
     own, stored, records = field
     return own.name in context.constants and own.missing == stored.missing and not records
-
-
-def _renaming(
-    library: Any, names: Mapping[str, str], defaults: Members, added: Members, ignored: Collection[str] | None
-) -> Callable[[bytes], bytes]:
-    """Return a function that renames the members of a body, with two structs and so without a loop in Python.
-
-    It drops the other members if they are `ignored`, or if that is None. Otherwise it raises ValidationError.
-    """
-
-    def struct(members: Iterable[str], values: Members, **options: Any) -> Any:
-        raw = {name: msgspec.Raw(library.encode(value)) for name, value in values.items()}
-        fields = [msgspec.field(name=name, default=raw.get(name, msgspec.UNSET)) for name in members]
-        return msgspec.defstruct(
-            "Members", [(f"_{at}", msgspec.Raw, one) for at, one in enumerate(fields)], gc=False, **options
-        )
-
-    source = struct([*names, *(ignored or ())], defaults, forbid_unknown_fields=ignored is not None)
-    target, count = struct([*names.values(), *added], added), len(names)
-    decode, encode, astuple = library.Decoder(source).decode, library.Encoder().encode, msgspec.structs.astuple
-    return lambda body: encode(target(*astuple(decode(body))[:count]))
 
 
 def _likeness(record: Record, members: Members) -> tuple[int, int] | None:
@@ -254,6 +257,16 @@ class _Nested:
             return self._records[0]
         scores = {one: score for one in self._records if (score := _likeness(getattr(one.fit, side), value))}
         return max(scores, key=scores.__getitem__, default=None)
+
+    def hints(self, quick: Callable[[RecordTranslation], Renaming]) -> Hints:
+        if self._is_ambiguous or self._tuples:
+            raise NoFastPathError
+        choices = [quick(record).hints() for record in self._records[:1]]
+        if self._items:
+            choices.append(self._items.hints(quick).within(list))
+        if self._values:
+            choices.append(self._values.hints(quick).within(dict, Any))
+        return one_of(choices)
 
     def shown(self, value: Any) -> Any:
         if record := self._record(value, "stored"):

@@ -42,7 +42,7 @@ _REFUSED_DEFAULT: Final = (
     " This includes the new default, so inserts that use it will fail. Change the default one release later."
 )
 _WITHOUT_ID: Final = (
-    "The old release cannot edit a list element that has another value than `missing` here, since the elements have "
+    "The old release cannot edit an element that has another value than `missing` here, since the elements have "
     "no `id`. If it edits them, store other values only after finish."
 )
 _NARROWED: Final = (
