@@ -10,6 +10,8 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import TypeVar
 
+import msgspec
+
 R = TypeVar("R")
 
 
@@ -60,7 +62,7 @@ def reader(
                 return otherwise(body)
         try:
             return decode(shown)
-        except ValueError:
+        except (ValueError, msgspec.ValidationError):
             # The row may lack a field for which only the schema has a value.
             return otherwise(body)
 
