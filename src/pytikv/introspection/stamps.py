@@ -69,12 +69,19 @@ def _validators(cls: Any, kind: str) -> list[Any]:
 def _source_of(method: Any) -> tuple[types.FunctionType, ast.FunctionDef] | None:
     function = getattr(method, "__func__", method)
     # A decorator of the program may decide whether the function runs.
-    if getattr(function, "__globals__", {}).get("__name__", "").startswith("pydantic."):
+    if _is_of_pydantic(function):
         function = inspect.unwrap(function)
+    # Its own hooks set no time, and parsing their module would delay a table's first call by about 50 ms.
+    if _is_of_pydantic(function):
+        return None
     if not isinstance(function, types.FunctionType) or not function.__code__.co_argcount:
         return None
     node = syntax_of(function)
     return (function, node) if isinstance(node, ast.FunctionDef) else None
+
+
+def _is_of_pydantic(function: object) -> bool:
+    return str(getattr(function, "__globals__", {}).get("__name__", "")).startswith("pydantic.")
 
 
 def _unconditional(function: ast.FunctionDef) -> Iterator[ast.stmt]:

@@ -7,7 +7,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Table
-from tests.model.managed.stores import create, dataclass
+from tests.model.managed.stores import create, dataclass, model, users
 
 PROGRAM = """
 import asyncio, dataclasses, sys, threading, time
@@ -80,3 +80,8 @@ def test_many_first_calls_share_an_import_in_another_thread(tmp_path):
         create(db, Table("managed", dataclass("User", id=int), key="id"))
     done = subprocess.run([sys.executable, "-c", PROGRAM, url], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_a_model_without_hooks_needs_no_source_of_pydantic(db, monkeypatch):
+    monkeypatch.setattr("pytikv.introspection.stamps.syntax_of", lambda one: pytest.fail(f"it parsed {one}"))
+    assert users(model).get(db.with_options(strict=True), 1) is None
