@@ -11,6 +11,7 @@ theme:
     - scheme: default
       primary: indigo
 extra_css: [style.css]
+hooks: [tools/site_hooks.py]
 plugins:
   - search
   - mkdocstrings:

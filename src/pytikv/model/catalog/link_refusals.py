@@ -1,6 +1,6 @@
 """What is refused because of a stored link. `references.declaration` has what is refused in a declaration. No I/O.
 
-docs/reference/table-changes.md has both in one list.
+docs/reference/queries.md has both in one list.
 """
 
 from __future__ import annotations

@@ -6,8 +6,6 @@ import dataclasses
 import datetime
 import inspect
 import json
-import pathlib
-import re
 
 import msgspec
 import pydantic
@@ -37,7 +35,6 @@ from tests.support.table_changes import (
     releases,
 )
 
-GUIDE = pathlib.Path(__file__).parents[4] / "docs/reference/table-changes.md"
 NOT_DESCRIBED = (
     *(Change.VALIDATOR_CHANGED, Change.CONVERTED_IN_PLACE, Change.SECRET_CHANGED, Change.DEFAULT_UNUSED),
     *(Change.INDEX_CHANGED, Change.INDEX_ABANDONED, Change.RENAME_REMOVED, Change.UPGRADE_REMOVED),
@@ -133,13 +130,6 @@ def test_a_part_that_nobody_has_judged_is_unsafe():
     later = dataclasses.make_dataclass("Later", [("tier", int, 0)], bases=(Description,), frozen=True, kw_only=True)
     old = later(**vars(declared([BASE]).description))
     assert [one.change for one in differences(old, dataclasses.replace(old, tier=1))] == [Change.OTHER]
-
-
-def test_the_reference_lists_every_kind_of_change():
-    row = r"^\| \[?([^]|]+?)(?:]\(\S+\))? \| (safe|note|unsafe) \| ?(\w*) \|"
-    assert re.findall(row, GUIDE.read_text(), re.MULTILINE) == [
-        (change.title, change.verdict, "" if change.verdict == "safe" else change.when) for change in Change
-    ]
 
 
 def test_every_kind_of_change_has_an_example():

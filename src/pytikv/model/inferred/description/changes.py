@@ -1,7 +1,7 @@
 """The kinds of change between two releases of a table, and which of them are known to be safe. No I/O.
 
 A change is *safe* if both releases can run at once and after a rollback, and neither reads a wrong value. Whatever is
-not listed as safe is unsafe. docs/reference/table-changes.md has the same list.
+not listed as safe is unsafe.
 """
 
 from __future__ import annotations
