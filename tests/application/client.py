@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, Protocol
 from pytikv import AsyncTransaction, AsyncTransactionClient, errors
 from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
 from pytikv.model.catalog import leases
+from pytikv.model.patterns import GroupCommit
 from tests.application.program import Program
 from tests.application.truth.answers import UNKNOWN, Call, Refusal
 from tests.application.truth.database import Database
@@ -52,6 +53,10 @@ class _Savepoint(NamedTuple):
     is_undone: bool
 
 
+class _OwnError(Exception):
+    """A function of the program gives up."""
+
+
 @dataclasses.dataclass
 class Client:
     name: str
@@ -81,6 +86,8 @@ class Client:
         }
         if is_alone and not any("expires" in table.options for table in self.draw.schema.tables.values()):
             kinds[self.lone_transaction] = 12
+        if self.draw.has("GroupCommit", 0.4):
+            kinds[self.grouped_calls] = 3
         if self.rules is not None:
             # It is mostly writes that can break a migration.
             kinds = {self.short_write: 16, self.slow_transaction: 4} | kinds
@@ -297,6 +304,39 @@ class Client:
         with self._ending(attempts):
             await self.db.run(attempt, attempts=5, **options)
 
+    async def grouped_calls(self, table: Table) -> None:
+        """Make calls at once that may share commits. Each transaction is one event, with a savepoint for each call."""
+        draw = self.draw
+        group = GroupCommit(self.db, max_calls=draw.choice([1, 2, 128]), max_bytes=draw.choice([100, 1 << 20]))
+        activity_of = functools.cache(functools.partial(self._begin, "GroupCommit(db).run(...)"))
+        blocks = [_Savepoint(self._draw_steps(table, 2), draw.chance(0.25)) for _ in range(draw.randint(3, 5))]
+        await self.rt.gather(*(self._grouped_call(group, block, activity_of) for block in blocks))
+
+    async def _grouped_call(
+        self, group: GroupCommit, block: _Savepoint, activity_of: Callable[[Any], Activity]
+    ) -> None:
+        attempts: list[Activity] = []
+
+        async def attempt(txn: AsyncTransaction) -> None:
+            if attempts:
+                attempts[-1].is_not_applied = True
+            steps = activity_of(txn).event.steps
+            first = len(steps)
+            steps.append((_SAVEPOINT, None))
+            try:
+                await self._steps(activity_of(txn), block.steps, txn)
+            except errors.TikvError:
+                del steps[first:]
+                raise
+            steps.append((_ROLLBACK if block.is_undone else _RELEASE, None))
+            if block.is_undone:
+                raise _OwnError
+            attempts.append(activity_of(txn))
+
+        with self.surviving(), contextlib.suppress(_OwnError), self._ending(attempts):
+            await group.run(attempt)
+            self.counts["grouped calls"] += 1
+
     async def _transact(self, body: Callable[[Activity, AsyncTransaction], Awaitable[None]], **options: Any) -> None:
         options |= self._draw_options()
         txn = await self.db.begin(**options)
@@ -334,7 +374,9 @@ class Client:
                 attempts[-1].is_not_applied = error.outcome is errors.Outcome.NOT_APPLIED
             raise
         attempts[-1].event.is_acknowledged = True
-        self.witness.succeed(attempts[-1])
+        # The calls of a group commit share their activity.
+        if attempts[-1].ended_at is None:
+            self.witness.succeed(attempts[-1])
 
     def _draw_options(self) -> dict[str, bool]:
         draw = self.draw

@@ -34,6 +34,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_FETCHED_AHEAD_BYTES": _BYTES,
         **dict.fromkeys(["MAX_TURNS", "MAX_RANGES", "MAX_LOCKS", "COHORT", "MAX_WARM", "_QUICK_RETRIES"], _COUNT),
         **dict.fromkeys(["_LARGE_CROWD", "MAX_TICKETS", "MAX_ROW_QUEUES", "MAX_RANGE_QUEUES"], _COUNT),
+        **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG"], _COUNT),
     },
     "client.txn.serializable": {
         "KEPT_BYTES": (0, 100, 200, 1000),
@@ -131,7 +132,7 @@ FIXED: dict[str, dict[str, str]] = {
     },
     "it measures time or patience, which the faults vary": {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
-        "client.txn.retries": "_SPREAD _MORE_EVIDENCE BUSY_PATIENCE _HEAD_START _LAST_LOOK",
+        "client.txn.retries": "_SPREAD _MORE_EVIDENCE BUSY_PATIENCE _HEAD_START _LAST_LOOK _PAUSE_FACTOR _POLLS",
         "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
         "model": "*_S _ATTEMPTS _LOST_COMMITS _LOOP_TURNS",
         "model.migrations.runner": "_REPAIRS",
@@ -164,7 +165,7 @@ FIXED: dict[str, dict[str, str]] = {
         "_STEP_KEY_BYTES STEP_ROWS _SAMPLE_KEYS _SAMPLE_STEPS _COMPARED_ROWS _CALLER_BYTES "
         "_SLOWEST_BYTES_PER_S _RECALLED_ROWS",
     },
-    "the workload has no inferred changes, patterns, pipelined transactions or tools": {
+    "the workload has no inferred changes, limits of patterns, pipelined transactions or tools": {
         "client.txn": "_FORCED _MOST_PAIRS _MOST_BYTES",
         **dict.fromkeys(["model.description", "model.patterns", "model.reflection"], "*"),
         **dict.fromkeys(["model.inferred.changes", "model.inferred.description"], "*"),

@@ -33,7 +33,7 @@ from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.codec import api
 from pytikv.model import Select, Table, bulk
-from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence
+from pytikv.model.patterns import Adaptive, Counter, GroupCommit, Lease, Sequence
 from pytikv.model.storage import registry
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.config import ServeConfig
@@ -295,6 +295,7 @@ WRITES: dict[str, list[Write]] = {
     "Lease.acquire": [Write(lambda db: Lease("leader").acquire(db))],
     "Lease.renew": [leased("renew")],
     "Lease.release": [leased("release")],
+    "GroupCommit.run": [Write(lambda db: GroupCommit(db).run(put_all, [b"a"]))],
     "Adaptive.run": [Write(lambda db: Adaptive(db).run(put_all, [b"a"], keys=[b"a"]))],
     "model.apply": [Write(lambda db: model.apply(db, [ROWS], sample=1), rows_of(UNINDEXED_ROWS))],
     "model.accept": [Write(lambda db: model.accept(db, [UNINDEXED_ROWS], ["row"]), rows_of(table(version=1)))],
@@ -364,6 +365,7 @@ WRITES_NOTHING = {
     "Counter": "add value",
     "Sequence": "",
     "Lease": "guard",
+    "GroupCommit": "",
     "Adaptive": "is_pessimistic",
     "model": "columns plan",
     "bulk": "",
@@ -378,7 +380,7 @@ TWINS = [
 
 
 @pytest.mark.parametrize(
-    "public", [*TWINS, Table, Select, Counter, Sequence, Lease, Adaptive], ids=lambda cls: cls.__name__
+    "public", [*TWINS, Table, Select, Counter, Sequence, Lease, Adaptive, GroupCommit], ids=lambda cls: cls.__name__
 )
 def test_every_public_method_is_listed(public: type) -> None:
     name = public.__name__.removeprefix("Async")

@@ -17,7 +17,7 @@ import pytikv
 from pytikv.client.pages import Paging
 from pytikv.client.regions.features import Feature
 from pytikv.model import Table
-from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence
+from pytikv.model.patterns import Adaptive, Counter, GroupCommit, Lease, Sequence
 
 KEYS = [b"a", b"k", b"u"]
 BORDERS = [b"h", b"p"]
@@ -322,6 +322,7 @@ CALLS: dict[str, Use] = dict(
         ("Counter.add_now", lambda clients: done(Counter("every call").add_now(clients.db, 1))),
         ("Sequence.next", lambda clients: done(Sequence("every call").next(clients.db))),
         ("Lease.acquire", lease),
+        ("GroupCommit.run", lambda clients: done(GroupCommit(clients.db).run(put_a))),
         ("Adaptive.run", lambda clients: done(Adaptive(clients.db).run(put_a, keys=[b"a"]))),
     ]
 )

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import Awaitable, Collection, Iterable, Sequence
 from typing import Any
 
-from pytikv.client.txn.for_tables.access import show_unchanged, write_all, write_at_once
+from pytikv.client.txn.for_tables.access import show_unchanged, write_all, write_at_once, write_in_order
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.rows.changes import Write
 
@@ -27,7 +27,7 @@ class Pending:
         self.writes: dict[bytes, bytes | None] = {}
         self.shared: dict[object, Any] = {}
         """What participants remember during the call."""
-        self._assumed: Sequence[bytes] = ()
+        self._assumed: Collection[bytes] = ()
 
     async def read(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Like `read_to_write`, as if the decided changes were made."""
@@ -47,10 +47,10 @@ class Pending:
     def assume_missing(self, write: Write[Any], keys: Sequence[bytes]) -> None:
         """Like `fetch` without a request, for keys that the write will store. The commit checks that they are new.
 
-        The transaction must be optimistic, and must serve only this call.
+        The transaction must be optimistic, and its owner must repeat the call with a read if that check fails.
         """
         write.seen |= dict.fromkeys(keys)
-        self._assumed = keys
+        self._assumed = frozenset(keys)
 
     async def apply(self) -> None:
         """Put all changes into the transaction's buffer, or none."""
@@ -60,7 +60,9 @@ class Pending:
                 await txn.lock_keys(write.locks)
         if write_at_once(txn, self.writes, self._assumed):
             return
-        assert not self._assumed
+        if self._assumed:
+            await write_in_order(txn, self.writes, self._assumed)
+            return
         await write_all(txn, self.writes)
         # Queries of a pessimistic transaction must find the entries that rows keep, also those newer than its start.
         for write in self.decided if txn.is_pessimistic else ():

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at, write_limit_bytes
+from pytikv.client.txn.for_tables.lending import SharedTransaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
@@ -149,6 +150,9 @@ class Way:
         keys = steps.first_keys(write)
         if write.may_assume_new and _are_keys_of_new_row(write, keys):
             pending.assume_missing(write, keys)
+        elif isinstance(pending.txn, SharedTransaction) and _are_only_new_ids(write, keys, pending):
+            # The read would hold up a whole group. If an id is taken, the commit fails and the call runs alone.
+            pending.assume_missing(write, keys)
         else:
             await pending.fetch(write, keys)
             write.find_old_rows()
@@ -201,6 +205,14 @@ def _are_keys_of_new_row(write: Write[Any], keys: Iterable[bytes]) -> bool:
     """Tell whether the only row of a write has a new id, and stores all these keys. They are then hardly ever taken."""
     (row,) = write.rows
     return row.new is not None and row.new.has_new_id and all(map(row.new.puts.__contains__, keys))
+
+
+def _are_only_new_ids(write: Write[Any], keys: Iterable[bytes], pending: Pending) -> bool:
+    """Tell whether a write of its own would read only to see that its new ids are free."""
+    if pending.decided or write.seen or not all(row.new and row.new.has_new_id for row in write.rows):
+        return False
+    row_keys = {row.row_key for row in write.rows}
+    return all(key in row_keys and not has_written(pending.txn, key) for key in keys)
 
 
 def _decode_records(write: Write[R], rules: Iterable[Participant]) -> None:

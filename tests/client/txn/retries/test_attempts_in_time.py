@@ -13,7 +13,7 @@ import pytest
 import pytikv
 from pytikv.model import Table
 from pytikv.model.batch import batch
-from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence, optimistic, pessimistic
+from pytikv.model.patterns import Adaptive, Counter, GroupCommit, Lease, Sequence, optimistic, pessimistic
 from tests.support.serving import Serving
 
 TIMEOUT_S = 0.02
@@ -63,6 +63,7 @@ def write_batch(db: pytikv.TransactionClient) -> None:
         lambda db: optimistic(db, put),
         lambda db: pessimistic(db, put),
         lambda db: Adaptive(db).run(put),
+        lambda db: GroupCommit(db).run(put),
         lambda db: Counter("c").add_now(db),
         lambda db: Lease("l").acquire(db),
         lambda db: Sequence("s").next(db),

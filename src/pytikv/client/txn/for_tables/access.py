@@ -336,6 +336,14 @@ def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], n
     return txn._write_at_once(writes, new)
 
 
+async def write_in_order(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> None:
+    """Like `write_at_once` in an optimistic transaction, after the operations that other tasks have started."""
+    if not txn._life.token:
+        await txn._wait()
+    with txn._life:
+        txn._writes.write_at_once(writes, new)
+
+
 async def was_committed(txn: AsyncTransaction, lost: CommitUndetermined) -> bool | None:
     """End a transaction whose commit has raised `lost`, and ask the store for its outcome. None: it cannot tell."""
     if txn.outcome is not Outcome.UNDETERMINED:

@@ -19,13 +19,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from pytikv.calls.blocks import surrounding_transactions
+from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.calls.current import current_deadline, end_of_call
 from pytikv.calls.iterators import UsedIterators
 from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries import wording
+from pytikv.client.txn.retries.admission import Admission, Arrival
 from pytikv.client.txn.retries.policy import Policy, early_start, has_time_to_queue, last_start
 from pytikv.client.txn.retries.turns.commits import Commit
 from pytikv.client.txn.retries.turns.place import Place, Turns
@@ -55,6 +56,7 @@ class Attempts:
     _attempt_began = 0.0
     _attempt_s = 0.0
     _pause_s = 0.0
+    _arrival: Arrival | None = None
     _place: Place | None = None
     _iterators: UsedIterators | None = None
     _commit: Commit | None = None
@@ -74,14 +76,42 @@ class Attempts:
         self._backend = backend
         self._limit = limit
 
+    def start_clock(self) -> None:
+        """Count the call's time from now on, because it may have to wait for its first attempt."""
+        self._began = self._began or self._backend.rt.now()
+
+    def try_start(self, fn: object, args: Sequence[object]) -> bool:
+        """Return whether the first attempt of `fn(txn, *args)` may begin without `wait_for_start`."""
+        backend = self._backend
+        # Threads limit their own number, and other calls may be waiting for the library's or for an inner transaction.
+        if backend.rt.exclusive_connections or self.is_own or current_block():
+            return True
+        self._arrival = arrival = Arrival(fn, args)
+        return (backend.shared.get(Admission) or shared_service(backend, Admission, Admission)).try_start(arrival)
+
+    async def wait_for_start(self) -> None:
+        """Wait in the client's backlog (`admission`). Raises DeadlineExceeded if a crowd has taken all of the time."""
+        assert self._arrival is not None
+        backend = self._backend
+        self.start_clock()
+        if not await backend.shared[Admission].wait(self._arrival, end_of_call(self._began, backend.config)):
+            error = DeadlineExceeded(wording.never_started(backend.rt.now() - self._began))
+            gave_up(error)
+            raise error
+
     def begin(self, txn: AsyncTransaction) -> None:
         """Count a new transaction as the next attempt."""
         if not self.made:
-            self._began = self._backend.rt.now()
+            self._attempt_began = self._backend.rt.now()
+            self._began = self._began or self._attempt_began
         self.made += 1
         txn._writes.retry = self
         if self._place is not None:
             self._place.begin(txn._life, txn.is_pessimistic)
+        self.recall_inner(txn)
+
+    def recall_inner(self, txn: AsyncTransaction) -> None:
+        """Tell an attempt what the inner transactions of the earlier ones have applied."""
         if self._inner_applied:
             nest = txn._nest()
             nest.was_applied_before = not self._is_warned
@@ -89,6 +119,8 @@ class Attempts:
 
     def end(self) -> None:
         """Note that no attempt follows. May be called again."""
+        if self._arrival is not None:
+            self._backend.shared[Admission].leave(self._arrival)
         if self._commit is not None:
             self._backend.shared[Turns].commits.end(self._commit)
         if self._place is not None:
@@ -134,7 +166,7 @@ class Attempts:
         now, deadline = self._backend.rt.now(), current_deadline()
         if not self._policy().allows_another(self.made, now):
             return False
-        return deadline is None or has_time_to_queue(deadline, now, now - (self._attempt_began or self._began))
+        return deadline is None or has_time_to_queue(deadline, now, now - self._attempt_began)
 
     def _takes_turns(self, writes: TransactionWrites) -> bool:
         if writes.pipeline is not None:
@@ -151,7 +183,7 @@ class Attempts:
         if self._commit is not None:
             self._backend.shared[Turns].commits.end(self._commit)
         now = self._backend.rt.now()
-        self._attempt_s = now - (self._attempt_began or self._began)
+        self._attempt_s = now - self._attempt_began
         if self._conflicts is not None and isinstance(error, DeadlineExceeded):
             count, last_at, last = self._conflicts
             wording.say_conflicts(error, count, last_at - self._began, last, self._advice)
@@ -161,6 +193,9 @@ class Attempts:
             return False
 
         must_pause = self._choose_turns(error, txn._writes)
+        if self._arrival is not None:
+            self._backend.shared[Admission].leave(self._arrival, self._place.awaited_turn() if self._place else None)
+            self._arrival = None
         self._advice = self._advice_for(error, txn._writes)
         policy = self._policy()
         if not policy.allows_another(self.made, now):
@@ -173,10 +208,14 @@ class Attempts:
         self._pause_s = policy.pause_s(self.made, now, self._backend.rt.rng.random()) if must_pause else 0.0
         return True
 
-    def _note_inner(self, error: BaseException, txn: AsyncTransaction, nest: nesting.Nest) -> None:
-        """Remember what the transactions inside the attempt's block have written, and which writes made it fail."""
+    def count_inner(self, nest: nesting.Nest) -> None:
+        """Remember how many transactions inside an attempt's block are applied."""
         self._is_warned |= bool(self._inner_applied) and not nest.was_applied_before
         self._inner_applied += nest.applied
+
+    def _note_inner(self, error: BaseException, txn: AsyncTransaction, nest: nesting.Nest) -> None:
+        """Remember what the transactions inside the attempt's block have written, and which writes made it fail."""
+        self.count_inner(nest)
         self._inner_conflicts = self._inner_conflicts.union(txn._inner_conflicts(error))
         # The refusal of a repeated inner commit ends the call, whose earlier attempt has left writes behind.
         if nest.earlier_conflicts.keys and isinstance(error, WriteConflict) and not error.retryable:

@@ -24,6 +24,8 @@ async def run_retried(
 ) -> T:
     """Await `fn(txn, *args)` in new transactions of a class until one commits, or `attempts` gives up."""
     try:
+        if not attempts.try_start(fn, args):
+            await attempts.wait_for_start()
         while True:
             txn = kind(backend, options())
             attempts.begin(txn)

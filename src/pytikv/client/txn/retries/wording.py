@@ -24,6 +24,14 @@ def turn_advice(turn: str, waited_s: float) -> str:
     return f"; it has waited {waited_s:.3g} s for its turn at {turn}, behind other transactions"
 
 
+def never_started(waited_s: float) -> str:
+    """Return the words for a call whose time ran out before its first attempt."""
+    return (
+        f"the transaction has waited {waited_s:.3g} s to begin, and has written nothing: more calls of its function "
+        "want one row or range than can commit in that time. With GroupCommit, such calls share their commits"
+    )
+
+
 def add_text(error: BaseException, text: str) -> None:
     """Append to the message of an error."""
     error.args = (f"{error}{text}", *error.args[1:])

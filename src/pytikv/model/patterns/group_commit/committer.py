@@ -1,0 +1,96 @@
+"""Begins and commits the transactions of one queue. It runs in the background, and calls no code of the program."""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from pytikv._interrupts import ignore_timeout
+from pytikv.calls.current import deadline
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, was_committed
+from pytikv.client.txn.for_tables.lending import SharedTransaction, run_shared
+from pytikv.errors import CommitUndetermined, Outcome, TikvError, WriteConflict
+from pytikv.model.patterns.group_commit.queue import Group, Queue, Signal
+
+logger: Final = logging.getLogger("pytikv")
+
+ATTEMPTS: Final = 8
+"""A group that still conflicts may have a call that can never commit."""
+PATIENCE_S: Final = 1.0
+"""A function or a commit may hold up the other calls for this time."""
+_SLOW_COMMIT: Final = 4
+"""On a slow link, a commit may instead take so many times as long as the one before."""
+
+
+class Committer:
+    """One call of `run` for the calls at the head of a queue. Each of its attempts is a group."""
+
+    def __init__(self, db: AsyncTransactionClient, queue: Queue) -> None:
+        self._db = db
+        self._rt = backend_of(db).rt
+        self._queue = queue
+        self._patience_s = min(PATIENCE_S, backend_of(db).config.timeout / 4)
+        self._last_number = 0
+        self._conflicted_up_to = 0
+
+    async def run(self) -> None:
+        """Commit one group, or decide how its calls go on."""
+        try:
+            await run_shared(self._db, self._attempt, ATTEMPTS, self._note_arrivals)
+        except TikvError as error:
+            logger.debug("the calls of a group commit go on alone: %s", error)
+            self._queue.dismiss(self._conflicted_up_to or self._last_number)
+
+    def _note_arrivals(self) -> None:
+        self._last_number = self._queue.last_number
+
+    async def _attempt(self, txn: SharedTransaction) -> None:
+        queue = self._queue
+        group = queue.open(txn, self._last_number, self._rt.now())
+        try:
+            await self._wait_for_functions(group)
+            if queue.begin_commit(group):
+                await self._commit(group)
+        finally:
+            if txn.outcome is Outcome.NOT_APPLIED:
+                queue.dissolve(group, queue.limits.calls)
+            else:
+                queue.announce(group, Signal.COMMITTED if txn.outcome is Outcome.APPLIED else Signal.UNDETERMINED)
+
+    async def _wait_for_functions(self, group: Group) -> None:
+        """Wait until the group is closed, or until a slow function has kept its other calls for too long."""
+        began, seconds = self._rt.now(), self._queue.limits.seconds
+        with ignore_timeout():
+            await self._rt.wait(group.closed, began + seconds)
+            return
+        # The other calls need the rest of their time for a second attempt.
+        halfway = [(began + member.deadline) / 2 for member in tuple(group.members)]
+        with ignore_timeout():
+            await self._rt.wait(group.closed, min([began + seconds + self._patience_s, *halfway]))
+
+    async def _commit(self, group: Group) -> None:
+        queue, began = self._queue, self._rt.now()
+        patience_s = max(self._patience_s, _SLOW_COMMIT * queue.commit_s)
+        try:
+            with deadline(patience_s):
+                await group.txn.commit()
+        except WriteConflict:
+            self._conflicted_up_to = max((member.number for member in tuple(group.members)), default=0)
+            raise
+        except TikvError as error:
+            # Halving would wait again at each step, for example for the lock on one call's row.
+            was_slow = self._rt.now() - began >= patience_s / 2
+            await self._recover(group, error, largest_group=0 if was_slow else len(group.members) // 2)
+        queue.commit_s = min(self._rt.now() - began, patience_s)
+
+    async def _recover(self, group: Group, error: TikvError, largest_group: int) -> None:
+        """Find out whether a failed commit is applied, and end its group if that is known."""
+        group.lost_commit = str(error)
+        is_applied = False if group.txn.outcome is Outcome.NOT_APPLIED else None
+        if isinstance(error, CommitUndetermined):
+            is_applied = await was_committed(group.txn, error)
+        if is_applied:
+            self._queue.announce(group, Signal.COMMITTED)
+        elif is_applied is not None:
+            self._queue.dissolve(group, largest_group)

@@ -1,0 +1,236 @@
+"""The calls of one key, and the group that they are forming. No I/O and no clock. Any thread may call any method.
+
+    waiting -> running -> in the group -> committed
+       ^                      |
+       `--- the group fails --'---> alone
+
+The functions of a group build on each other's writes, so a group commits whole or not at all. After a failure that one
+call may have caused, its calls come back in two halves, until that call is alone.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import math
+from collections import OrderedDict
+from typing import Final, NamedTuple
+
+from pytikv.client.txn.for_tables.lending import SharedTransaction
+from pytikv.errors import Outcome, Overloaded
+from pytikv.rt.locks import mutex
+from pytikv.rt.shared import SharedFuture
+
+MAX_WAITING: Final = 100_000
+
+
+class Limits(NamedTuple):
+    """A group takes no further call once it has reached one of these."""
+
+    calls: int
+    size: int
+    seconds: float
+
+
+class Signal(enum.Enum):
+    """What a waiting caller is told."""
+
+    RUN = enum.auto()
+    RUN_ALONE = enum.auto()
+    COMMITTED = enum.auto()
+    UNDETERMINED = enum.auto()
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class Member:
+    """A call in a queue."""
+
+    began: float
+    deadline: float
+    """The ambient deadline, or infinity."""
+    largest_group: int
+    number: int = 0
+    signal: SharedFuture[Signal] = dataclasses.field(default_factory=SharedFuture)
+    group: Group | None = None
+    has_failed: bool = False
+    """Whether its function has raised an error in that group, so that it has no writes there."""
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class Group:
+    """One attempt to commit several calls."""
+
+    txn: SharedTransaction
+    last_number: int
+    """Later calls have arrived after the transaction began, so it may lack commits that they know of."""
+    closes_at: float
+    most_calls: int
+    members: list[Member] = dataclasses.field(default_factory=list)
+    """The calls whose functions have ended."""
+    running: Member | None = None
+    closed: SharedFuture[None] = dataclasses.field(default_factory=SharedFuture)
+    is_committing: bool = False
+    is_over: bool = False
+    lost_commit: str = ""
+
+
+class Queue:
+    """The calls of one key. It has at most one group at a time."""
+
+    def __init__(self, limits: Limits) -> None:
+        self.limits = limits
+        self.waiting: OrderedDict[Member, None] = OrderedDict()
+        self.last_number = 0
+        self.commit_s = 0.0
+        """How long the last commit took."""
+        self.first_call: SharedFuture[None] = SharedFuture()
+        """Gets its result at the end of the call that found no queue, and has run alone."""
+        self.has_committer = False
+        self._mutex = mutex()
+
+    # --- for callers --------------------------------------------------------------------------------------------------
+
+    def join(self, member: Member) -> None:
+        """Add a call at the end. Raises Overloaded."""
+        with self._mutex:
+            if len(self.waiting) >= MAX_WAITING:
+                raise Overloaded(f"{MAX_WAITING:,} calls with this key wait for a group commit; nothing was written")
+            self.last_number += 1
+            member.number = self.last_number
+            self.waiting[member] = None
+
+    def finish(self, member: Member, now: float, *, stays: bool) -> None:
+        """End a call's turn, and start that of the next call. Unless the call `stays`, it must then run alone."""
+        with self._mutex:
+            self._finish(member, now, stays)
+
+    def leave(self, member: Member, now: float) -> Outcome:
+        """Take a call out in any state, and return what is known of its writes. May be called again."""
+        with self._mutex:
+            group = member.group
+            if group is not None and group.running is member:
+                self._finish(member, now, stays=False)
+            elif group is not None and not group.is_over:
+                group.members.remove(member)
+                if not group.is_committing and not member.has_failed:
+                    self._dissolve(group, largest_group=max(1, len(group.members) // 2))
+            self.waiting.pop(member, None)
+            group, member.group = member.group, None
+            if group is not None and group.is_committing and not member.has_failed:
+                return Outcome.UNDETERMINED
+            return Outcome.NOT_APPLIED
+
+    # --- for the committer --------------------------------------------------------------------------------------------
+
+    def open(self, txn: SharedTransaction, last_number: int, now: float) -> Group:
+        """Begin a group, and start the turn of its first call."""
+        group = Group(txn, last_number, now + self.limits.seconds, self.limits.calls)
+        with self._mutex:
+            self._start_next(group, now)
+        return group
+
+    def begin_commit(self, group: Group) -> bool:
+        """Return whether a group may commit. From then on, a call that leaves cannot take its writes back."""
+        with self._mutex:
+            group.is_committing = group.running is None and not group.is_over
+            return group.is_committing
+
+    def announce(self, group: Group, signal: Signal) -> None:
+        """End a group whose commit is applied, or may be."""
+        with self._mutex:
+            group.is_over = True
+            members, group.members = group.members, []
+            # An error that rests on writes which may not exist must be found again.
+            doubtful = [one for one in members if one.has_failed and signal is Signal.UNDETERMINED]
+            self._put_back(doubtful, self.limits.calls)
+            for member in members:
+                if member.group is group:
+                    member.signal.set_result(signal)
+
+    def dissolve(self, group: Group, largest_group: int) -> None:
+        """End a group that is not applied. Its calls wait again for groups of that size, or with 0 run alone."""
+        with self._mutex:
+            self._dissolve(group, largest_group)
+
+    def dismiss(self, last_number: int) -> None:
+        """Let the waiting calls up to a number run alone."""
+        with self._mutex:
+            while self.waiting and next(iter(self.waiting)).number <= last_number:
+                member, _ = self.waiting.popitem(last=False)
+                member.signal.set_result(Signal.RUN_ALONE)
+
+    # --- with the mutex -----------------------------------------------------------------------------------------------
+
+    def _finish(self, member: Member, now: float, stays: bool) -> None:
+        group = member.group
+        assert group is not None
+        is_usable = group.txn.take_back(keeps_writes=stays and not member.has_failed)
+        member.signal = SharedFuture()
+        if stays and is_usable and not group.is_over:
+            group.members.append(member)
+        else:
+            self._put_back([member], largest_group=0)
+        group.running = None
+        if group.is_over:
+            group.txn.discard()
+        elif is_usable:
+            self._start_next(group, now)
+        else:
+            self._dissolve(group, self.limits.calls)
+
+    def _start_next(self, group: Group, now: float) -> None:
+        member = self._next_in_time(now)
+        if member is None or not self._has_room(group, member, now):
+            group.closed.set_result(None)
+            return
+        del self.waiting[member]
+        group.most_calls = min(group.most_calls, member.largest_group)
+        group.closes_at = min(group.closes_at, (now + member.deadline) / 2, member.deadline - 2 * self.commit_s)
+        group.running, member.group = member, group
+        member.signal.set_result(Signal.RUN)
+
+    def _has_room(self, group: Group, member: Member, now: float) -> bool:
+        if member.number > group.last_number or now >= group.closes_at:
+            return False
+        most_calls = min(group.most_calls, member.largest_group)
+        return len(group.members) < most_calls and group.txn.written_bytes < self.limits.size
+
+    def _next_in_time(self, now: float) -> Member | None:
+        """Return the first call that has time for a commit. Those before it are left to reach their deadlines."""
+        needed_s = 2 * self.commit_s
+        # In an overloaded queue every call would come at its last moment, and would close its group at once.
+        if len(self.waiting) > self.limits.calls:
+            needed_s += 2 * self.limits.seconds
+        while self.waiting:
+            member = next(iter(self.waiting))
+            if _has_time(member, now, needed_s):
+                return member
+            del self.waiting[member]
+        return None
+
+    def _dissolve(self, group: Group, largest_group: int) -> None:
+        if group.is_over:
+            return
+        group.is_over, group.is_committing = True, False
+        members, group.members = group.members, []
+        self._put_back(members, largest_group)
+        if group.running is None:
+            group.txn.discard()
+        group.closed.set_result(None)
+
+    def _put_back(self, members: list[Member], largest_group: int) -> None:
+        for member in reversed(members):
+            member.group = None
+            member.largest_group = min(member.largest_group, largest_group)
+            if member.largest_group:
+                self.waiting[member] = None
+                self.waiting.move_to_end(member, last=False)
+            else:
+                member.signal.set_result(Signal.RUN_ALONE)
+
+
+def _has_time(member: Member, now: float, needed_s: float) -> bool:
+    if member.deadline == math.inf:
+        return True
+    # The estimate may be too high, so a call is never left out during the first half of its time.
+    return member.deadline - now > min(needed_s, (member.deadline - member.began) / 2)

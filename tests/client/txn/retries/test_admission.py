@@ -1,0 +1,94 @@
+"""A crowd that cannot all be served wastes a bounded share of attempts, and others pass it. Time is virtual."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from pytikv import AsyncTransactionClient, ClientClosed, Outcome, TikvError
+from pytikv.client.txn.retries import admission
+from tests.client.txn.retries.turns.holders import Call
+from tests.support.crowds import Counted, add_one, in_simulation
+
+
+@pytest.fixture(autouse=True)
+def _small_limits(monkeypatch):
+    for name, value in {"BURST": 16, "LONG_QUEUE": 8, "CROWD_BATCH": 8}.items():
+        monkeypatch.setattr(admission, name, value)
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("guests", [300, 3000])
+@in_simulation
+async def test_the_work_for_a_crowd_does_not_grow_with_its_size(sim, guests):
+    db, counted = await sim.connect(watched=True, timeout=0.2), Counted(add_one)
+    alone_s = await sim.seconds_of(db.run(add_one, b"alone"))
+    sim.requests()
+    calls = [Call(sim.rt, db.run(counted, b"row")) for _ in range(guests)]
+    await sim.rt.sleep(0.22)
+
+    failures = [call.outcome for call in calls if not isinstance(call.outcome, int)]
+    sold = guests - len(failures)
+    assert sold == int(await db.snapshot().get(b"row")) > 0.8 * 0.2 / alone_s
+    assert {error.outcome for error in failures} == {Outcome.NOT_APPLIED}
+    assert sim.requests()["KvPrewrite"] <= sold + 2
+    assert counted.attempts < 4 * sold
+    assert "waited 0.2 s to begin, and has written nothing" in str(failures[len(failures) // 2])
+    await sim.assert_nothing_is_left()
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("has_arguments", [True, False])
+@in_simulation
+async def test_calls_on_other_rows_pass_a_crowd(sim, has_arguments):
+    db = await sim.connect(timeout=0.2)
+
+    def buy(key):
+        return db.run(add_one, key) if has_arguments else db.run(lambda txn: add_one(txn, key))
+
+    calls = [Call(sim.rt, buy(b"within" if number == 150 else b"row")) for number in range(300)]
+    await sim.rt.sleep(0.05)
+    assert calls[150].outcome == 0 or not has_arguments
+    for _ in range(3):
+        assert await sim.seconds_of(buy(b"later")) < (0.005 if has_arguments else 0.04)
+    await sim.rt.sleep(0.2)
+
+
+@in_simulation
+async def test_functions_may_wait_for_each_other_beyond_the_limit_and_the_timeout(sim):
+    db, begun = await sim.connect(timeout=0.1), []
+
+    async def meet(txn, key):
+        begun.append(key)
+        while len(begun) < 80:
+            await sim.rt.sleep(0.05)
+        return await add_one(txn, key)
+
+    assert await sim.rt.gather(*(db.run(meet, b"%d" % number) for number in range(80))) == [0] * 80
+
+
+@in_simulation
+async def test_cancelled_calls_give_their_places_back(sim):
+    db = await sim.connect()
+    calls = [Call(sim.rt, db.run(add_one)) for _ in range(100)]
+    await sim.rt.sleep(0.01)
+    for call in calls:
+        call.task.cancel()
+    await sim.rt.sleep(5)
+    backlog = db._backend.shared[admission.Admission]
+    assert (backlog._running, backlog._is_pacing) == (0, False)
+
+
+def test_closing_the_client_ends_the_backlog(new_place):
+    place = new_place("served v2")
+
+    async def main():
+        async with await AsyncTransactionClient.connect(place.url, **place.options) as db:
+            calls = [asyncio.create_task(db.run(add_one)) for _ in range(200)]
+            await asyncio.sleep(0)
+        return await asyncio.wait_for(asyncio.gather(*calls, return_exceptions=True), 20)
+
+    ends = asyncio.run(main())
+    assert all(isinstance(end, int | TikvError) for end in ends)
+    assert isinstance(ends[100], ClientClosed)
