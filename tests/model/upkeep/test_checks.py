@@ -1,9 +1,11 @@
 """A check compares sums of entries first, and reads a row again only if one of its entries is in doubt."""
 
 import dataclasses
+from datetime import UTC, datetime
 
 import pytest
 
+from pytikv import TransactionClient
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, Table
 from pytikv.model.upkeep import checks
@@ -191,3 +193,16 @@ def test_a_covering_entry_that_cannot_be_read_is_wrong(db):
     db.run(lambda txn: txn.put(entry.key, entry.value.replace(b"}", b"]")))
     assert [one.kind for one in table.check(db, repair=True).problems] == ["wrong"]
     assert db.snapshot().get(entry.key) == entry.value
+
+
+def test_an_expired_row_need_not_fit_the_class():
+    def logins(kind):
+        row = dataclasses.make_dataclass("Login", [("id", int), ("device", kind), ("until", datetime)])
+        return row, Table("login", row, key="id", expires="until")
+
+    (old_row, old), (_, new) = logins(int | None), logins(int)
+    with TransactionClient.connect("embedded://:memory:") as db:
+        old.put_many(db, [old_row(year, None, datetime(year, 1, 1, tzinfo=UTC)) for year in (2000, 3000)])
+        assert [(problem.kind, problem.row) for problem in new.check(db).problems] == [("unreadable", 3000)]
+        assert new.sweep(db).changed == 1
+        assert new.check(db).found == 1

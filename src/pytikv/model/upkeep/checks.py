@@ -37,7 +37,7 @@ from pytikv.model.catalog.row import READY
 from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
-from pytikv.model.rows.expiry import late_notes
+from pytikv.model.rows.expiry import late_notes, time_of
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.passes import Repair
@@ -63,7 +63,7 @@ class Problem:
 
     `kind` is ``missing`` (a row has no entry), ``wrong`` (the entry has another value), ``duplicate`` (two rows have
     the same value in a unique index; this cannot be repaired) or ``dangling`` (no row has this entry). It is
-    ``unreadable`` for a row that does not fit; then `index` is empty, and the row must be replaced or deleted.
+    ``unreadable`` for a live row that does not fit; then `index` is empty, and the row must be replaced or deleted.
     A ``misplaced`` row has a number of another class in its stored key than the field declares; `index` is empty too.
     An ``orphan`` refers to a missing row. It is never repaired: insert the parent, or change or delete the row.
     """
@@ -316,6 +316,9 @@ class Check(TableJob):
                     reason = "its key has a number of another class than the field declares"
                     problems.append(Problem("misplaced", "", row.row_key, None, given_key(row.key), reason))
             except RowError as error:
+                # Nobody could correct an expired row, because no read returns it. A sweep deletes it.
+                if await self._rows.expired(txn.batch_get, [row], await time_of(txn)):
+                    continue
                 named = stored.named(error, row.row_key)
                 problems.append(Problem("unreadable", "", row.row_key, None, named.key, str(named)))
             else:
