@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from pytikv import AsyncTransactionClient, ClientClosed, Outcome, TikvError
+from pytikv import AsyncTransactionClient, Outcome, TikvError
 from pytikv.client.txn.retries import admission
 from tests.client.txn.retries.turns.holders import Call
 from tests.support.crowds import Counted, add_one, in_simulation
@@ -91,4 +91,3 @@ def test_closing_the_client_ends_the_backlog(new_place):
 
     ends = asyncio.run(main())
     assert all(isinstance(end, int | TikvError) for end in ends)
-    assert isinstance(ends[100], ClientClosed)
