@@ -11,7 +11,7 @@ from fastapi.exceptions import RequestValidationError
 import pytikv
 from pytikv import AsyncTransaction, AsyncTransactionClient
 from pytikv.model import Migrations, Sweeper
-from pytikv.model.patterns import Adaptive
+from pytikv.model.patterns import GroupCommit
 
 from . import accounts, reports, sales, web
 from .jobs import confirming_orders
@@ -44,7 +44,7 @@ def make_app(connect: Callable[[], AbstractAsyncContextManager[AsyncTransactionC
                 await migrations.apply(db)
                 await db.run(add_samples)
                 async with Sweeper(db, [logins]), confirming_orders(db):
-                    yield {"db": db, "adaptive": Adaptive(db)}
+                    yield {"db": db, "sales": GroupCommit(db)}
 
     app = FastAPI(title="Shop", lifespan=lifespan)
     app.middleware("http")(web.limit_and_trace)

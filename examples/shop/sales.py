@@ -9,7 +9,7 @@ from pydantic import BaseModel, Field
 
 from pytikv import AsyncTransaction
 from pytikv.model import Desc
-from pytikv.model.patterns import Adaptive
+from pytikv.model.patterns import GroupCommit
 
 from .accounts import CustomerId
 from .tables import Order, Product
@@ -53,14 +53,14 @@ async def list_orders(db: Db, customer: CustomerId, limit: Limit = 25, cursor: s
 @router.put("/orders/{id}")
 async def place_order(request: Request, customer: CustomerId, id: UUID, purchase: Purchase) -> Order:
     """Buy a product. Repeating the request with the same id returns the same order, and buys nothing more."""
-    adaptive: Adaptive = request.state.adaptive
-    return await adaptive.run(buy, customer, id, purchase, keys=[purchase.sku.encode()])
+    sales: GroupCommit = request.state.sales
+    return await sales.run(buy, customer, id, purchase, key=purchase.sku)
 
 
 async def buy(txn: AsyncTransaction, customer: UUID, id: UUID, purchase: Purchase) -> Order:
     """Take the goods from stock and record the order. This runs again after a conflict."""
-    product = await products.get_for_update(txn, purchase.sku)
-    if order := await orders.get_for_update(txn, (customer, id)):
+    product = await products.get(txn, purchase.sku)
+    if order := await orders.get(txn, (customer, id)):
         if (order.sku, order.quantity) != (purchase.sku, purchase.quantity):
             raise HTTPException(409, "another order has this id")
         return order

@@ -82,6 +82,7 @@ def pessimistic(db: Any, fn: Callable[..., Any], *args: Any, attempts: int | Non
     return db.run(fn, *args, attempts=NOT_GIVEN if attempts is None else attempts, pessimistic=True)
 
 
+@deprecated("Use GroupCommit.")
 class Adaptive:
     """Runs transactions that name the same keys one after another, or with locks where that is faster.
 
@@ -89,6 +90,9 @@ class Adaptive:
     while the queue moves. It begins anyway if no transaction before it has ended for a second, or if the time for a
     call is over. Without `keys` there are no turns, only optimistic transactions, and pessimistic ones after many
     conflicts.
+
+    It switches to locks if conflicts with other programs cause two retries for each transaction, or if at least four
+    transactions wait for one row and a short trial shows that locks are faster.
 
     Args:
         db: The client.

@@ -22,3 +22,4 @@ def earlier(db: TransactionClient, other: AsyncTransactionClient) -> None:
     other.attempts()  # type: ignore[deprecated]  # pyright: ignore[reportDeprecated]
     patterns.optimistic(db, str)  # type: ignore[deprecated]  # pyright: ignore[reportDeprecated]
     patterns.pessimistic(db, str)  # type: ignore[deprecated]  # pyright: ignore[reportDeprecated]
+    patterns.Adaptive(db)  # type: ignore[deprecated]  # pyright: ignore[reportDeprecated]
