@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS, Index, Reference, Table
+from tests.application.truth.schema import CHECKS, Index, Reference, Table
 from tests.application.workload.draw import SCALARS, TERMS, Draw
 from tests.application.workload.releases import (
     CHOICES,
@@ -23,7 +23,7 @@ from tests.application.workload.releases import (
     Release,
     Releases,
 )
-from tests.application.workload.tables import UNIQUE
+from tests.application.workload.tables import UNIQUE, with_condition
 
 _RENAMABLE = (*SCALARS, "weight", "tags", "meta", "until")
 _NAMES = ("color", "rank", "remark", "grade", "memo", "phase", "shape", "tier")
@@ -252,7 +252,7 @@ class _Changes:
         if not self._has_text_keys:
             index = dataclasses.replace(index, parts=self._draw.directed(index.parts))
         if self._draw.chance(0.3):
-            index = dataclasses.replace(index, where=self._draw.choice(list(INDEX_CONDITIONS)))
+            index = with_condition(self._draw, index)
         self._alter(table, indexes=(*table.indexes, index))
         self._release.users[table.name, index.name] = users
         fields = [part.partition(".")[0] for part in index.fields]

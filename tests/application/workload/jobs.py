@@ -95,6 +95,10 @@ def delete_in_steps(draw: Draw, table: Table) -> Job:
     references = [one for name in changed for one in draw.schema.references_to(draw.schema.tables[name])]
     if any(one.on_delete == "restrict" for one in references):
         refusals += ("ReferenceViolation",)
+    # A field that is set to None can bring a duplicate into a unique index with a condition.
+    indexes = [one for name in changed for one in draw.schema.tables[name].indexes]
+    if any(one.is_unique and one.where == "c.owner == None" for one in indexes):
+        refusals += ("UniqueViolation",)
     if any(f"Has({name}." in source for name in changed):
         refusals += ("InvalidArgument",)
     return Job(table, source, step, always(query.rows), refusals)

@@ -14,6 +14,14 @@ _NAMES = ("customers", "orders", "items")
 UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"), ("code.casefold()",))
 
 
+def with_condition(draw: Draw, index: Index) -> Index:
+    where = draw.choice(list(INDEX_CONDITIONS))
+    # Backfills raise prices, and would rightly fail if that brought a duplicate into a unique index.
+    if index.is_unique and "price" in where:
+        where = "c.status == 'open'"
+    return dataclasses.replace(index, where=where)
+
+
 def is_managed(draw: Draw) -> bool:
     """Tell whether a migration creates the tables of a seed."""
     return draw.has("migrations", 0.5)
@@ -60,7 +68,7 @@ def _with_conditions(draw: Draw, indexes: Iterable[Index]) -> Iterator[Index]:
         if index.is_partial and is_managed(draw):
             yield dataclasses.replace(index, is_partial=False, where="c.status == 'open'")
         elif draw.has("stored conditions") and not index.is_partial and draw.chance(0.4):
-            yield dataclasses.replace(index, where=draw.choice(list(INDEX_CONDITIONS)))
+            yield with_condition(draw, index)
         else:
             yield index
 
