@@ -63,7 +63,7 @@ class Order:
     id: int | None = None
 
 
-items = Table("item", Item, key="id", checks={"in stock": columns(Item).stock >= 0})
+items = Table("item", Item, key="id", checks={"in_stock": columns(Item).stock >= 0})
 orders = Table("order", Order, key="id", index=["item"], ids=Sequence("order", block=1000))
 
 

@@ -111,7 +111,7 @@ class Adaptive:
         self._near = check_count("near", near, low=0)
         self._ranges = _Ranges(backend_of(core_of(db)).rt.now)
         self._turns = Turns()
-        in_child(self, Adaptive._leave_to_parent)
+        in_child(self, Adaptive._leave_to_parent)  # type: ignore[deprecated]  # the class names itself
 
     def _leave_to_parent(self) -> None:
         """Forget the transactions of the parent, which never end in a forked child."""

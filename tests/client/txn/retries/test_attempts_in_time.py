@@ -68,7 +68,7 @@ def write_batch(db: pytikv.TransactionClient) -> None:
         lambda db: Lease("l").acquire(db),
         lambda db: Sequence("s").next(db),
     ],
-    ids=["run", "attempts", "batch", "optimistic", "pessimistic", "adaptive", "counter", "lease", "sequence"],
+    ids=["run", "attempts", "batch", "optimistic", "pessimistic", "adaptive", "group", "counter", "lease", "sequence"],
 )
 def test_without_a_server_all_attempts_take_the_time_of_one_call(
     gone: Any, work: Callable[[Any], object], monkeypatch: pytest.MonkeyPatch

@@ -170,11 +170,11 @@ async def run_shared(
         before_attempt()
         return _OPTIONS
 
-    kind = _shared_class(db._factories.retried)
-    await run_retried(kind, db._backend, work, (), db._attempts(attempts), options)
+    kind: type = db._factories.retried
+    await run_retried(_shared_class(kind), db._backend, work, (), db._attempts(attempts), options)
 
 
 @functools.cache
-def _shared_class(kind: Any) -> type[SharedTransaction]:
+def _shared_class(kind: type) -> type[SharedTransaction]:
     """Add lending to the class that the client uses, which may be one that records its calls."""
     return cast("type[SharedTransaction]", type("AsyncTransaction", (SharedTransaction, kind), {}))

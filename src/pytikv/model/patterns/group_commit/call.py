@@ -6,7 +6,7 @@ import math
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final
 
-from pytikv._interrupts import ignore_timeout, is_interrupt
+from pytikv._interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.current import current_deadline, end_of_call, seconds_of_call
 from pytikv.calls.outcome import count_writes, may_retry, settle
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
@@ -55,7 +55,8 @@ class Call:
                 self._result = await running
                 txn.check_loan()
             except Exception as error:
-                self._note_error(error)
+                pass_interrupt()
+                self._error = error
             self._give_back(queue)
         return await self.run_alone() if signal is Signal.RUN_ALONE else self._committed_result()
 
@@ -69,7 +70,8 @@ class Call:
                     self._result.close()
                     raise WrongType("run needs a plain function here, because the client is blocking")
             except Exception as error:
-                self._note_error(error)
+                pass_interrupt()
+                self._error = error
             self._give_back(queue)
         return self.run_alone() if signal is Signal.RUN_ALONE else self._committed_result()
 
@@ -89,11 +91,6 @@ class Call:
         self._error = None
         self.member.group.txn.lend(self._borrower)
         return self.member.group.txn
-
-    def _note_error(self, error: Exception) -> None:
-        if is_interrupt(error):
-            raise error
-        self._error = error
 
     def _give_back(self, queue: Queue) -> None:
         error = self._error
