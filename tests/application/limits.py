@@ -34,7 +34,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_FETCHED_AHEAD_BYTES": _BYTES,
         **dict.fromkeys(["MAX_TURNS", "MAX_RANGES", "MAX_LOCKS", "COHORT", "MAX_WARM", "_QUICK_RETRIES"], _COUNT),
         **dict.fromkeys(["_LARGE_CROWD", "MAX_TICKETS", "MAX_ROW_QUEUES", "MAX_RANGE_QUEUES"], _COUNT),
-        **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG"], _COUNT),
+        **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG", "_KEY_PARTS"], _COUNT),
     },
     "client.txn.serializable": {
         "KEPT_BYTES": (0, 100, 200, 1000),

@@ -207,14 +207,17 @@ def writing(
         # row from expiring.
         options["isolation"] = "SI"
 
+    # The client tells the calls of a crowd from others by their arguments.
+    subject = (table.name, operation, args[0] if operation in ("update", "delete") and not is_query else None)
+
     def run(work: Work[T]) -> Coroutine[Any, Any, T]:
-        def attempt(own: AsyncTransaction) -> Coroutine[Any, Any, T]:
+        def attempt(own: AsyncTransaction, *_: object) -> Coroutine[Any, Any, T]:
             return recorded(table, operation, own, work, *args)
 
         if operation.startswith("delete"):
             # The delete of a row with children asks for locks if it must be repeated.
-            return run_escalating(db, attempt, **options)
-        return db.run(attempt, **options)
+            return run_escalating(db, attempt, *subject, **options)
+        return db.run(attempt, *subject, **options)
 
     running = run(work) if first_try is None else _unless_key_exists(run, first_try, work)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running

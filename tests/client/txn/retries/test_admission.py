@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 
 import pytest
 
 from pytikv import AsyncTransactionClient, Outcome, TikvError
 from pytikv.client.txn.retries import admission
+from pytikv.model import Table
 from tests.client.txn.retries.turns.holders import Call
 from tests.support.crowds import Counted, add_one, in_simulation
 
 
 @pytest.fixture(autouse=True)
 def _small_limits(monkeypatch):
-    for name, value in {"BURST": 16, "LONG_QUEUE": 8, "CROWD_BATCH": 8}.items():
+    for name, value in {"BURST": 16, "LONG_QUEUE": 8, "CROWD_BATCH": 8, "_ARRIVING_S": 0.05}.items():
         monkeypatch.setattr(admission, name, value)
 
 
@@ -48,10 +50,10 @@ async def test_calls_on_other_rows_pass_a_crowd(sim, has_arguments):
         return db.run(add_one, key) if has_arguments else db.run(lambda txn: add_one(txn, key))
 
     calls = [Call(sim.rt, buy(b"within" if number == 150 else b"row")) for number in range(300)]
-    await sim.rt.sleep(0.05)
+    await sim.rt.sleep(0.15)
     assert calls[150].outcome == 0 or not has_arguments
     for _ in range(3):
-        assert await sim.seconds_of(buy(b"later")) < (0.005 if has_arguments else 0.04)
+        assert await sim.seconds_of(buy(b"later")) < 0.005
     await sim.rt.sleep(0.2)
 
 
@@ -68,6 +70,41 @@ async def test_functions_may_wait_for_each_other_beyond_the_limit_and_the_timeou
     assert await sim.rt.gather(*(db.run(meet, b"%d" % number) for number in range(80))) == [0] * 80
 
 
+@pytest.mark.long
+@in_simulation
+async def test_a_lasting_crowd_on_one_row_of_a_table_does_not_delay_its_other_rows(sim):
+    row = dataclasses.make_dataclass("Item", [("id", int), ("sold", int)])
+    db, items = await sim.connect(timeout=0.2), Table("item", row, key="id")
+    await items.put_many(db, [row(0, 0), row(1, 0)])
+
+    def buy(id):
+        return items.update(db, id, sold=items.c.sold + 1)
+
+    calls = []
+    for _ in range(30):
+        calls += [Call(sim.rt, buy(0)) for _ in range(10)]
+        assert await sim.seconds_of(buy(1)) < 0.005
+    await sim.rt.sleep(0.25)
+    assert any("to begin" in str(call.outcome) for call in calls)
+
+
+@in_simulation
+async def test_slow_calls_do_not_delay_later_ones(sim):
+    db = await sim.connect()
+    for _ in range(40):
+        Call(sim.rt, db.run(lambda txn: sim.rt.sleep(1)))
+    await sim.rt.sleep(0.5)
+    assert await sim.seconds_of(db.run(add_one)) < 0.005
+    await sim.rt.sleep(1)
+
+
+@pytest.mark.long
+@in_simulation
+async def test_a_call_with_a_number_of_attempts_makes_them_after_the_timeout(sim):
+    db = await sim.connect(timeout=0.05)
+    assert sorted(await sim.rt.gather(*(db.run(add_one, attempts=1000) for _ in range(70)))) == list(range(70))
+
+
 @in_simulation
 async def test_cancelled_calls_give_their_places_back(sim):
     db = await sim.connect()
@@ -77,7 +114,7 @@ async def test_cancelled_calls_give_their_places_back(sim):
         call.task.cancel()
     await sim.rt.sleep(5)
     backlog = db._backend.shared[admission.Admission]
-    assert (backlog._running, backlog._is_pacing) == (0, False)
+    assert (backlog._running, backlog._is_pacing) == (set(), False)
 
 
 def test_closing_the_client_ends_the_backlog(new_place):

@@ -75,6 +75,20 @@ def test_each_thread_runs_its_own_function_in_one_transaction(place, is_served):
         assert (sorted(counts), len(set(timestamps)), db.snapshot().get(b"row")) == (list(range(5)), 1, b"5")
 
 
+def test_a_transaction_that_outlives_its_function_writes_nothing():
+    kept = []
+
+    def keep_and_use_earlier(txn, caller):
+        kept.append(txn)
+        kept[0].put(b"row", b"%d" % len(kept))
+
+    with pytikv.connect("embedded://:memory:") as db:
+        with queued_threads(db, [keep_and_use_earlier] * 2) as calls:
+            pass
+        assert {type(call.exception()) for call in calls} == {type(None), errors.InvalidArgument}
+        assert db.snapshot().get(b"row") == b"1"
+
+
 def test_closing_the_client_ends_the_waiting_calls(place):
     db = pytikv.connect(place.url, **place.options)
     with queued_threads(db, [count_up] * 3) as calls:
@@ -126,7 +140,8 @@ def test_a_task_that_outlives_a_failed_function_writes_nothing(place, is_reading
 
     ends, stored = run_in_one_group(place, fail, follow, strict=False)
     assert (type(ends[0]), ends[1], stored) == (KeyError, 0, {b"row": b"1"})
-    assert all(task.cancelled() or isinstance(task.exception(), errors.TikvError) for task in tasks)
+    # A call that is running may still write, into the savepoint that is then undone.
+    assert all(isinstance(task.exception(), errors.TikvError) or is_reading for task in tasks)
 
 
 def test_a_call_that_is_cancelled_before_the_commit_writes_nothing(place):

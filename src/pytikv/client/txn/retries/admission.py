@@ -3,21 +3,23 @@
 Only an attempt shows which rows a call needs. If 30,000 tasks made theirs at once, the loop would do nothing else until
 their time is over. So beyond `BURST` first attempts, further calls wait in a backlog, and start in batches.
 
-A first attempt is *wasted* if it ends in a queue of `LONG_QUEUE` calls. A call *resembles the crowd* if it has the
-function of such attempts, and the arguments that they all had in common. Those calls start last, with pauses that grow
-with the waste. A batch never waits long for the one before, because the functions may be waiting for each other.
+A first attempt is *wasted* if its call must then queue for a turn, and `LONG_QUEUE` calls do so already. A call
+*resembles the crowd* if it has the function of such attempts, and the arguments that they all had in common. These
+leave the backlog last, with pauses that grow with the waste. A resemblance is no proof, so it puts a new call into the
+backlog only while a crowd keeps arriving. A batch never waits long for the one before, because the functions may be
+waiting for each other.
 """
 
 from __future__ import annotations
 
 import dataclasses
-from collections import OrderedDict
+import functools
+from collections import OrderedDict, deque
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final
 
 from pytikv._interrupts import ignore_timeout
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
-from pytikv.client.txn.retries.turns.needs import Turn
 from pytikv.client.txn.retries.turns.place import Turns
 from pytikv.rt.shared import SharedFuture
 
@@ -32,6 +34,11 @@ _POLL_S: Final = 0.002
 _POLLS: Final = 25
 """The wait for a batch is counted in polls, so that it is short on an idle loop and long on a busy one."""
 _LONGEST_PAUSE_S: Final = 0.5
+_ARRIVING_S: Final = 0.25
+"""A crowd keeps arriving if it has grown by `CROWD_BATCH` calls within this time."""
+_KEY_PARTS: Final = 4
+_KEY_TYPES: Final = frozenset(["str", "bytes", "int", "UUID", "date", "datetime"])
+"""These are names, because most programs need not import `uuid`."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -39,22 +46,20 @@ class Arrival:
     """A call until the end of its first attempt."""
 
     fn: object
-    args: Sequence[object]
-    is_running: bool = False
+    args: Sequence[Any]
+    at: float
     was_wasted: bool = False
 
-    def function_name(self) -> str:
-        """Return a name that the closures of one function share."""
-        return str(getattr(self.fn, "__qualname__", type(self.fn)))
-
-    def plain_arguments(self) -> frozenset[tuple[int, object]]:
-        """Return the arguments that may name a row, with their positions."""
-        return frozenset(pair for pair in enumerate(self.args) if type(pair[1]) in (str, bytes, int))
-
-
-class _Crowd(NamedTuple):
-    turn: Turn
-    common_arguments: frozenset[tuple[int, object]]
+    def traits(self) -> tuple[str, frozenset[tuple[int, object]]]:
+        """Return a name that all closures of the function share, and the numbered arguments that may name a row."""
+        fn, args = self.fn, self.args
+        if isinstance(fn, functools.partial):
+            fn, args = fn.func, (*args, *fn.args, *fn.keywords.values())
+        parts = [id(getattr(fn, "__self__", None))]
+        for argument in args:
+            parts += argument[:_KEY_PARTS] if type(argument) is tuple else [argument]
+        plain = frozenset(pair for pair in enumerate(parts) if type(pair[1]).__name__ in _KEY_TYPES)
+        return str(getattr(fn, "__qualname__", type(fn))), plain
 
 
 class Admission:
@@ -62,30 +67,35 @@ class Admission:
 
     def __init__(self, backend: TxnBackend) -> None:
         self._rt = backend.rt
-        self._queues = shared_service(backend, Turns, Turns).queues
-        self._running = 0
-        self._crowds: dict[str, _Crowd] = {}
+        self._tickets = shared_service(backend, Turns, Turns).queues.tickets
+        self._running: set[Arrival] = set()
+        """The first attempts that have begun lately. Those that wait for something slow are dropped."""
+        self._last_start = 0.0
+        self._crowds: dict[str, frozenset[tuple[int, object]]] = {}
+        """The common arguments of wasted attempts, by their function."""
+        self._crowd_arrivals: deque[float] = deque(maxlen=CROWD_BATCH)
+        """When the latest calls have arrived whose attempts were wasted."""
         self._others: OrderedDict[Arrival, SharedFuture[None]] = OrderedDict()
         self._of_crowds: OrderedDict[Arrival, SharedFuture[None]] = OrderedDict()
         self._is_pacing = False
 
     def try_start(self, arrival: Arrival) -> bool:
         """Return whether a call may make its first attempt now. If not, it must `wait`. Either way it must `leave`."""
-        must_wait = self._running >= BURST or (self._crowds and self._resembles_crowd(arrival))
-        if must_wait and len(self._others) + len(self._of_crowds) < MAX_BACKLOG:
+        if (len(self._running) >= BURST or self._crowds) and self._must_wait(arrival):
             return False
-        arrival.is_running = True
-        self._running += 1
+        self._running.add(arrival)
+        self._last_start = arrival.at
         return True
 
     async def wait(self, arrival: Arrival, until: float) -> bool:
         """Wait for a call's batch. Return False if the time is over, and its attempt would only add to a crowd."""
-        if not self._is_pacing:
-            self._rt.spawn(self._pace(), name="admission")
-            self._is_pacing = True
         backlog = self._of_crowds if self._resembles_crowd(arrival) else self._others
         backlog[arrival] = start = SharedFuture[None]()
         try:
+            # An eager task runs at once, so it is spawned last.
+            if not self._is_pacing:
+                self._is_pacing = True
+                self._rt.spawn(self._pace(), name="admission")
             with ignore_timeout():
                 await self._rt.wait(start, until)
             return arrival not in self._of_crowds
@@ -93,26 +103,32 @@ class Admission:
             self._others.pop(arrival, None)
             self._of_crowds.pop(arrival, None)
 
-    def leave(self, arrival: Arrival, turn: Turn | None = None) -> None:
-        """Note the end of a first attempt, and the turn for which its call now queues."""
-        self._running -= arrival.is_running
-        arrival.is_running = False
-        if turn is not None and self._queues.length_at(turn) >= LONG_QUEUE:
+    def leave(self, arrival: Arrival, must_queue: bool = False) -> None:
+        """Note the end of a first attempt, and whether its call now queues for a turn."""
+        self._running.discard(arrival)
+        if must_queue and len(self._tickets) >= LONG_QUEUE:
             arrival.was_wasted = True
-            name, common = arrival.function_name(), arrival.plain_arguments()
-            if name in self._crowds:
-                common &= self._crowds[name].common_arguments
-            self._crowds[name] = _Crowd(turn, common)
+            name, arguments = arrival.traits()
+            self._crowds[name] = self._crowds.get(name, arguments) & arguments
+            if not self._crowd_arrivals or arrival.at >= self._crowd_arrivals[0]:
+                self._crowd_arrivals.append(arrival.at)
+
+    def _must_wait(self, arrival: Arrival) -> bool:
+        if len(self._others) + len(self._of_crowds) >= MAX_BACKLOG:
+            return False
+        if not self._others and arrival.at - self._last_start > _POLLS * _POLL_S:
+            self._running.clear()
+        if len(self._running) >= BURST:
+            return True
+        latest = self._crowd_arrivals
+        return self._resembles_crowd(arrival) and len(latest) == CROWD_BATCH and arrival.at - latest[0] < _ARRIVING_S
 
     def _resembles_crowd(self, arrival: Arrival) -> bool:
-        name = arrival.function_name()
-        crowd = self._crowds.get(name)
-        if crowd is None:
+        if len(self._tickets) < LONG_QUEUE:
+            self._crowds.clear()
             return False
-        if self._queues.length_at(crowd.turn) < LONG_QUEUE:
-            del self._crowds[name]
-            return False
-        return crowd.common_arguments <= arrival.plain_arguments()
+        name, arguments = arrival.traits()
+        return name in self._crowds and self._crowds[name] <= arguments
 
     # --- the task that empties the backlog ----------------------------------------------------------------------------
 
@@ -138,9 +154,10 @@ class Admission:
 
     async def _wait_for_room(self) -> None:
         for _ in range(_POLLS):
-            if self._running <= BURST // 4:
+            if len(self._running) <= BURST // 4:
                 return
             await self._rt.sleep(_POLL_S)
+        self._running.clear()
 
     def _start_others(self) -> None:
         started = 0
@@ -155,19 +172,19 @@ class Admission:
     async def _run_crowd_batch(self) -> float:
         """Let some calls that resemble a crowd make their first attempts. Return when the next batch may start."""
         began = self._rt.now()
-        # Half of the batch is the newest calls, because a resemblance is no proof: they may need other rows.
+        # Half of the batch is the newest calls, which may be no part of the crowd.
         size = min(CROWD_BATCH, len(self._of_crowds))
         batch = dict(self._of_crowds.popitem(last=number % 2 == 1) for number in range(size))
         for arrival, start in batch.items():
             self._start(arrival, start)
         for _ in range(_POLLS):
-            if any(arrival.is_running for arrival in batch):
+            if not self._running.isdisjoint(batch):
                 await self._rt.sleep(_POLL_S)
         ended = self._rt.now()
         wasted_s = (ended - began) * sum(arrival.was_wasted for arrival in batch) / CROWD_BATCH
         return ended + min(_PAUSE_FACTOR * wasted_s, _LONGEST_PAUSE_S)
 
     def _start(self, arrival: Arrival, start: SharedFuture[None]) -> None:
-        arrival.is_running = True
-        self._running += 1
+        self._running.add(arrival)
+        self._last_start = self._rt.now()
         start.set_result(None)

@@ -84,9 +84,9 @@ class Attempts:
         """Return whether the first attempt of `fn(txn, *args)` may begin without `wait_for_start`."""
         backend = self._backend
         # Threads limit their own number, and other calls may be waiting for the library's or for an inner transaction.
-        if backend.rt.exclusive_connections or self.is_own or current_block():
+        if backend.rt.exclusive_connections or self.is_own or (current_block() and surrounding_transactions()):
             return True
-        self._arrival = arrival = Arrival(fn, args)
+        self._arrival = arrival = Arrival(fn, args, backend.rt.now())
         return (backend.shared.get(Admission) or shared_service(backend, Admission, Admission)).try_start(arrival)
 
     async def wait_for_start(self) -> None:
@@ -94,7 +94,10 @@ class Attempts:
         assert self._arrival is not None
         backend = self._backend
         self.start_clock()
-        if not await backend.shared[Admission].wait(self._arrival, end_of_call(self._began, backend.config)):
+        until = end_of_call(self._began, backend.config)
+        is_admitted = await backend.shared[Admission].wait(self._arrival, until)
+        # A call with a number of attempts makes them also after its timeout.
+        if not is_admitted and self._policy().until <= until:
             error = DeadlineExceeded(wording.never_started(backend.rt.now() - self._began))
             gave_up(error)
             raise error
@@ -194,7 +197,7 @@ class Attempts:
 
         must_pause = self._choose_turns(error, txn._writes)
         if self._arrival is not None:
-            self._backend.shared[Admission].leave(self._arrival, self._place.awaited_turn() if self._place else None)
+            self._backend.shared[Admission].leave(self._arrival, must_queue=not must_pause)
             self._arrival = None
         self._advice = self._advice_for(error, txn._writes)
         policy = self._policy()

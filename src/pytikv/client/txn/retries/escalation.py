@@ -40,7 +40,7 @@ async def run_escalating(db: Runner, work: Callable[..., Awaitable[T]], *args: o
     """Like `db.run`, for work that locks what it reads if its transaction is pessimistic."""
     options = db._txn_options(False, given)
 
-    async def attempt(txn: AsyncTransaction) -> T:
+    async def attempt(txn: AsyncTransaction, *args: object) -> T:
         nonlocal options
         try:
             return await work(txn, *args)
@@ -48,4 +48,4 @@ async def run_escalating(db: Runner, work: Callable[..., Awaitable[T]], *args: o
             if txn in _asking:
                 options = db._txn_options(True, given)
 
-    return await db._run(attempt, (), db._attempts(None), lambda: options)
+    return await db._run(attempt, args, db._attempts(None), lambda: options)

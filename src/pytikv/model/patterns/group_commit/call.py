@@ -12,7 +12,7 @@ from pytikv.calls.outcome import count_writes, may_retry, settle
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of
-from pytikv.client.txn.for_tables.lending import Borrower, SharedTransaction
+from pytikv.client.txn.for_tables.lending import Borrower, SharedTransaction, revoke
 from pytikv.errors import CommitUndetermined, DeadlineExceeded, Outcome, TikvError, TransactionTooLarge, WrongType
 from pytikv.model.patterns.group_commit.queue import Limits, Member, Queue, Signal
 from pytikv.rt.caller import CallerRuntime
@@ -57,21 +57,24 @@ class Call:
             except Exception as error:
                 pass_interrupt()
                 self._error = error
+            await txn.finish_calls()
             self._give_back(queue)
         return await self.run_alone() if signal is Signal.RUN_ALONE else self._committed_result()
 
     def run_in_thread(self, queue: Queue, rt: CallerRuntime) -> Any:
         """Like `run_in_task`, for a blocking client."""
         while (signal := self._block_for_signal(queue, rt)) is Signal.RUN:
-            txn = self._borrow()
+            txn = Transaction(self._borrow(), rt)
             try:
-                self._result = self._fn(Transaction(txn, rt), *self._args)
+                self._result = self._fn(txn, *self._args)
                 if isinstance(self._result, Coroutine):
                     self._result.close()
                     raise WrongType("run needs a plain function here, because the client is blocking")
             except Exception as error:
                 pass_interrupt()
                 self._error = error
+            finally:
+                revoke(txn)
             self._give_back(queue)
         return self.run_alone() if signal is Signal.RUN_ALONE else self._committed_result()
 

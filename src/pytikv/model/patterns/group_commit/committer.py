@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from typing import Final
 
 from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import deadline
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, was_committed
+from pytikv.client.txn.for_tables.access import backend_of, own_store, was_committed
 from pytikv.client.txn.for_tables.lending import SharedTransaction, run_shared
-from pytikv.errors import CommitUndetermined, Outcome, TikvError, WriteConflict
-from pytikv.model.patterns.group_commit.queue import Group, Queue, Signal
+from pytikv.errors import CommitUndetermined, KeyExists, Outcome, TikvError, WriteConflict
+from pytikv.model.patterns.group_commit.queue import Group, Member, Queue, Signal
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -30,9 +31,11 @@ class Committer:
         self._db = db
         self._rt = backend_of(db).rt
         self._queue = queue
-        self._patience_s = min(PATIENCE_S, backend_of(db).config.timeout / 4)
+        self._longest_s = backend_of(db).config.timeout / 4
+        self._patience_s = min(PATIENCE_S, self._longest_s)
+        self._is_embedded = own_store(backend_of(db)) is not None
         self._last_number = 0
-        self._conflicted_up_to = 0
+        self._conflicted: list[Member] | None = None
 
     async def run(self) -> None:
         """Commit one group, or decide how its calls go on."""
@@ -40,7 +43,7 @@ class Committer:
             await run_shared(self._db, self._attempt, ATTEMPTS, self._note_arrivals)
         except TikvError as error:
             logger.debug("the calls of a group commit go on alone: %s", error)
-            self._queue.dismiss(self._conflicted_up_to or self._last_number)
+            self._queue.dismiss(self._conflicted)
 
     def _note_arrivals(self) -> None:
         self._last_number = self._queue.last_number
@@ -68,21 +71,40 @@ class Committer:
         halfway = [(began + member.deadline) / 2 for member in tuple(group.members)]
         with ignore_timeout():
             await self._rt.wait(group.closed, min([began + seconds + self._patience_s, *halfway]))
+        while not (group.closed.done() or group.members or self._queue.waiting):
+            with ignore_timeout():
+                await self._rt.wait(group.closed, self._rt.now() + seconds)
 
     async def _commit(self, group: Group) -> None:
         queue, began = self._queue, self._rt.now()
         patience_s = max(self._patience_s, _SLOW_COMMIT * queue.commit_s)
+        # An embedded store cannot tell afterwards what became of a commit that was cut short.
+        if self._is_embedded:
+            patience_s = max(patience_s, self._longest_s)
         try:
             with deadline(patience_s):
                 await group.txn.commit()
-        except WriteConflict:
-            self._conflicted_up_to = max((member.number for member in tuple(group.members)), default=0)
+        except WriteConflict as error:
+            self._conflicted = list(group.members)
+            if _is_about_one_call(error, self._conflicted):
+                queue.group_size = len(self._conflicted) // 2
             raise
+        except KeyExists:
+            await self._separate_duplicates(group)
         except TikvError as error:
             # Halving would wait again at each step, for example for the lock on one call's row.
             was_slow = self._rt.now() - began >= patience_s / 2
             await self._recover(group, error, largest_group=0 if was_slow else len(group.members) // 2)
         queue.commit_s = min(self._rt.now() - began, patience_s)
+
+    async def _separate_duplicates(self, group: Group) -> None:
+        """Let the calls that have inserted an existing key run alone. The error of the commit names only one."""
+        members, taken = list(group.members), set[bytes]()
+        with contextlib.suppress(TikvError), deadline(self._patience_s):
+            taken.update(await self._db.snapshot().batch_get(group.txn.inserted_keys()))
+        duplicates = [member for member in members if not taken.isdisjoint(member.keys)]
+        self._queue.dissolve(group, len(members) if duplicates else len(members) // 2)
+        self._queue.dismiss(duplicates)
 
     async def _recover(self, group: Group, error: TikvError, largest_group: int) -> None:
         """Find out whether a failed commit is applied, and end its group if that is known."""
@@ -94,3 +116,10 @@ class Committer:
             self._queue.announce(group, Signal.COMMITTED)
         elif is_applied is not None:
             self._queue.dissolve(group, largest_group)
+
+
+def _is_about_one_call(error: WriteConflict, members: list[Member]) -> bool:
+    """Tell whether a smaller group would conflict less. At the busy row or range itself, only turns help."""
+    if len(members) < 2 or getattr(error, "key_range", None) is not None:
+        return False
+    return sum(error.key in member.keys for member in members) <= 1

@@ -14,7 +14,7 @@ from pytikv.client.arguments import check_count, check_seconds
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, check_keywords, core_of, runtime_of
-from pytikv.errors import InvalidArgument, WrongType
+from pytikv.errors import ClientClosed, InvalidArgument, WrongType
 from pytikv.model.patterns.group_commit.call import Call
 from pytikv.model.patterns.group_commit.committer import Committer
 from pytikv.model.patterns.group_commit.queue import Limits, Queue
@@ -148,19 +148,21 @@ class GroupCommit:
         forget_record()
         leave_blocks()
         db = core_of(self._db)
-        rt = backend_of(db).rt
         try:
+            rt = backend_of(db).rt
             # A group would conflict with the first call, but must not be stuck behind it.
             with ignore_timeout():
                 await rt.wait(queue.first_call, rt.now() + self._limits.seconds)
             with _context_of(key):
                 while not self._drop_if_empty(key, queue):
                     await uncounted(Committer(db, queue).run())
+        except ClientClosed:
+            # Each waiting call gets this error from its own attempt.
+            pass
         finally:
-            # After the client's close, each call gets that error from its own attempt.
             with self._mutex:
                 self._drop(key, queue)
-            queue.dismiss(queue.last_number)
+            queue.dismiss()
 
     def _drop_if_empty(self, key: _QueueKey, queue: Queue) -> bool:
         with self._mutex:

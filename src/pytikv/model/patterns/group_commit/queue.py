@@ -6,6 +6,8 @@
 
 The functions of a group build on each other's writes, so a group commits whole or not at all. After a failure that one
 call may have caused, its calls come back in two halves, until that call is alone.
+
+The oldest calls go first, unless these are giving up. Their groups would all be dissolved, so the newest go first then.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import dataclasses
 import enum
 import math
 from collections import OrderedDict
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.for_tables.lending import SharedTransaction
@@ -22,6 +25,7 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
 MAX_WAITING: Final = 100_000
+_OVERLOAD_S: Final = 1.0
 
 
 class Limits(NamedTuple):
@@ -52,8 +56,10 @@ class Member:
     number: int = 0
     signal: SharedFuture[Signal] = dataclasses.field(default_factory=SharedFuture)
     group: Group | None = None
+    keys: Collection[bytes] = ()
+    """What it has written or locked in that group."""
     has_failed: bool = False
-    """Whether its function has raised an error in that group, so that it has no writes there."""
+    """Whether its function has raised an error there."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -61,8 +67,8 @@ class Group:
     """One attempt to commit several calls."""
 
     txn: SharedTransaction
-    last_number: int
-    """Later calls have arrived after the transaction began, so it may lack commits that they know of."""
+    candidates: Iterator[Member]
+    has_newest_calls: bool
     closes_at: float
     most_calls: int
     members: list[Member] = dataclasses.field(default_factory=list)
@@ -86,6 +92,9 @@ class Queue:
         self.first_call: SharedFuture[None] = SharedFuture()
         """Gets its result at the end of the call that found no queue, and has run alone."""
         self.has_committer = False
+        self.group_size = limits.calls
+        """It is lower after conflicts over the rows of single calls, which a large group would always have."""
+        self._overloaded_until = 0.0
         self._mutex = mutex()
 
     # --- for callers --------------------------------------------------------------------------------------------------
@@ -108,6 +117,8 @@ class Queue:
         """Take a call out in any state, and return what is known of its writes. May be called again."""
         with self._mutex:
             group = member.group
+            if next(iter(self.waiting), None) is member or (group is not None and not group.is_over):
+                self._note_loss(member, now)
             if group is not None and group.running is member:
                 self._finish(member, now, stays=False)
             elif group is not None and not group.is_over:
@@ -123,9 +134,13 @@ class Queue:
     # --- for the committer --------------------------------------------------------------------------------------------
 
     def open(self, txn: SharedTransaction, last_number: int, now: float) -> Group:
-        """Begin a group, and start the turn of its first call."""
-        group = Group(txn, last_number, now + self.limits.seconds, self.limits.calls)
+        """Begin a group, and start the turn of its first call.
+
+        Calls after `last_number` have arrived since the transaction began, so it may lack commits that they know of.
+        """
         with self._mutex:
+            candidates, is_overloaded = self._candidates(last_number, now), now < self._overloaded_until
+            group = Group(txn, candidates, is_overloaded, now + self.limits.seconds, self.group_size)
             self._start_next(group, now)
         return group
 
@@ -139,6 +154,7 @@ class Queue:
         """End a group whose commit is applied, or may be."""
         with self._mutex:
             group.is_over = True
+            self.group_size = min(self.limits.calls, self.group_size + self.group_size // 8 + 1)
             members, group.members = group.members, []
             # An error that rests on writes which may not exist must be found again.
             doubtful = [one for one in members if one.has_failed and signal is Signal.UNDETERMINED]
@@ -152,19 +168,24 @@ class Queue:
         with self._mutex:
             self._dissolve(group, largest_group)
 
-    def dismiss(self, last_number: int) -> None:
-        """Let the waiting calls up to a number run alone."""
+    def dismiss(self, members: Iterable[Member] | None = None) -> None:
+        """Let some of the waiting calls run alone, or all."""
         with self._mutex:
-            while self.waiting and next(iter(self.waiting)).number <= last_number:
-                member, _ = self.waiting.popitem(last=False)
-                member.signal.set_result(Signal.RUN_ALONE)
+            for member in [*(self.waiting if members is None else members)]:
+                if member in self.waiting:
+                    del self.waiting[member]
+                    member.signal.set_result(Signal.RUN_ALONE)
 
     # --- with the mutex -----------------------------------------------------------------------------------------------
 
     def _finish(self, member: Member, now: float, stays: bool) -> None:
         group = member.group
         assert group is not None
-        is_usable = group.txn.take_back(keeps_writes=stays and not member.has_failed)
+        # Other calls must not make it repeat its inner transactions again and again.
+        if group.txn.has_inner_writes():
+            member.largest_group = 0
+        keys = group.txn.take_back(keeps_writes=stays and not member.has_failed)
+        is_usable, member.keys = keys is not None, keys or ()
         member.signal = SharedFuture()
         if stays and is_usable and not group.is_over:
             group.members.append(member)
@@ -176,10 +197,10 @@ class Queue:
         elif is_usable:
             self._start_next(group, now)
         else:
-            self._dissolve(group, self.limits.calls)
+            self._dissolve(group, len(group.members))
 
     def _start_next(self, group: Group, now: float) -> None:
-        member = self._next_in_time(now)
+        member = next(filter(self.waiting.__contains__, group.candidates), None)
         if member is None or not self._has_room(group, member, now):
             group.closed.set_result(None)
             return
@@ -190,23 +211,29 @@ class Queue:
         member.signal.set_result(Signal.RUN)
 
     def _has_room(self, group: Group, member: Member, now: float) -> bool:
-        if member.number > group.last_number or now >= group.closes_at:
+        if now >= group.closes_at:
             return False
         most_calls = min(group.most_calls, member.largest_group)
         return len(group.members) < most_calls and group.txn.written_bytes < self.limits.size
 
-    def _next_in_time(self, now: float) -> Member | None:
-        """Return the first call that has time for a commit. Those before it are left to reach their deadlines."""
+    def _candidates(self, last_number: int, now: float) -> Iterator[Member]:
+        """Return the calls for a group. Those that may lack the time for a commit get one only if nobody else waits."""
         needed_s = 2 * self.commit_s
         # In an overloaded queue every call would come at its last moment, and would close its group at once.
         if len(self.waiting) > self.limits.calls:
             needed_s += 2 * self.limits.seconds
-        while self.waiting:
-            member = next(iter(self.waiting))
-            if _has_time(member, now, needed_s):
-                return member
-            del self.waiting[member]
-        return None
+        in_time: list[Member] = []
+        late: list[Member] = []
+        for member in reversed(self.waiting) if now < self._overloaded_until else self.waiting:
+            if member.number <= last_number:
+                (in_time if _has_time(member, now, needed_s) else late).append(member)
+            if len(in_time) == self.group_size:
+                break
+        return iter(in_time or late)
+
+    def _note_loss(self, member: Member, now: float) -> None:
+        """Serve the newest calls first for a while, because the oldest are about to be cancelled too."""
+        self._overloaded_until = max(self._overloaded_until, now + min(now - member.began, _OVERLOAD_S))
 
     def _dissolve(self, group: Group, largest_group: int) -> None:
         if group.is_over:
@@ -220,11 +247,12 @@ class Queue:
 
     def _put_back(self, members: list[Member], largest_group: int) -> None:
         for member in reversed(members):
-            member.group = None
+            assert member.group is not None
+            is_newest, member.group = member.group.has_newest_calls, None
             member.largest_group = min(member.largest_group, largest_group)
             if member.largest_group:
                 self.waiting[member] = None
-                self.waiting.move_to_end(member, last=False)
+                self.waiting.move_to_end(member, last=is_newest)
             else:
                 member.signal.set_result(Signal.RUN_ALONE)
 

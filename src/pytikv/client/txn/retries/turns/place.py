@@ -183,8 +183,7 @@ class Place:
             return None
         rows = [turn for turn in self._needs.alone if turn.end is None and turn in footprint.alone]
         # A row that no other call wants cannot be that counter.
-        wanted = self._rivals.among(rows, self._backend.rt.now())
-        wanted = wanted or [row for row in rows if self._queues.length_at(row) > 1]
+        wanted = self._rivals.among(rows, self._backend.rt.now()) or list(filter(self._queues.has_several, rows))
         return wanted[0] if wanted else None
 
     def _plan_locks(self, ticket: Ticket, cause: Turn, writes: TransactionWrites, attempt_s: float) -> None:
@@ -226,10 +225,6 @@ class Place:
     def __str__(self) -> str:
         cause = self._failures[0]
         return f"{cause}{shown_owner(owner_of(cause.start))}"
-
-    def awaited_turn(self) -> Turn | None:
-        """Return the turn at which the last attempt has failed, if the call will queue."""
-        return self._failures[0] if any(self._needs) else None
 
     async def wait(self, limits: Limits, pause_s: Callable[[float], float]) -> bool:
         """Wait for the turns while their queues move. Return False if they have not come in time.

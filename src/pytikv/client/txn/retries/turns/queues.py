@@ -73,10 +73,10 @@ class Queues:
         with self._mutex:
             return set(self._contested(needs))
 
-    def length_at(self, turn: Turn) -> int:
-        """Return how many tickets need a turn."""
+    def has_several(self, turn: Turn) -> bool:
+        """Tell whether more than one ticket needs a turn."""
         with self._mutex:
-            return self._lengths.table_of(turn).get(turn, 0)
+            return self._lengths.table_of(turn).get(turn, 0) > 1
 
     def busy_turn(self, needs: Needs, own: Sequence[Ticket]) -> Turn | None:
         """Return a turn at which a commit conflicts with a running ticket, or None."""

@@ -1,0 +1,115 @@
+"""Calls that fail, leave or conflict cost the other calls little. Time is virtual."""
+
+from __future__ import annotations
+
+import pytest
+
+from pytikv import errors
+from pytikv.calls.blocks import surrounding_transactions
+from pytikv.model import Table
+from pytikv.model.patterns import GroupCommit
+from tests.model.patterns.group_commit.test_groups import Order, among_others, ending_of, in_order
+from tests.support.crowds import Counted, add_one, in_simulation
+
+
+@pytest.mark.long
+@in_simulation
+async def test_sales_go_on_while_the_oldest_calls_are_being_cancelled(sim):
+    async def buy(txn):
+        await sim.rt.sleep(0.005)
+        return await add_one(txn)
+
+    async def guest():
+        return await ending_of(sim.rt.with_deadline(sales.run(buy), sim.rt.now() + 0.5))
+
+    sales = GroupCommit(await sim.connect())
+    ends = await sim.rt.gather(*(sim.after(at / 400, guest()) for at in range(1200)))
+    assert sum(isinstance(end, int) for end in ends[800:]) > 150
+
+
+@pytest.mark.parametrize(("kind", "most_runs"), [("rollback", 40), ("duplicate", 120)])
+@in_simulation
+async def test_many_calls_that_give_up_seldom_repeat_the_others(sim, kind, most_runs):
+    async def buy(txn, guest):
+        await add_one(txn)
+        if guest % 5 == 4:
+            await (txn.rollback() if kind == "rollback" else txn.insert(b"%d" % guest, b"again"))
+        runs.append(guest)
+
+    db, runs = await sim.connect(), []
+    await db.run(lambda txn: txn.batch_put({b"%d" % guest: b"taken" for guest in range(40)}))
+    sales = GroupCommit(db)
+    await in_order(sim, *(ending_of(sales.run(buy, guest)) for guest in range(40)))
+    assert await db.snapshot().get(b"row") == b"32"
+    assert len(runs) <= most_runs
+
+
+@in_simulation
+async def test_a_conflict_over_the_row_of_one_call_halves_the_next_group(sim):
+    async def buy(txn, guest):
+        groups.setdefault(txn.start_ts, []).append(guest)
+        await txn.get(b"%d" % guest)
+        return await add_one(txn)
+
+    sales, rival, groups = GroupCommit(await sim.connect()), await sim.connect(), {}
+    await in_order(sim, *(sales.run(buy, guest) for guest in range(17)), sim.after(0.01, rival.run(add_one, b"2")))
+    assert [len(group) for group in groups.values()] == [1, 16, 8, 8]
+
+
+@in_simulation
+async def test_one_slow_commit_drops_no_waiting_call(sim):
+    async def stall(rpc, proceed):
+        if rpc.name == "KvPrewrite" and pauses:
+            await sim.rt.sleep(pauses.pop())
+        return await proceed(rpc)
+
+    pauses = [0.6, 0]
+    sales = GroupCommit(await sim.connect(interceptors=(stall,)), max_calls=4)
+    assert sorted(await in_order(sim, *(ending_of(sales.run(add_one), 1.0) for _ in range(12)))) == list(range(12))
+
+
+@in_simulation
+async def test_a_slow_function_that_holds_up_nobody_runs_once(sim):
+    sales, slow = GroupCommit(await sim.connect()), Counted(lambda txn: sim.after(3, add_one(txn)))
+    assert await in_order(sim, sales.run(add_one), sales.run(slow)) == [0, 1]
+    assert slow.attempts == 1
+
+
+@pytest.mark.filterwarnings("ignore:a transaction is retried")
+@in_simulation
+async def test_a_conflicting_inner_transaction_is_not_repeated_with_each_group(sim):
+    async def charge(txn):
+        await txn.get(b"fees")
+        await db.run(add_one, b"fees")
+        return await add_one(txn)
+
+    db = await sim.connect()
+    assert isinstance(await among_others(sim, db, charge), errors.WriteConflict)
+    assert int(await db.snapshot().get(b"fees")) <= 3
+
+
+@in_simulation
+async def test_a_caller_that_leaves_early_is_outside_the_transaction(sim):
+    async def with_inner(txn):
+        await db.run(add_one, b"audit")
+        raise KeyError
+
+    async def leave():
+        await ending_of(sales.run(with_inner), 0.05)
+        return surrounding_transactions()
+
+    db = await sim.connect()
+    sales = GroupCommit(db)
+    ends = await in_order(sim, sales.run(add_one), leave(), sales.run(lambda txn: sim.rt.sleep(0.08)))
+    assert ends[1] == []
+
+
+@in_simulation
+async def test_the_read_of_a_newer_row_does_not_change_the_put_of_another_call(sim):
+    db, old = await sim.connect(), Table("order", Order, key="id", version=1)
+    new = Table("order", Order, key="id", version=2, upgrade={1: lambda row: row | {"guest": 100 * row["guest"]}})
+    await old.put(db, Order(1, id=1))
+    await new.put(db, Order(500, id=1))
+    sales = GroupCommit(db)
+    await in_order(sim, sales.run(add_one), sales.run(old.get, 1), sales.run(old.put, Order(7, id=1)))
+    assert await new.get(db, 1) == Order(700, id=1)
