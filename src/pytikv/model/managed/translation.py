@@ -150,7 +150,8 @@ class RecordTranslation:
             raise NoFastPathError
         if outer is None:
             return {}
-        return {name: inner.hints(lambda one: quick(one, (*outer, self))) for name, inner in self._inner.items()}
+        around = (*outer, self)
+        return {name: inner.hints(lambda one: quick(one, around)) for name, inner in self._inner.items()}
 
     def unknown(self, stored: Members) -> Members:
         """Return the members that never were fields."""

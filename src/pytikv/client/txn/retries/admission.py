@@ -14,23 +14,26 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import heapq
+import itertools
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 from typing import Any, Final
 
-from pytikv._interrupts import ignore_timeout
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.retries.turns.place import Turns
-from pytikv.rt.shared import SharedFuture
+from pytikv.rt.interface import Future
+from pytikv.rt.timers import LazyTimer
 
 BURST: Final = 1024
 LONG_QUEUE: Final = 512
 CROWD_BATCH: Final = 64
 MAX_BACKLOG: Final = 1_000_000
 """Further calls start at once."""
-_PAUSE_FACTOR: Final = 5
-"""Wasted attempts get a sixth of the time."""
+_PAUSE_FACTOR: Final = 9
+"""Wasted attempts get a tenth of the time."""
 _POLL_S: Final = 0.002
+_PAUSED_POLL_S: Final = 0.01
 _POLLS: Final = 25
 """The wait for a batch is counted in polls, so that it is short on an idle loop and long on a busy one."""
 _LONGEST_PAUSE_S: Final = 0.5
@@ -54,7 +57,8 @@ class Arrival:
         """Return a name that all closures of the function share, and the numbered arguments that may name a row."""
         fn, args = self.fn, self.args
         if isinstance(fn, functools.partial):
-            fn, args = fn.func, (*args, *fn.args, *fn.keywords.values())
+            args = (*args, *fn.args, *fn.keywords.values())
+            fn = fn.func
         parts = [id(getattr(fn, "__self__", None))]
         for argument in args:
             parts += argument[:_KEY_PARTS] if type(argument) is tuple else [argument]
@@ -75,9 +79,13 @@ class Admission:
         """The common arguments of wasted attempts, by their function."""
         self._crowd_arrivals: deque[float] = deque(maxlen=CROWD_BATCH)
         """When the latest calls have arrived whose attempts were wasted."""
-        self._others: OrderedDict[Arrival, SharedFuture[None]] = OrderedDict()
-        self._of_crowds: OrderedDict[Arrival, SharedFuture[None]] = OrderedDict()
+        self._others: OrderedDict[Arrival, Future[None]] = OrderedDict()
+        self._of_crowds: OrderedDict[Arrival, Future[None]] = OrderedDict()
         self._is_pacing = False
+        # A timer for each call would make 30,000 of them block the loop for seconds.
+        self._deadlines: list[tuple[float, int, Future[None]]] = []
+        self._numbers = itertools.count()
+        self._timer = LazyTimer(backend.rt, self._expire)
 
     def try_start(self, arrival: Arrival) -> bool:
         """Return whether a call may make its first attempt now. If not, it must `wait`. Either way it must `leave`."""
@@ -90,14 +98,15 @@ class Admission:
     async def wait(self, arrival: Arrival, until: float) -> bool:
         """Wait for a call's batch. Return False if the time is over, and its attempt would only add to a crowd."""
         backlog = self._of_crowds if self._resembles_crowd(arrival) else self._others
-        backlog[arrival] = start = SharedFuture[None]()
+        backlog[arrival] = start = self._rt.create_future()
+        heapq.heappush(self._deadlines, (until, next(self._numbers), start))
+        self._timer.want(until)
         try:
             # An eager task runs at once, so it is spawned last.
             if not self._is_pacing:
                 self._is_pacing = True
                 self._rt.spawn(self._pace(), name="admission")
-            with ignore_timeout():
-                await self._rt.wait(start, until)
+            await start
             return arrival not in self._of_crowds
         finally:
             self._others.pop(arrival, None)
@@ -130,6 +139,14 @@ class Admission:
         name, arguments = arrival.traits()
         return name in self._crowds and self._crowds[name] <= arguments
 
+    def _expire(self, now: float) -> float | None:
+        """End the waits whose time is over, and return the next deadline."""
+        while self._deadlines and self._deadlines[0][0] <= now:
+            _, _, start = heapq.heappop(self._deadlines)
+            if not start.done():
+                start.set_result(None)
+        return self._deadlines[0][0] if self._deadlines else None
+
     # --- the task that empties the backlog ----------------------------------------------------------------------------
 
     async def _pace(self) -> None:
@@ -144,10 +161,12 @@ class Admission:
                 if self._of_crowds and now() >= resume_at:
                     resume_at = await self._run_crowd_batch()
                 else:
-                    await self._rt.sleep(_POLL_S)
+                    await self._rt.sleep(_POLL_S if now() >= resume_at else _PAUSED_POLL_S)
         finally:
             # After the client's close, each call gets that error from its own attempt.
             self._is_pacing = False
+            self._deadlines.clear()
+            self._timer.cancel()
             for backlog in (self._others, self._of_crowds):
                 while backlog:
                     self._start(*backlog.popitem())
@@ -184,7 +203,8 @@ class Admission:
         wasted_s = (ended - began) * sum(arrival.was_wasted for arrival in batch) / CROWD_BATCH
         return ended + min(_PAUSE_FACTOR * wasted_s, _LONGEST_PAUSE_S)
 
-    def _start(self, arrival: Arrival, start: SharedFuture[None]) -> None:
-        self._running.add(arrival)
-        self._last_start = self._rt.now()
-        start.set_result(None)
+    def _start(self, arrival: Arrival, start: Future[None]) -> None:
+        if not start.done():
+            self._running.add(arrival)
+            self._last_start = self._rt.now()
+            start.set_result(None)
