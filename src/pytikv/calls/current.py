@@ -119,7 +119,7 @@ class deadline(_Surrounding):
 
     Calls that take longer raise DeadlineExceeded, or a more specific error. A nested deadline can only shorten the
     outer deadline. Make a new object for each block. The first use of a table in a process imports some code. That time
-    is not counted for the task that waits for it, and an event loop goes on meanwhile.
+    is not counted for the task that waits for it, and an event loop goes on meanwhile unless it is very busy.
 
     Args:
         seconds: Time from the beginning of the block, at least 0. `math.inf` sets no limit, for use with `reserve`.

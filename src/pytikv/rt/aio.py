@@ -15,6 +15,7 @@ import contextvars
 import importlib
 import logging
 import random
+import time
 import weakref
 from collections.abc import Callable, Coroutine
 from concurrent import futures
@@ -37,6 +38,8 @@ logger: Final = logging.getLogger("pytikv")
 _BLOCKING_THREADS: Final = 16
 _MORE_THAN_A_READ: Final = 1 << 20
 _CLOSING_TURNS: Final = 10
+_BUSY_LOOP_S: Final = 0.03
+"""The CPU time that a loop may use during an import, before it stands still for the rest."""
 _NO_TASK: Final[Any] = None
 
 
@@ -335,17 +338,28 @@ class AioRuntime(WithoutLeases):
             return
         running = self._imports.get(name)
         if running is None or running.done():
-            # This thread ends with the import, so a program that had no threads can still fork safely.
-            executor = futures.ThreadPoolExecutor(1, "pytikv-import")
             try:
-                running = self._imports[name] = self._loop.run_in_executor(executor, importlib.import_module, name)
+                running = self._imports[name] = self._start_import(name)
             except RuntimeError:
                 # Python starts no further thread, for example at its exit.
                 importlib.import_module(name)
                 return
-            finally:
-                executor.shutdown(wait=False)
+        began_s = time.thread_time()
+        while not running.done() and time.thread_time() - began_s < _BUSY_LOOP_S:
+            await asyncio.wait([running], timeout=_BUSY_LOOP_S)
+        if not running.done():
+            # After each file operation, the thread must win the GIL back from a busy loop, which adds up to seconds.
+            # This call waits for the lock of the module, and so leaves the GIL to the thread.
+            importlib.import_module(name)
         await asyncio.shield(running)
+
+    def _start_import(self, name: str) -> asyncio.Future[Any]:
+        # This thread ends with the import, so a program that had no threads can still fork safely.
+        executor = futures.ThreadPoolExecutor(1, "pytikv-import")
+        try:
+            return self._loop.run_in_executor(executor, importlib.import_module, name)
+        finally:
+            executor.shutdown(wait=False)
 
     async def connect(
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: TlsContext | None = None

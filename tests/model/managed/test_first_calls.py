@@ -1,12 +1,16 @@
 """The code that a table's first call imports does not hold up an event loop, or count against a deadline."""
 
+import asyncio
 import subprocess
 import sys
+import threading
+import types
 
 import pytest
 
 import pytikv
 from pytikv.model import Table
+from pytikv.rt import aio
 from tests.model.managed.stores import create, dataclass, model, users
 
 PROGRAM = """
@@ -14,8 +18,10 @@ import asyncio, dataclasses, sys, threading, time
 import pytikv
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model import Table
+from pytikv.rt import aio
 from pytikv.rt.clock import ambient_clock
 
+aio._BUSY_LOOP_S = 1000
 User = dataclasses.make_dataclass("User", [("id", int)])
 tables = [Table(name, User, key="id") for name in ("managed", "unmanaged")]
 on_loop, skipped_s = [], 0
@@ -80,6 +86,45 @@ def test_many_first_calls_share_an_import_in_another_thread(tmp_path):
         create(db, Table("managed", dataclass("User", id=int), key="id"))
     done = subprocess.run([sys.executable, "-c", PROGRAM, url], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_a_busy_loop_stands_still_for_the_rest_of_an_import(monkeypatch):
+    loop_waits, loop_thread = threading.Event(), threading.current_thread()
+
+    def starved_import(name):
+        if threading.current_thread() is loop_thread:
+            loop_waits.set()
+        assert loop_waits.wait(20)
+
+    async def keep_busy():
+        importing = asyncio.create_task(aio.AioRuntime().import_module("starved"))
+        while not importing.done():  # noqa: ASYNC110 (this keeps the loop busy)
+            await asyncio.sleep(0)
+        await importing
+
+    monkeypatch.setattr(aio, "importlib", types.SimpleNamespace(import_module=starved_import))
+    asyncio.run(keep_busy())
+
+
+AT_EXIT = """
+import asyncio, atexit, dataclasses, pytikv
+from pytikv.model import Table
+
+users = Table("user", dataclasses.make_dataclass("User", [("id", int)]), key="id")
+
+async def save():
+    async with await pytikv.connect_async("embedded://:memory:") as db:
+        print(await users.put(db, users.cls(1)))
+
+atexit.register(lambda: asyncio.run(save()))
+"""
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_first_call_at_the_exit_of_python():
+    done = subprocess.run([sys.executable, "-c", AT_EXIT], capture_output=True, text=True, check=False)
+    assert (done.stdout, done.stderr) == ("User(id=1)\n", "")
 
 
 def test_a_model_without_hooks_needs_no_source_of_pydantic(db, monkeypatch):
