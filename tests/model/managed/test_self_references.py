@@ -43,3 +43,12 @@ def test_a_batch_writes_parents_first(db, script):
         for row in [*rows, record(13, 99)]:
             writer.put(table, row)
     assert table.select().all(db) == rows
+
+
+def test_drafts_have_no_none_that_only_the_class_allows(db, monkeypatch):
+    monkeypatch.setattr("pytikv.model.loading.cycles._SMALL_BYTES", 1)
+    create(db, Table("ring", dataclass("Ring", id=int, next=int), key="id", index=["next"], refs={"next": Ref("ring")}))
+    wider = Table("ring", dataclass("Ring", id=int, next=int | None), key="id")
+    rows = [wider.cls(id=id, next=(id + 1) % 6) for id in range(6)]
+    load(db, wider, rows, max_bytes=100)
+    assert wider.select().all(db) == rows

@@ -168,3 +168,30 @@ def test_a_sweep_removes_the_entries_of_all_indexes(db):
     change(db, managed(db, whole, {"until": PAST, "token": "t"}), RenameField("user", "until", "end"))
     assert users(dataclass, {"expires": "end"}, end=datetime.datetime).sweep(db).changed == 1
     assert not any(whole.schema.is_entry(key) for key, _ in db.snapshot().scan(b"", b"\xff"))
+
+
+def put_in_batch(table, db, record):
+    with db.batch() as writer:
+        writer.put(table, record)
+    for error in writer.result.errors.values():
+        raise error
+
+
+@pytest.mark.parametrize("write", [Table.put, Table.insert, put_in_batch])
+def test_a_table_that_omits_ids_adds_no_row_under_the_default_key(db, write):
+    User = dataclass("User", id=(int, 0), name=str)
+    create(db, Table("user", User, key="id", ids=Sequence("people")))
+    script = Table("user", User, key="id")
+    with pytest.raises(RowError, match=r"ids=Sequence\('people'\)"):
+        write(script, db, User(name="Ann"))
+    write(script, db, User(id=7, name="Ann"))
+    assert script.select().values("id").all(db) == [7]
+
+
+@pytest.mark.parametrize("write", [Table.put, put_in_batch])
+def test_the_release_before_ids_still_writes_its_row_0(db, write):
+    old = managed(db, Table("user", dataclass("User", id=(int, 0), name=str), key="id"))
+    old.put(db, old.cls(name="root"))
+    change(db, old, lambda schema: schema.replace(ids="people"))
+    write(old, db, old.cls(name="admin"))
+    assert old.get(db, 0).name == "admin"

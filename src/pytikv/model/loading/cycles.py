@@ -167,9 +167,10 @@ def _draft(rows: Rows[Any], new: NewRow[Any]) -> Operation | None:
 def _without_parents(rows: Rows[Any], new: NewRow[Any]) -> dict[str, Any]:
     """Return the changes after which a row refers to no row of its table, or else to itself."""
     key_fields = rows.schema.key_fields
+    bound, _ = rows.bindings.latest or (rows, None)
     changes: dict[str, Any] = {}
     for link in rows.writer.own_links.values():
-        if nullable := nullable_fields(rows, link.fields):
+        if nullable := [field for field in nullable_fields(rows, link.fields) if field not in bound.never_none]:
             changes |= dict.fromkeys(nullable)
             continue
         for field, part in zip(link.fields, key_fields, strict=True):

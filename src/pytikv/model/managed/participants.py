@@ -11,7 +11,8 @@ from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.translation import Members
 from pytikv.model.records.bodies import REFUSALS
-from pytikv.model.rows.changes import PUT, UPDATE, UPKEEP, Write
+from pytikv.model.records.classes import Records
+from pytikv.model.rows.changes import INSERT, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.expiry import Expiry
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
@@ -86,6 +87,46 @@ class OmittedFields(Participant):
         members = body.members([codec.opened(new.puts[place]) for place in places])
         bodies = body.filled(members) if old is None else body.kept(old, members)
         return _with_values(new, zip(places, [codec.closed(one, codec.version) for one in bodies], strict=True))
+
+
+class OmittedIds(Participant):
+    """Refuses a new row whose id still has its default, if the table is declared without the schema's sequence.
+
+    Such records would replace each other. A row that has this id from before the sequence stays writable.
+    """
+
+    sees_records = False
+    allows_plain_rows = True
+    allows_plain_updates = True
+
+    def __init__(self, records: Records[Any], field: str, sequence: str) -> None:
+        self._records = records
+        self._field = field
+        self._default = records.fields[field].constant[0]
+        self._sequence = sequence
+
+    def _unset(self, write: Write[Any]) -> list[RowChange[Any]]:
+        # A load must take back the rows of an export.
+        if write.source != PROGRAM or write.kind not in (PUT, INSERT):
+            return []
+        return [row for row, new in write.written() if new.key[-1] == self._default]
+
+    def may_skip_read(self, write: Write[Any]) -> bool:
+        """See `Participant`."""
+        return not self._unset(write)
+
+    def keys(self, write: Write[Any]) -> list[bytes]:
+        """See `Participant`."""
+        return [row.row_key for row in self._unset(write)]
+
+    def revise(self, write: Write[Any]) -> None:
+        """See `Participant`."""
+        if any(row.old is None for row in self._unset(write)):
+            raise self._records.error(
+                f"still has its default {self._default!r}, so such records would replace each other: set it, or "
+                f"declare the table with ids=Sequence({self._sequence!r}). If this is a real id, remove the default",
+                self._field,
+            )
 
 
 class OmittedStamps(Participant):

@@ -12,7 +12,14 @@ from pytikv.model.managed.catalog import BoundCatalog, BoundDeclaration
 from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.encoders import encoder_of, layout_of
-from pytikv.model.managed.participants import DeclaredCheck, OmittedExpiry, OmittedFields, OmittedStamps, Validation
+from pytikv.model.managed.participants import (
+    DeclaredCheck,
+    OmittedExpiry,
+    OmittedFields,
+    OmittedIds,
+    OmittedStamps,
+    Validation,
+)
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
@@ -23,6 +30,7 @@ from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.rows.updated import Updated
 from pytikv.model.schemas.fit import Fit, in_names_of
 from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.types import is_nullable
 from pytikv.model.storage.stored_rows import StoredRow
 
 R = TypeVar("R")
@@ -60,6 +68,7 @@ class BoundRows(Rows[R]):
             layout.store_indexes_as(fit.indexes)
         self._own_names: dict[str | None, str] = {name: own for own, name in fit.names.items()}
         self.omits_expiry = schema.expires is not None and schema.expires not in self._own_names
+        self.never_none = {own for own, name in fit.names.items() if not is_nullable(schema.fields[name].written_type)}
         catalog = BoundCatalog(BoundDeclaration(layout, encoder, schema, fit), encoder)
         self._revision = self._own_names.get(schema.revision, declared.revision)
         super().__init__(encoder, catalog, ids, self._revision, bindings)
@@ -71,6 +80,9 @@ class BoundRows(Rows[R]):
         schema, records = self.stored_schema, self.records
         if time := self._own_names.get(schema.updated, declared.updated):
             yield Updated(time, self.schema, records, self._revision)
+        id_field = self.schema.key_fields[-1]
+        if schema.ids and self.writer.ids is None and records.fields[id_field].constant:
+            yield OmittedIds(records, id_field, schema.ids)
         omits_fields = needs.omits_fields(records, fit, schema)
         if omits_fields or needs.nested_in(fit):
             yield OmittedFields(self.managed_codec, omits_fields)

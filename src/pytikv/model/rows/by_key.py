@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import functools
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, Generic, TypeVar, cast
 
 from pytikv._dates import datetime
@@ -50,6 +50,8 @@ class Rows(Generic[R]):
 
     omits_expiry = False
     """Whether the rows expire by a field that the class lacks."""
+    never_none: Collection[str] = ()
+    """The fields in which a stored schema refuses None, whatever the class allows."""
 
     def __init__(
         self,
