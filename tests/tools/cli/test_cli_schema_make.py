@@ -49,6 +49,41 @@ def test_apply_refuses_files_with_another_prefix_than_the_tables(run, module):
     assert "create the table guest" in run("schema", "apply").out
 
 
+def test_finish_refuses_to_stop_the_tables_of_the_project(run, module):
+    run("schema", "apply")
+    declare(module, "email: str; fax: str")
+    run("schema", "make", "email", "--rename", "guest.mail=email")
+    run("schema", "apply")
+    declare(module, "mail: str; fax: str")
+    refused = run("schema", "finish", "--yes")
+    assert (refused.code, "no longer fits" in refused.err) == (1, True)
+    assert "0002_email: applied" in run("schema", "status").out
+
+    run("schema", "make", "back", "--rename", "guest.email=mail")
+    for command in ("schema apply", "schema finish", "schema status --check", "table check"):
+        done = run(*command.split())
+        assert done.code == 0, done.err
+
+
+def test_finish_accepts_the_tables_of_a_later_release(run, module):
+    run("schema", "apply")
+    declare(module, "mail: str")
+    run("schema", "make", "no_fax", "--drop", "guest.fax")
+    run("schema", "apply")
+    declare(module, "mail: str; fax: str = ''")
+    assert run("schema", "make", "new_fax").code == run("schema", "finish", "--yes").code == 0
+
+
+def test_table_commands_take_the_tables_of_the_project(run, module, monkeypatch):
+    declare(module, "mail: str; fax: str")
+    run("schema", "apply")
+    module.with_name("in.csv").write_text("id,mail,fax\n1,a,b\n")
+    monkeypatch.chdir("steps")
+    assert run("table", "load", "guest", "../in.csv").code == 0
+    assert run("table", "check", "--json").json()["rows"] == 1
+    assert "the project has no table 'host'" in run("table", "check", "host").err
+
+
 def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
     declare(module, "email: str; city: str")
     refused = run("schema", "make", "tidy")

@@ -47,8 +47,8 @@ class Migrations:
     Run `apply` before each deployment and `finish` after it, in every environment. Both can be repeated after an
     interruption, and any number of programs may call them at once: one does the work, and the others wait for it.
 
-    Declare the tables before these calls. They then log a warning if a table has another prefix than in the files, or
-    if its validators change indexed values in its first 1,000 rows.
+    Declare the tables before these calls. They then log a warning if a table has another prefix than in the files, if
+    `finish` stops it, or if its validators reject one of its first rows or change its key or indexed values.
     """
 
     def __init__(self, folder: str | os.PathLike[str]) -> None:

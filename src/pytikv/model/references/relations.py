@@ -12,12 +12,11 @@ import functools
 import itertools
 import weakref
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import SchemaError
 from pytikv.model.references.declaration import AnyTable, Ref, Reference, parent_name, refusal_of
-from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.place import Place
 
 _numbers: Final = itertools.count()
@@ -121,9 +120,9 @@ def declared_at(place: Place) -> Relations | None:
     return None
 
 
-def declared_rows() -> list[Rows[Any]]:
-    """Return the rows of all tables that this program declares."""
-    return [one.rows for one in _all()]
+def declared_tables() -> list[AnyTable]:
+    """Return all tables that this program declares."""
+    return [table for one in _all() if (table := one._table()) is not None]
 
 
 def children_of(parent: Place) -> dict[Place, Declaration]:

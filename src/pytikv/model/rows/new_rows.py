@@ -256,7 +256,7 @@ class Encoder(Generic[R]):
         if new.row_key != row.row_key:
             stored_key = self.layout.key_of_row(row.row_key)
             if not self.layout.is_former_key(stored_key, new.key):
-                raise self._key_change_refused(old, new.record, changes)
+                raise self._key_change_refused(stored_key, old, new.key)
             new = self.new_row(record, stored_key)
         # If this class would have stored the same bytes, the row has nothing else to keep.
         if len(values) > 1 or values[0] != self.codec.encode(old):
@@ -296,11 +296,13 @@ class Encoder(Generic[R]):
         patch = self.codec.encode(types.SimpleNamespace(**changes), changes, is_group=True)
         return self.codec.decode([*held, patch]), [*values, patch]
 
-    def _key_change_refused(self, old: R, new: R, changes: Mapping[str, Any]) -> RowError:
-        field = next((name for name in self.schema.key_fields if name in changes), "")
+    def _key_change_refused(self, stored: tuple[Any, ...], old: R, new: tuple[Any, ...]) -> RowError:
+        # A validator may have changed the key of the old record already.
+        read = self.layout.key_of(old)
+        parts = list(zip(self.schema.key_fields, stored if read == new else read, new, strict=True))
         # A message cuts long values, so the parts that stay could hide the one that changes.
-        pairs = list(zip(self.layout.key_of(old), self.layout.key_of(new), strict=True))
-        was, wish = map(shown, next((pair for pair in pairs if pair[0] != pair[1]), pairs[0]))
+        field, *values = next((part for part in parts if part[1] != part[2]), parts[0])
+        was, wish = map(shown, values)
         text = f"is part of the key, which cannot change from {was} to {wish}: delete the row and insert a new one"
         return self.records.error(text, field)
 

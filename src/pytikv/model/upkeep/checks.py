@@ -139,10 +139,22 @@ class Findings:
     doubts_all: bool = False
 
 
+def record_with_stored_key(rows: Rows[Any], row: StoredRow) -> Any:
+    """Return the record of a whole row. Raises RowError if the class rejects the row, or changes its key."""
+    record = rows.stored.record(row.row_key, row.values)
+    key = rows.layout.key_of(record)
+    if rows.layout.encoded_key(key) != row.encoded_key and not rows.layout.is_former_key(row.key, key):
+        raise rows.records.error(
+            f"has a row that {rows.records.cls.__name__} reads with the key {shown(given_key(key))}, so a put would "
+            "add a second row: insert it under that key and delete the old one, in a Run step with apply --stopped"
+        )
+    return record
+
+
 def _require_stored_entries(rows: Rows[Any], row: StoredRow, stored: Sequence[Entry]) -> None:
     """Raise RowError if a class reads a row with other indexed values than it stores. Its queries would miss it."""
     keys = {entry.key for entry in stored}
-    for entry in rows.layout.entries(rows.stored.record(row.row_key, row.values), row.encoded_key, row.key):
+    for entry in rows.layout.entries(record_with_stored_key(rows, row), row.encoded_key, row.key):
         if entry.key not in keys:
             raise rows.records.error(
                 f"has a row that {rows.records.cls.__name__} reads with {shown(given_key(entry.values))} in index "

@@ -1,26 +1,27 @@
 """What a deployment cannot prevent is reported, and the advice works."""
 
 import datetime
+import weakref
 from typing import Annotated
 
 import pydantic
 import pytest
 
-from pytikv.model import Ref, ReferenceViolation, SchemaError, Table, UniqueViolation
-from tests.model.managed.stores import dataclass, model
+from pytikv.model import Index, Ref, ReferenceViolation, RowError, SchemaError, Table, UniqueViolation
+from tests.model.managed.stores import PAST, dataclass, model
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, Order, User, column, orders, users
 
 LOWER = "def lower(row): return {'email': row['email'].lower()}"
+Lowered = Annotated[str, pydantic.AfterValidator(str.lower)]
 
 
 @pytest.fixture
-def said(caplog):
-    """Return what a call has logged."""
+def said(caplog, monkeypatch):
+    """Return what a call has logged. It does not see the tables of other tests."""
+    monkeypatch.setattr("pytikv.model.references.relations._declared", weakref.WeakValueDictionary())
 
     def call(function, *arguments, **options):
         caplog.clear()
-        # The namesakes that other tests have declared under their prefixes must not be the only ones.
-        _declared = users(), orders()
         function(*arguments, **options)
         return caplog.text
 
@@ -32,18 +33,122 @@ def test_a_validator_that_changes_indexed_values(folder, db, said, last, monkeyp
     monkeypatch.setattr("pytikv.model.migrations.runner.declarations._PAGE_ROWS", 3)
     folder.write(1, USER % ', unique=["email"]').apply(db)
     users().put_many(db, [User(id, "Ann" if id == last else str(id)) for id in range(21)])
-    Lowering = model("User", id=int, email=Annotated[str, pydantic.AfterValidator(str.lower)])
+    Lowering = model("User", id=int, email=Lowered)
     new, old = Table("user", Lowering, key="id", unique=["email"]), users()
     for command in (folder.apply, folder.finish):
         assert f"miss the row {last}" in said(command, db)
 
     folder.write(2, 'Backfill("user", lower)', 'Backfill("user", lower)', LOWER)
-    assert "miss the row" not in said(folder.apply, db)
+    assert said(folder.apply, db) == said(folder.make, [users(unique=["email"])], "nothing") == ""
     with pytest.raises(UniqueViolation):
         new.insert(db, Lowering(id=30, email="ANN"))
     old.put(db, User(30, "Bob"))
     assert said(folder.finish, db) == ""
     assert [new.by(db, email=email).id for email in ("ann", "bob")] == [last, 30]
+
+
+def test_an_index_on_lower_lets_both_releases_find_a_row(folder, db):
+    folder.write(1, USER % "").apply(db)
+    old = users(unique=[Index(users().c.email.lower())])
+    folder.make([old], "lower")
+    folder.deploy(db)
+    old.put(db, User(1, "Ann"))
+    folder.write(3, 'Backfill("user", lower)', 'Backfill("user", lower)', LOWER).apply(db)
+    assert old.select(old.c.email.lower() == "ann").all(db) == [User(1, "ann")]
+    with pytest.raises(UniqueViolation):
+        old.insert(db, User(2, "Ann"))
+
+
+def created(folder, db, table, *rows):
+    folder.make([table], "initial")
+    folder.apply(db)
+    table.put_many(db, [table.cls(**row) for row in rows])
+    return table
+
+
+@pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"shards": 4}])
+def test_a_validator_that_changes_the_key(folder, db, said, options):
+    old = Table("user", model("User", name=str, age=(int, 0)), key="name", **options)
+    created(folder, db, old, {"name": "Ann"}, {"name": "bob"})
+    new = Table("user", model("User", name=Lowered, age=(int, 0)), key="name", **options)
+    assert "with the key 'ann'" in said(folder.apply, db)
+    assert [(one.row, "Run" in one.reason) for one in new.check(db).problems] == [("Ann", True)]
+    with pytest.raises(RowError, match=r"name.* from 'Ann' to 'ann'"):
+        new.update(db, "Ann", age=1)
+
+    new.insert(db, new.get(db, "Ann"))
+    new.delete(db, "Ann")
+    assert (said(folder.apply, db), new.check(db).problems) == ("", [])
+
+
+@pytest.mark.parametrize("validator", [int, lambda text: {}[text]])
+def test_a_validator_that_rejects_a_stored_row(shop, db, said, validator):
+    _new = Table("user", model("User", id=int, email=Annotated[str, pydantic.AfterValidator(validator)]), key="id")
+    assert "the row with the key 0" in said(shop.apply, db)
+
+
+@pytest.mark.parametrize("fields", [{}, {"until": datetime.datetime | None}])
+def test_validators_are_not_tried_on_expired_rows(folder, db, said, fields):
+    Login = model("Login", id=int, name=str, until=datetime.datetime | None)
+    old = Table("login", Login, key="id", index=["name"], expires="until")
+    created(folder, db, old, {"id": 1, "name": "Ann", "until": PAST})
+    _new = Table("login", model("Login", id=int, name=Lowered, **fields), key="id", index=["name"])
+    assert said(folder.apply, db) == ""
+    old.put(db, Login(id=2, name="Bob", until=None))
+    assert "miss the row 2" in said(folder.apply, db)
+
+
+@pytest.mark.parametrize("keys", ["binary", "text"])
+def test_rows_that_suit_their_validators_get_no_warning(folder, db, said, keys):
+    Post = model("Post", at=datetime.datetime, author=Lowered, topic=str, text=Lowered)
+    options = {"groups": {"body": ["text"]}} if keys == "binary" else {"keys": keys}
+    posts = Table("post", Post, key=("author", "at"), index=["topic"], **options)
+    at = datetime.datetime.fromisoformat("2027-01-01T12:00+02:00")
+    created(folder, db, posts, {"at": at, "author": "Ann", "topic": "Cats", "text": "Hi"})
+    assert (said(folder.apply, db), posts.check(db).problems) == ("", [])
+
+
+def test_validators_are_tried_on_few_rows_if_these_are_large(folder, db):
+    seen = []
+    Page = model("Page", id=int, text=Annotated[str, pydantic.AfterValidator(lambda text: seen.append(1) or text)])
+    pages = Table("page", Page, key="id", groups={"body": ["text"]})
+    created(folder, db, pages, *({"id": id, "text": "x" * 30_000} for id in range(20)))
+    seen.clear()
+    folder.apply(db)
+    assert 5 < len(seen) < 12
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "reason"),
+    [
+        ('RenameField("user", "email", "mail")', "", "was renamed"),
+        ("", 'DropField("user", "credit")', "was dropped"),
+        ("", 'DropTable("user")', "was dropped"),
+    ],
+)
+def test_finish_names_a_declared_table_that_it_stops(shop, db, said, before, after, reason):
+    _rolled_back = users()
+    assert said(shop.write(2, before, after).apply, db) == ""
+    for dry_run in (True, False):
+        text = said(shop.finish, db, dry_run=dry_run)
+        assert "after finish, User no longer fits" in text
+        assert reason in text
+    assert said(shop.finish, db) == ""
+
+
+def test_finish_ignores_the_tables_of_migration_files_and_cancelled_drops(shop, db, said):
+    code = """
+    import dataclasses, pytikv.model
+    @dataclasses.dataclass
+    class Old:
+        id: int
+        email: str
+    old = pytikv.model.Table("user", Old, key="id")
+    """
+    _running = Table("user", dataclass("User", id=int, mail=str, credit=int), key="id")
+    shop.write(2, 'RenameField("user", "email", "mail")', 'DropField("user", "credit")', code).apply(db)
+    shop.write(3, 'AddField("user", "credit", int, missing=0, cancels="0002_step")').apply(db)
+    assert said(shop.finish, db) == ""
 
 
 def test_a_release_that_may_have_skipped_a_backfill(shop, db, said):

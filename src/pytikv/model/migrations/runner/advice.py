@@ -53,10 +53,15 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
         if task.file < state.folder.position.finished or task.key in keys or not state.is_pending(task):
             continue
         step, text = task.step, f"`{task}` of {folder.names[task.file]} has no effect until pytikv schema finish"
-        if task.is_data:
+        if task.is_data and not _is_also_before(folder, task):
             yield f"{text}. {OWN_FILE}"
         elif isinstance(step, AddReference) or (isinstance(step, AlterTable) and "expires" in step.options):
             yield f"{text}, so the new release must not rely on it before"
+
+
+def _is_also_before(folder: Folder, task: Task) -> bool:
+    digests = {one.step.digest for one in folder.tasks if one.step and one.file == task.file and not one.is_after}
+    return task.step is not None and task.step.digest in digests
 
 
 def _has_changed_rows(state: State, task: Task) -> bool:

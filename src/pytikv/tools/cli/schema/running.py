@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -14,9 +13,8 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import FAILED, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
-from pytikv.tools.cli.project import FolderOption, folder_of, modules_of, setting
+from pytikv.tools.cli.project import FolderOption, folder_of
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.table.modules import module_and_tables
 from pytikv.tools.cli.table.upkeep import PaceFlags
 from pytikv.tools.cli.workers import WorkerFlags
 
@@ -59,19 +57,23 @@ def finish(flags: RunFlags = RunFlags(), pace: PaceFlags = PaceFlags(), workers:
     """After a deployment: backfill, check all rows for new rules, and drop. The old release must not return.
 
     It asks before it drops a field or a table. After the adoption of a table, it shuts pytikv 0.2 to 0.4 out. After an
-    interruption, run it again. The exit code is 1 if a step fails.
+    interruption, run it again. The exit code is 1 if a step fails, or if the project's tables would no longer fit.
     """
     _run("finish", flags, workers, vars(pace))
 
 
 def _run(name: str, flags: RunFlags, workers: WorkerFlags, options: dict[str, Any]) -> None:
     from pytikv.model import Migrations
+    from pytikv.tools.cli.schema.project_tables import refuse_other_prefixes, refuse_stopping, tables_for
 
-    call = getattr(Migrations(folder_of(flags.folder)), name)
+    folder = folder_of(flags.folder)
+    call = getattr(Migrations(folder), name)
     with contextlib.ExitStack() as stack, _failing():
-        if setting("tables") and _is_of_project(folder_of(flags.folder)):
-            _refuse_other_prefixes()
+        if tables := tables_for(folder):
+            refuse_other_prefixes(folder, tables)
         db = stack.enter_context(transaction_client(flags.url, reads=flags.dry_run or name == "finish"))
+        if tables and name == "finish":
+            refuse_stopping(db, folder, tables, flags.skip or ())
         options = {**options, "executor": stack.enter_context(workers.executor()), "skip": flags.skip or ()}
         report = _Report(name, flags, stack)
         steps = call(db, dry_run=flags.dry_run, on_plan=report.begin, on_progress=report.show, **options)
@@ -79,26 +81,6 @@ def _run(name: str, flags: RunFlags, workers: WorkerFlags, options: dict[str, An
         output.result(step, str(step), as_json=flags.as_json)
     if not steps and not flags.as_json:
         output.line("no step is due")
-
-
-def _is_of_project(folder: Path) -> bool:
-    own = setting("folder")
-    return own is not None and (own.root / own.value).resolve() == folder.resolve()
-
-
-def _refuse_other_prefixes() -> None:
-    """Import the project's tables. `Migrations` only warns of their prefixes, since it cannot know that they belong."""
-    from pytikv.model.migrations.files import load, replay
-    from pytikv.model.migrations.runner.declarations import PREFIX_ADVICE, other_prefixes
-
-    try:
-        declared = [table.schema.place for spec in modules_of(None) for table in module_and_tables(spec)[1]]
-    except Failure as error:
-        # The migrations themselves need none of the application's code.
-        output.warn(f"the tables were not compared with the migrations: {error}")
-        return
-    for text in other_prefixes([schema.place for schema in replay(load(folder_of(None))).values()], declared):
-        raise Failure(text, advice=PREFIX_ADVICE)
 
 
 @contextlib.contextmanager

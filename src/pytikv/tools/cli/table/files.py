@@ -128,7 +128,7 @@ def load(
     with (
         fewer_collections(),
         transaction_client(flags.url) as db,
-        _executor(workers, flags) as executor,
+        workers.executor(functools.partial(find_tables, flags.tables)) as executor,
         output.task(f"load {name}", known=file != "-") as update,
     ):
         written, is_resumable = 0, reading.resume is not None or executor is not None

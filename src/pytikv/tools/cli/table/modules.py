@@ -22,6 +22,7 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
+from pytikv.tools.cli.project import modules_of, setting
 from pytikv.tools.cli.session import transaction_client
 from pytikv.transfer.escape import escape, unescape
 
@@ -69,9 +70,16 @@ class ReadFlags(TableFlags):
 
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:
-    """Return the tables of a module, like `_by_name`. Raises Failure."""
+    """Return the tables of a module, or else of the project, like `_by_name`. Raises Failure."""
+    if not spec and setting("tables"):
+        return _by_name(project_tables())
     _, tables = module_and_tables(spec)
     return _by_name(tables)
+
+
+def project_tables() -> list[Table[Any]]:
+    """Return the tables of the modules that `pyproject.toml` names. Raises Failure."""
+    return [table for spec in modules_of(None) for table in module_and_tables(spec)[1]]
 
 
 def find_variables(spec: str | None) -> tuple[ModuleType, dict[str, Table[Any]]]:
@@ -108,13 +116,13 @@ def module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
 
 def find_table(spec: str | None, name: str) -> Table[Any]:
     """Return one table of a module. Raises Failure."""
-    tables = find_tables(spec)
+    tables, source = find_tables(spec), spec or "the project"
     named = [table for table in tables.values() if table.name == name]
     if not named:
-        raise Failure(f"{spec} has no table {name!r}; it has {', '.join(tables)}", code=USAGE)
+        raise Failure(f"{source} has no table {name!r}; it has {', '.join(tables)}", code=USAGE)
     if len(named) > 1:
-        advice = f"choose one with --tables {str(spec).partition(':')[0]}:ATTRIBUTE"
-        raise Failure(f"{spec} has {len(named)} tables {name!r} with different prefixes", advice=advice, code=USAGE)
+        advice = f"choose one with --tables {(spec or 'MODULE').partition(':')[0]}:ATTRIBUTE"
+        raise Failure(f"{source} has {len(named)} tables {name!r} with different prefixes", advice=advice, code=USAGE)
     return named[0]
 
 
