@@ -136,6 +136,18 @@ def test_finish_names_a_declared_table_that_it_stops(shop, db, said, before, aft
     assert said(shop.finish, db) == ""
 
 
+def test_finish_drops_a_table_that_waits_for_a_purge(shop, db, said):
+    def interrupt(step, progress):
+        raise InterruptedError
+
+    _running = Table("user", dataclass("User", id=int), key="id")
+    shop.write(2, "", 'DropField("user", "credit")').apply(db)
+    with pytest.raises(InterruptedError):
+        shop.finish(db, on_progress=interrupt)
+    shop.write(3, "", 'DropTable("user")').apply(db)
+    assert "no longer fits table 'user': it was dropped" in said(shop.finish, db)
+
+
 def test_finish_ignores_the_tables_of_migration_files_and_cancelled_drops(shop, db, said):
     code = """
     import dataclasses, pytikv.model

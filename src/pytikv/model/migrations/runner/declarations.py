@@ -61,7 +61,9 @@ def stopped_by_finish(folder: Folder, state: State, tasks: Iterable[Task], table
     later = state
     try:
         for task in tasks:
-            later = effects.announced(folder, effects.completed(folder, later, task))
+            # The plan may have upkeep for a table that an earlier task drops.
+            if task.step is not None or all(place in later.records for place in task.places):
+                later = effects.announced(folder, effects.completed(folder, later, task))
     except SchemaError:
         # The runner reports this when it reaches the step.
         return []
