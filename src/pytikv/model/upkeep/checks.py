@@ -146,7 +146,7 @@ def record_with_stored_key(rows: Rows[Any], row: StoredRow) -> Any:
     if rows.layout.encoded_key(key) != row.encoded_key and not rows.layout.is_former_key(row.key, key):
         raise rows.records.error(
             f"has a row that {rows.records.cls.__name__} reads with the key {shown(given_key(key))}, so a put would "
-            "add a second row: insert it under that key and delete the old one, in a Run step with apply --stopped"
+            "add a second row: take the validator off the key, and normalize new keys before you make their records"
         )
     return record
 
