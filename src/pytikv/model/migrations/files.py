@@ -15,10 +15,10 @@ from pytikv.jobs.source_modules import load_module
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Cancel, DataStep
-from pytikv.model.migrations.steps.fields import AddField, DropField
+from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.renames import DropName, RenameField
-from pytikv.model.migrations.steps.tables import CreateTable, DropTable
-from pytikv.model.schemas.evolution import check_parents, check_schema
+from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
+from pytikv.model.schemas.evolution import check_parents, check_schema, check_unions
 from pytikv.model.schemas.schema import Schema
 
 FILE_NAME: Final = re.compile(r"[0-9]+(_[\w-]+)?")
@@ -38,6 +38,20 @@ class Migration:
     def steps(self) -> tuple[MigrationStep, ...]:
         """All steps, in their order."""
         return (*self.before, *self.after)
+
+    @property
+    def late_functions(self) -> list[MigrationStep]:
+        """The data steps that only `finish` runs, so that the file's own release cannot rely on their results."""
+        return [step for step in self.after if step.is_data and step not in self.before]
+
+    def loss_of(self, step: MigrationStep) -> str:
+        """Name what later functions no longer find in the table because of one of its steps, if anything."""
+        if isinstance(step, DropField):
+            return f"the values of the field {step.name!r}"
+        if not isinstance(step, AlterTable) or not (field := step.options.get("expires")):
+            return ""
+        added = [one.name for one in self.before if isinstance(one, AddField) and one.table == step.table]
+        return "" if field in added and step in self.before else f"the rows whose {field!r} has passed"
 
 
 def load(folder: str | os.PathLike[str]) -> tuple[Migration, ...]:
@@ -114,13 +128,13 @@ def _in_order(migrations: list[Migration]) -> Iterator[Migration]:
         raise SchemaError(f"the parents of {', '.join(one.name for one in children.values())} form a circle")
 
 
-def _check_pair(earlier: MigrationStep, step: MigrationStep) -> None:
+def _check_pair(migration: Migration, earlier: MigrationStep, step: MigrationStep) -> None:
     """Raise SchemaError if a data step must not follow another step of its file and table."""
-    if isinstance(earlier, DropField):
-        # On an empty test store, nothing would show that the function needs the field.
+    if loss := migration.loss_of(earlier):
+        # On an empty test store, nothing would show that the function needs them.
         raise SchemaError(
-            f"the file first drops {earlier.table}.{earlier.name}, so the function would not get these values. List "
-            "it before the drop, or move it to a later file if it does not need them"
+            f"the file first drops {loss}, so the function would not get them. List it before the step `{earlier}`, "
+            "or leave it to a later release if it does not need them"
         )
     if not isinstance(earlier, Backfill) or not isinstance(step, Backfill):
         return
@@ -137,10 +151,12 @@ class History:
 
     def add(self, migration: Migration) -> Migration:
         """Replay a file, and return it with steps that know their place. Raises SchemaError."""
+        start = dict(self.schemas)
         before = tuple(self._add(migration, step, waits=False) for step in migration.before)
         after = tuple(self._add(migration, step, waits=True) for step in migration.after)
         try:
             self._check_references(migration)
+            self._check_unions(migration, start)
         except SchemaError as error:
             raise SchemaError(f"{migration.name}: {error}") from None
         return dataclasses.replace(migration, before=before, after=after)
@@ -150,7 +166,7 @@ class History:
             self._check(step, waits=waits)
             for earlier in self._steps if isinstance(step, DataStep) else ():
                 if earlier.migration == migration.name and not set(earlier.tables).isdisjoint(step.tables):
-                    _check_pair(earlier, step)
+                    _check_pair(migration, earlier, step)
             self._steps.append(step.placed(migration.name, self.schemas))
             self._apply(step)
         except SchemaError as error:
@@ -182,6 +198,11 @@ class History:
                 continue
             self.schemas[table] = step.schema if isinstance(step, CreateTable) else step.apply(self.schemas[table])
             check_schema(self.schemas[table])
+
+    def _check_unions(self, migration: Migration, start: Mapping[str, Schema]) -> None:
+        changed = {step.table for step in migration.steps if isinstance(step, FieldStep) and len(step.path) > 1}
+        for table in sorted(changed.intersection(start, self.schemas)):
+            check_unions(start[table], self.schemas[table])
 
     def _check_references(self, migration: Migration) -> None:
         check_parents(self.schemas)

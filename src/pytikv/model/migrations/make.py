@@ -72,11 +72,7 @@ class Maker:
     @property
     def reminder(self) -> str:
         """Why a release may need a file although nothing has changed, or an empty text."""
-        if not self._migrations:
-            return ""
-        last = self._migrations[-1]
-        applied = {step.digest for step in last.before}
-        steps = [step for step in last.after if step.is_data and step.digest not in applied]
+        steps = [step for last in self._migrations[-1:] for step in last.late_functions]
         return f"the last file has `{steps[0]}` in `after`. {OWN_FILE}" if steps else ""
 
     def draft(self, answers: Answers) -> Draft:

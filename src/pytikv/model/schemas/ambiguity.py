@@ -9,7 +9,7 @@ import itertools
 from collections.abc import Iterator
 from typing import Final
 
-from pytikv.model.schemas.fields import Record
+from pytikv.model.schemas.fields import Record, by_name
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.types import ANY, TEXT, Type, arms_of, inner_types, is_record, kind_of
 
@@ -30,12 +30,39 @@ def misreadings(old: Type, new: Type) -> Iterator[str]:
 def lookalikes(old: Type, new: Type) -> Iterator[tuple[str, str]]:
     """Yield the name of each record that a union gains or loses, with that of a kept one for which it would pass."""
     for place in _places(old, new):
-        before, after = ({arm["$id"]: Record.of(arm) for arm in arms_of(one) if is_record(arm)} for one in place)
+        before, after = map(_records, place)
         records = before | after
         for changed in sorted(before.keys() ^ after.keys()):
             for kept in sorted(before.keys() & after.keys()):
                 if _passes_for(records[changed], records[kept]):
                     yield changed, kept
+
+
+def new_lookalikes(old: Type, new: Type) -> Iterator[tuple[str, str]]:
+    """Yield the names of two records of a union, at any depth, if the first has become more like the second."""
+    for place in _places(old, new):
+        before, after = map(_records, place)
+        kept = sorted(before.keys() & after.keys())
+        for name in kept:
+            types = {field.stored_name: field.type for field in before[name].fields.values()}
+            # The stored values lack the new fields, so a new tag does not tell them apart.
+            stored = Record(name, by_name(one for one in after[name].fields.values() if one.stored_name in types))
+            for other in kept:
+                likeness = max(_likeness(one, after[other]) for one in (stored, after[name]))
+                if likeness > _likeness(before[name], before[other]):
+                    yield name, other
+            for field in stored.fields.values():
+                yield from new_lookalikes(types[field.stored_name], field.type)
+
+
+def _records(type_: Type) -> dict[str, Record]:
+    return {arm.get("$id", ""): Record.of(arm) for arm in arms_of(type_) if is_record(arm)}
+
+
+def _likeness(record: Record, other: Record) -> tuple[bool, bool]:
+    """Tell whether a record passes for another, and whether it does so without a surplus field that gives it away."""
+    passes = _passes_for(record, other)
+    return passes, passes and record.fields.keys() <= other.fields.keys()
 
 
 def _places(old: Type, new: Type) -> Iterator[tuple[Type, Type]]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from pytikv.model.schemas import rules
-from pytikv.model.schemas.ambiguity import lookalikes, misreadings
+from pytikv.model.schemas.ambiguity import lookalikes, misreadings, new_lookalikes
 from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.paths import resolved
 from pytikv.model.schemas.rules import Path
@@ -35,8 +35,7 @@ def conversion_reason(schema: Schema, path: Path, old: Type, new: Type) -> str:
     for changed, kept in lookalikes(old, new):
         return (
             f"the field {'.'.join(path)!r} cannot gain or lose {changed}, whose values would pass for a {kept}. "
-            f'Give each class a tag, such as kind: Literal["{kept}"] = "{kept}". If rows hold both classes already, '
-            "first store the tags by a Backfill"
+            + _tag_advice(kept)
         )
     reason = conflict(old, new) or next(misreadings(old, new), "")
     if not reason and _kinds_within(old) != _kinds_within(new):
@@ -49,6 +48,22 @@ def conversion_reason(schema: Schema, path: Path, old: Type, new: Type) -> str:
         return ""
     recipe = NEW_TABLE if path[0] in schema.key_fields else NEW_FIELD
     return f"the field {'.'.join(path)!r} cannot change from {type_text(old)} to {type_text(new)}: {reason}. {recipe}"
+
+
+def check_unions(old: Schema, new: Schema) -> None:
+    """Raise SchemaError if changes of their fields make the records of a union harder to tell apart."""
+    for one, other in new_lookalikes(old.record.type, new.record.type):
+        raise new.error(
+            f"with these fields, a {one} would pass for a {other} in their union. {_tag_advice(other)}. Change the "
+            "fields in a later release"
+        )
+
+
+def _tag_advice(record: str) -> str:
+    return (
+        f'Give each class a tag, such as kind: Literal["{record}"] = "{record}". If rows hold both classes already, '
+        "first store the tags by a Backfill"
+    )
 
 
 def _kinds(type_: Type) -> set[str]:

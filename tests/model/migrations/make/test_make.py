@@ -373,6 +373,31 @@ def test_a_union_cannot_gain_a_record_that_passes_for_another(folder):
     assert before == ['AddField("made", "pay.Card.kind", Literal["card"], missing="card")']
 
 
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("tags", ["never", "from now on", "always"])
+@pytest.mark.parametrize(
+    ("old", "new", "answers"),
+    [
+        ({}, {"sender": (str, "")}, {}),
+        ({"origin": str}, {"sender": str}, {"renames": {"made.sent.Mail.origin": "sender"}}),
+        ({"subject": str}, {}, {"drops": ["made.sent.Mail.subject"]}),
+        ({"sender": int}, {"sender": int | str}, {}),
+    ],
+)
+def test_no_step_on_a_field_lets_one_record_of_a_union_pass_for_another(folder, old, new, answers, tags):
+    def messages(of_mail, *, has_tags):
+        mail, sms = ({"kind": (Literal[name], name)} if has_tags else {} for name in ("mail", "sms"))
+        either = model("Mail", to=str, **mail, **of_mail) | model("Sms", to=str, sender=str, **sms)
+        return table(model(id=int, sent=list[either]))
+
+    folder.make(messages(old, has_tags=tags == "always"))
+    if tags != "always":
+        with pytest.raises(SchemaError, match="would pass for a"):
+            folder.make(messages(new, has_tags=tags != "never"), **answers)
+        folder.make(messages(old, has_tags=True))
+    assert any(folder.make(messages(new, has_tags=True), **answers))
+
+
 def test_the_rows_of_a_release_without_the_expiry_field_do_not_expire(folder):
     expiring = table({"until": datetime.datetime}, expires="until")
     folder.make(expiring)

@@ -256,7 +256,7 @@ def test_an_index_that_comes_back_cancels_its_drop_if_its_field_stays(shop, db, 
 def test_a_field_is_not_dropped_ahead_of_a_backfill_that_reads_it(shop, db, read):
     shop.write(2, NOTE, 'DropField("user", "credit")')
     shop.write(3, "", BACKFILL, f"def add_one(row): return dict(note=str({read}))")
-    with pytest.raises(SchemaError, match="reads the field 'credit', which an earlier file drops"):
+    with pytest.raises(SchemaError, match="That deletes the values of the field 'credit'"):
         shop.deploy(db)
     assert column(db) == [0, 1, 2, 3, 4]
 

@@ -205,6 +205,19 @@ def test_a_reference_that_waits_for_finish(shop, db, said, is_moved):
         orders().put(db, Order(2, 99))
 
 
+@pytest.mark.parametrize("on_delete", ["cascade", "restrict"])
+def test_a_removed_reference_that_acts_until_finish(shop, db, said, on_delete):
+    shop.write(2, f'AddReference("order", "user", "user", on_delete="{on_delete}")').deploy(db)
+    assert f'on_delete="{on_delete}"' in shop.make([users(), orders()], "keep").read_text()
+    assert ("has no effect until" in said(shop.apply, db)) == (on_delete == "cascade")
+    assert said(shop.finish, db) == said(shop.apply, db) == ""
+
+
+def test_a_backfill_that_apply_runs_too_needs_no_later_file(shop, db, said):
+    shop.write(2, BACKFILL, BACKFILL, RAISE)
+    assert said(shop.apply, db) == said(shop.apply, db) == said(shop.make, [users()], "again") == ""
+
+
 def test_an_expiry_that_waits_for_finish(folder, db, said):
     Login = dataclass("Login", id=int, until=datetime.datetime)
     old, new = Table("login", Login, key="id"), Table("login", Login, key="id", expires="until")

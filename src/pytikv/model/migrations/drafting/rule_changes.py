@@ -103,7 +103,8 @@ class RuleChanges:
         for ref in self._schema.refs:
             if all(ref.fields != one.fields for one in declared.refs):
                 self._check_droppable(f"the reference to {ref.parent!r}", [(name,) for name in ref.fields])
-                self._draft.add(Stage.LOOSEN, DropReference(table, ref.fields))
+                note = f'Until finish, the deletes of the new release still follow on_delete="{ref.on_delete}".'
+                self._draft.add(Stage.LOOSEN, DropReference(table, ref.fields), note)
         for ref in declared.refs:
             if ref in self._schema.refs:
                 continue

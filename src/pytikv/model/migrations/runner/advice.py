@@ -11,7 +11,7 @@ from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.migrations.steps.fields import AddField, DropField
-from pytikv.model.migrations.steps.rules import AddReference
+from pytikv.model.migrations.steps.rules import AddReference, DropReference
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.rows.expiry import is_expired
 
@@ -53,15 +53,12 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
         if task.file < state.folder.position.finished or task.key in keys or not state.is_pending(task):
             continue
         step, text = task.step, f"`{task}` of {folder.names[task.file]} has no effect until pytikv schema finish"
-        if task.is_data and not _is_also_before(folder, task):
+        if task.is_data and step in folder.migrations[task.file].late_functions:
             yield f"{text}. {OWN_FILE}"
+        elif isinstance(step, DropReference) and step.dropped.on_delete != "restrict":
+            yield f"{text}, so the deletes of the new release still follow on_delete={step.dropped.on_delete!r}"
         elif isinstance(step, AddReference) or (isinstance(step, AlterTable) and "expires" in step.options):
             yield f"{text}, so the new release must not rely on it before"
-
-
-def _is_also_before(folder: Folder, task: Task) -> bool:
-    digests = {one.step.digest for one in folder.tasks if one.step and one.file == task.file and not one.is_after}
-    return task.step is not None and task.step.digest in digests
 
 
 def _has_changed_rows(state: State, task: Task) -> bool:

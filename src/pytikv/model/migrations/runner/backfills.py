@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, NoReturn
+from collections.abc import Callable, Mapping
+from typing import Any, Final
 
 import msgspec
 
-from pytikv._interrupts import pass_interrupt
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
@@ -23,23 +21,19 @@ from pytikv.jobs.slots import Slot
 from pytikv.jobs.stored import cancel_job, free_name
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import checksum
-from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.schema_table import table_of
-from pytikv.model.migrations.runner.state import State
-from pytikv.model.migrations.runner.tasks import Kind, Task
-from pytikv.model.migrations.steps.data import Backfill
-from pytikv.model.migrations.steps.fields import AddField, DropField
-from pytikv.model.migrations.steps.renames import RenameField
+from pytikv.model.migrations.runner.tasks import Task
+from pytikv.model.schemas.fields import Record, definitions_in
 from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record, kind_of
+from pytikv.model.schemas.values import typed
 from pytikv.model.storage.job_ledgers import directory_of
-from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, repeatable
 
 Function = Callable[[dict[str, Any]], Any]
 
 _PLAIN_NAME: Final = re.compile(r"[\w.-]{0,80}")
-_TRIED_ROWS: Final = 100
 
 
 def _copied(value: Any) -> Any:
@@ -50,12 +44,37 @@ def _copied(value: Any) -> Any:
     return kind(map(_copied, value)) if kind in (list, tuple, set) else value
 
 
+def _has_fills(type_: Type) -> bool:
+    return any(field.fill for arm in definitions_in(type_).values() for field in Record.of(arm).fields.values())
+
+
+def _with_fills(type_: Type, value: Any) -> Any:
+    """Complete the records of a function that does not know a nested field, whose drop has yet to run."""
+    arms = [arm for arm in arms_of(type_) if is_record(arm) or inner_types(arm)]
+    # A fill could make one record of a union pass for another.
+    if len(arms) != 1:
+        return value
+    arm = arms[0]
+    if is_record(arm) and isinstance(value, dict):
+        fields = Record.of(arm).fields.values()
+        fills = {one.name: typed(one.type, fill) for one in fields if one.is_required for fill in one.fill}
+        inner = {one.name: _with_fills(one.type, value[one.name]) for one in fields if one.name in value}
+        return {**fills, **value, **inner}
+    if kind_of(arm) == "dict" and isinstance(value, dict):
+        return {key: _with_fills(inner_types(arm)[-1], one) for key, one in value.items()}
+    if kind_of(arm) == "list" and isinstance(value, (list, tuple)):
+        items = [_with_fills(inner_types(arm)[-1], one) for one in value]
+        return tuple(items) if isinstance(value, tuple) else items
+    return value
+
+
 class _OnDicts:
     """Gives the generated structs of a table to a function that takes dicts."""
 
     def __init__(self, function: Function, schema: Schema) -> None:
         self._function = function
         self._fixed = {*schema.key_fields, schema.revision, schema.updated}
+        self._filled = {name: field.type for name, field in schema.fields.items() if _has_fills(field.type)}
 
     def __call__(self, record: msgspec.Struct) -> Any:
         stored = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not msgspec.UNSET}
@@ -73,56 +92,8 @@ class _OnDicts:
                     "or work on a copy"
                 )
         # The function may return the whole row.
-        return {name: value for name, value in changes.items() if name not in self._fixed or value != stored[name]}
-
-
-class _NotingRow(dict[str, Any]):
-    """A row that notes the absent fields which a function asks for."""
-
-    def __init__(self, fields: Mapping[str, Any]) -> None:
-        super().__init__(fields)
-        self.absent: set[str] = set()
-
-    def __missing__(self, name: str) -> NoReturn:
-        self.absent.add(name)
-        raise KeyError(name)
-
-    def get(self, name: str, default: Any = None, /) -> Any:
-        try:
-            return self[name]
-        except KeyError:
-            return default
-
-
-async def refuse_reads_of_dropped(db: AsyncTransactionClient, state: State, tasks: Sequence[Task]) -> None:
-    """Raise SchemaError if a backfill reads a field that this call would drop before it. That could not be undone."""
-    dropped: defaultdict[Place, set[str]] = defaultdict(set)
-    for task in tasks:
-        step = task.step
-        if task.kind is not Kind.STEP or task.place not in state.existing.intersection(state.schemas):
-            continue
-        if isinstance(step, DropField):
-            dropped[task.place].add(step.name)
-        elif isinstance(step, AddField):
-            dropped[task.place].discard(step.name)
-        elif isinstance(step, RenameField):
-            dropped[task.place].discard(step.new_name)
-        elif isinstance(step, Backfill) and dropped[task.place]:
-            await _try_without(db, state.schemas[task.place], step, dropped[task.place])
-
-
-async def _try_without(db: AsyncTransactionClient, schema: Schema, step: Backfill, dropped: set[str]) -> None:
-    for record in await table_of(schema).select().allow_scan().limit(_TRIED_ROWS).all(db):
-        row = _NotingRow({name: value for name, value in msgspec.structs.asdict(record).items() if name not in dropped})
-        try:
-            step.function(row)
-        except Exception:  # the steps before it may still make the row fit
-            pass_interrupt()
-        for name in sorted(row.absent & dropped):
-            raise SchemaError(
-                f"`{step}` of {step.migration} reads the field {name!r}, which an earlier file drops, so nothing was "
-                "changed: move the drop behind it"
-            )
+        own = {name: value for name, value in changes.items() if name not in self._fixed or value != stored[name]}
+        return own | {name: _with_fills(type_, own[name]) for name, type_ in self._filled.items() if name in own}
 
 
 class BackfillJob:

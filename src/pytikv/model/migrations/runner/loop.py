@@ -20,7 +20,7 @@ from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.adoption import check_adoption
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for
-from pytikv.model.migrations.runner.backfills import BackfillJob, refuse_reads_of_dropped
+from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.declarations import program_tables, stopped_by_finish
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
@@ -98,7 +98,6 @@ class Runner:
         if options.command == "finish":
             for text in stopped_by_finish(self._folder, state, tasks, program_tables()):
                 logger.warning("%s", text)
-        await refuse_reads_of_dropped(self._db, state, tasks)
         if options.on_plan is not None:
             options.on_plan(steps)
         if options.dry_run:

@@ -11,17 +11,15 @@ from typing import Literal
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.effects import announced
 from pytikv.model.migrations.runner.history import check_history, is_ahead, is_superseded
+from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, with_losses_last
 from pytikv.model.migrations.runner.records import file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.data import DataStep
 from pytikv.model.migrations.steps.fields import DropField
-from pytikv.model.migrations.steps.rules import DropIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 
 Command = Literal["apply", "stopped", "finish"]
-
-_STOPPED = "stop all programs that use the tables, and run apply with --stopped (stopped=True)"
 
 
 def plan(folder: Folder, state: State, command: Command, skip: Collection[str] = ()) -> list[Task]:
@@ -36,7 +34,7 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
     pending = pending_tasks(folder, state, applies, skip)
     finishes = _files_to_finish(folder, state, pending) if command == "apply" else applies
 
-    tasks = list(_in_order(state, pending, applies, finishes))
+    tasks = with_losses_last(state, list(_in_order(state, pending, applies, finishes)))
     for task in tasks:
         _refuse_partial(folder, state, task)
     if announced(folder, state) != state:
@@ -71,8 +69,9 @@ def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
     if not (task.is_after or task.is_data or state.error_of(task)):
         return False
     canceller = folder.canceller_of(task)
-    # A drop could not be taken back when the later file is applied.
-    return canceller is not None and (canceller.file < files or isinstance(task.step, (DropField, DropIndex)))
+    # A removal could not be taken back in time when the later file is applied.
+    removes = bool(task.loss or (task.step and task.step.frees))
+    return canceller is not None and (canceller.file < files or removes)
 
 
 def _creation(folder: Folder, state: State, task: Task) -> list[Task]:
@@ -116,15 +115,15 @@ def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> i
     due = [task for task in pending if task.kind is not Kind.SKIP and task.file >= count]
     opening = {*range(_reached_by_all(state)[0], len(folder.names)), *(one.file for one in due if not one.is_after)}
     # An error must name a drop if there is one, because its advice to finish would delete values.
-    for task in sorted(due, key=lambda one: not isinstance(one.step, DropField)):
+    for task in sorted(due, key=lambda one: not one.loss):
         blocked = _first_blocked_file(task, due, opening) if task.is_after else None
         if blocked is None or _is_repeated(state, task):
             continue
         if task.file >= position.finished or blocked >= position.applied:
-            raise _blocked(folder, state, task, blocked)
+            raise blocked_by(folder, state, task, blocked)
         # A restore has undone a drop, and the running release needs a later step that depends on it.
         count = max(count, task.file + 1)
-    _refuse_conversion(folder, state, [task for task in due if task.file >= position.applied])
+    refuse_losses(folder, state, due)
     return count
 
 
@@ -148,35 +147,6 @@ def _depends_on(later: Task, earlier: Task) -> bool:
     if not later.is_after and (later.is_data or isinstance(later.step, DropTable)):
         return True
     return not later.step.touches.isdisjoint(earlier.step.touches)
-
-
-def _blocked(folder: Folder, state: State, waiting: Task, blocked: int) -> SchemaError:
-    name = folder.names[waiting.file]
-    if waiting.file < state.folder.position.applied:
-        first = f"When the release with {name} runs everywhere, run pytikv schema finish"
-    else:
-        first = f"First deploy the release with {name}, with its apply and finish"
-    # After a rollback, the later file may only be meant to take a drop back.
-    if isinstance(waiting.step, DropField):
-        first = f"That deletes its values: to keep them, give cancels={name!r} to the later AddField. {first}"
-    elif isinstance(waiting.step, (DropIndex, DropTable)):
-        first = f"To keep it, remove the drop and the step that adds it again, unless a store has done them. {first}"
-    return SchemaError(
-        f"{folder.names[blocked]} cannot be applied, because {name} has yet to {waiting}. {first}. Or {_STOPPED}"
-    )
-
-
-def _refuse_conversion(folder: Folder, state: State, tasks: Sequence[Task]) -> None:
-    """No release would write both the source and the result of a function, so its result could be out of date."""
-    for at, task in enumerate(tasks):
-        sources = state.existing.intersection(task.places) if task.is_data else frozenset()
-        for drop in tasks[at:] if sources else ():
-            if isinstance(drop.step, (DropField, DropTable)) and drop.place in sources:
-                raise SchemaError(
-                    f"one deployment would {task} ({folder.names[task.file]}) and {drop} ({folder.names[drop.file]}), "
-                    "which loses what programs write meanwhile if the function reads the dropped values. Leave the "
-                    f"drop to a later release, or to an earlier file if nothing reads them. Or {_STOPPED}"
-                )
 
 
 def _refuse_partial(folder: Folder, state: State, task: Task) -> None:

@@ -12,8 +12,8 @@ from pytikv.model.migrations.files import Migration
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, folder_key
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill
-from pytikv.model.migrations.steps.fields import AddField, DropField
-from pytikv.model.migrations.steps.rules import DropIndex
+from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
+from pytikv.model.migrations.steps.rules import AddIndex, DropIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.storage.place import Place
 
@@ -47,6 +47,8 @@ class Task:
     key: str = ""
     job: str = ""
     """The name of the job of a backfill. Unlike the key, it stays when the function is corrected."""
+    loss: str = ""
+    """What the step takes away from later functions; see `Migration.loss_of`."""
 
     @property
     def place(self) -> Place:
@@ -70,6 +72,7 @@ class Folder:
     """The files of a folder, with a task for each of their steps."""
 
     def __init__(self, migrations: Sequence[Migration]) -> None:
+        self.migrations = migrations
         self.names = tuple(one.name for one in migrations)
         self.tasks = list(_tasks_of(migrations))
         self.places = list(dict.fromkeys(place for task in self.tasks for place in task.places))
@@ -93,25 +96,31 @@ class Folder:
         # A field that is not dropped after all needs the steps that its drop has made needless.
         if found is not None and isinstance(found.step, DropField) and self.canceller_of(found):
             return None
-        if found is not None and isinstance(task.step, DropIndex) and self._needs_index_gone(task, found):
-            return None
+        if found is not None and task.step is not None and task.step.frees:
+            between = self.tasks[self.tasks.index(task) + 1 : self.tasks.index(found)]
+            if any(needs_rule_gone(one, task) and not self.canceller_of(one) for one in between):
+                return None
         return found
-
-    def _needs_index_gone(self, drop: Task, build: Task) -> bool:
-        """Tell whether a step between the drop of an index and its next build changes what the index contains."""
-        assert build.step is not None
-        for task in self.tasks[self.tasks.index(drop) + 1 : self.tasks.index(build)]:
-            step = task.step
-            if step is None or drop.place not in task.places or isinstance(step, AddField):
-                continue
-            matters = step.is_data or isinstance(step, DropTable) or step.touches & build.step.touches
-            if matters and not self.canceller_of(task):
-                return True
-        return False
 
     def end_of_adoption(self, file: int, place: Place) -> Task:
         """Return the task that the adoption of a table leaves to `finish`."""
         return Task(Kind.END_ADOPTION, file, (place,), is_after=True, key=self.names[file] + END_OF_ADOPTION)
+
+
+def needs_rule_gone(later: Task, removal: Task) -> bool:
+    """Tell whether a step may fail or go wrong under the index, check, reference or option that another removes."""
+    step = later.step
+    if step is None or removal.step is None or isinstance(step, AddField):
+        return False
+    if step.is_data:
+        tables = {subject.table for subject in removal.step.frees}
+        return not removal.loss and not tables.isdisjoint(step.tables)
+    if isinstance(step, DropTable) and later.place == removal.place:
+        return True
+    if isinstance(step, AddIndex) and not isinstance(removal.step, DropIndex):
+        return False
+    # Other rules on the same fields only read them.
+    return any(isinstance(step, FieldStep) or one.kind != "field" for one in step.touches & removal.step.frees)
 
 
 def _tasks_of(migrations: Sequence[Migration]) -> Iterator[Task]:
@@ -131,4 +140,4 @@ def _tasks_of(migrations: Sequence[Migration]) -> Iterator[Task]:
                 job = numbered(f"{migration.name}/{step.table}.{step.function.__name__}")
             own = tuple(places[table] for table in step.tables)
             key = numbered(f"{migration.name}/{step.digest}")
-            yield Task(Kind.STEP, number, own, at >= len(migration.before), step, key, job)
+            yield Task(Kind.STEP, number, own, at >= len(migration.before), step, key, job, migration.loss_of(step))

@@ -40,6 +40,8 @@ class MigrationStep(abc.ABC):
     tables: tuple[str, ...]
     migration = ""
     """The name of its file, once it is `placed`."""
+    frees: frozenset[Subject] = frozenset()
+    """The rule that it removes and all that this rule needs, once it is `placed`."""
 
     def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
         """Return a copy that knows its file. `schemas` are what the steps before it have made."""

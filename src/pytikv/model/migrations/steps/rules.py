@@ -12,7 +12,7 @@ from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subjec
 from pytikv.model.queries.language.rules import expression_of, index_as_data
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.rule_text import expression_source, index_arguments, names_source, reference_arguments
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.stored_form import reference_json
 from pytikv.model.storage.table_schema import NAME, Index, IndexSchema, Part, index_name
@@ -102,6 +102,7 @@ class DropIndex(SchemaStep):
     def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
         step = super().placed(migration, schemas)
         step.dropped = schemas[self.table].indexes[self.name]
+        step.frees = AddIndex(self.table, step.dropped).touches
         return step
 
     @property
@@ -160,6 +161,8 @@ class AddCheck(SchemaStep):
         return schema.without_announced("checks", self.condition)
 
     def cancels(self, earlier: MigrationStep) -> bool:
+        if isinstance(earlier, DropCheck):
+            return earlier.opposite == self
         return isinstance(earlier, AddCheck) and (earlier.table, earlier.name) == (self.table, self.name)
 
     def content(self) -> Any:
@@ -182,9 +185,18 @@ def _with_check_dropped(schema: Schema, name: str) -> Schema:
 class DropCheck(SchemaStep):
     """Drop a check."""
 
+    opposite: AddCheck | None = None
+    """The step that brings the check back, once this one is `placed`."""
+
     def __init__(self, table: str, name: str) -> None:
         super().__init__(table)
         self.name = name
+
+    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+        step = super().placed(migration, schemas)
+        opposite = AddCheck(self.table, self.name, schemas[self.table].checks[self.name])
+        step.opposite, step.frees = opposite, opposite.touches
+        return step
 
     @property
     def touches(self) -> frozenset[Subject]:
@@ -233,6 +245,8 @@ class AddReference(SchemaStep):
         return schema.replace(refs=tuple(sorted([*others, self.reference]))).without_announced("refs", self.reference)
 
     def cancels(self, earlier: MigrationStep) -> bool:
+        if isinstance(earlier, DropReference):
+            return (earlier.table, earlier.dropped) == (self.table, self.reference)
         return isinstance(earlier, AddReference) and (earlier.table, earlier.fields) == (self.table, self.fields)
 
     def content(self) -> Any:
@@ -249,9 +263,21 @@ class AddReference(SchemaStep):
 class DropReference(SchemaStep):
     """Drop the reference of a field, or of a tuple of fields."""
 
+    dropped: Reference
+    """The reference, once the step is `placed`."""
+
     def __init__(self, table: str, fields: str | tuple[str, ...]) -> None:
         super().__init__(table)
         self.fields = definitions.field_names(fields)
+
+    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+        step, schema = super().placed(migration, schemas), schemas[self.table]
+        step.dropped = next(ref for ref in schema.refs if ref.fields == self.fields)
+        indexes = [name for name, index in schema.indexes.items() if index.fields[: len(self.fields)] == self.fields]
+        parent = step.dropped.parent
+        of_parent = {Subject(parent, "table", parent), Subject(parent, "option", "expires")}
+        step.frees = self.touches.union(self._subjects("index", *indexes), of_parent)
+        return step
 
     @property
     def touches(self) -> frozenset[Subject]:

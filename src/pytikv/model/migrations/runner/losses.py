@@ -1,0 +1,135 @@
+"""Keep the steps that delete data away from the functions and releases that may still need it. No I/O.
+
+Nothing declares what a function reads, so each counts as a conversion of everything in its tables. While programs run,
+`apply` refuses to bring both kinds of step together. Where they meet all the same, as with `--stopped` or after a
+restore, the functions run first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, needs_rule_gone
+from pytikv.model.migrations.steps.fields import DropField, FieldStep
+from pytikv.model.migrations.steps.renames import RenameField
+from pytikv.model.migrations.steps.rules import DropIndex
+from pytikv.model.migrations.steps.tables import AlterTable, DropTable
+
+_STOPPED: Final = "Or stop all programs that use the tables, and run apply with --stopped (stopped=True)"
+
+
+def with_losses_last(state: State, tasks: Sequence[Task]) -> list[Task]:
+    """Move each step of `after` that deletes data behind the functions on its table, as far as other steps allow."""
+    ordered = list(tasks)
+    for task in reversed(tasks):
+        if task.kind is Kind.STEP and task.loss and task.is_after and task.place in state.existing:
+            at = ordered.index(task)
+            ordered[at:] = _postponed(task, ordered[at + 1 :])
+    return ordered
+
+
+def _postponed(loss: Task, later: Sequence[Task]) -> list[Task]:
+    ordered, ahead, held = [loss, *later], list[Task](), [loss]
+    for at, task in enumerate(later):
+        must_follow = any(_must_follow(task, one) for one in held)
+        # The index of the earlier `expires` can wait too. Any other step may be one that the function needs.
+        if must_follow and not (task.is_after and isinstance(task.step, (DropIndex, DropField))):
+            break
+        if must_follow or task.kind is Kind.MARK_FINISHED:
+            held.append(task)
+        else:
+            ahead.append(task)
+        if task.is_data and loss.place in task.places:
+            ordered = [*ahead, *held, *later[at + 1 :]]
+    return ordered
+
+
+def _must_follow(later: Task, earlier: Task) -> bool:
+    step, other = later.step, earlier.step
+    if step is None or other is None or step.is_data or later.kind is Kind.SKIP:
+        return False
+    if needs_rule_gone(later, earlier):
+        return True
+    if isinstance(other, DropField):
+        return isinstance(step, FieldStep) and _needs_field_gone(step, other)
+    return not step.touches.isdisjoint(other.touches)
+
+
+def _needs_field_gone(step: FieldStep, drop: DropField) -> bool:
+    """Tell whether a step takes the name of a dropped field, or changes a field around it."""
+    name = step.new_name if isinstance(step, RenameField) else step.path[-1]
+    return not step.touches.isdisjoint(drop.touches) and (name in drop.path or step.path[-1] in drop.path)
+
+
+def refuse_losses(folder: Folder, state: State, due: Sequence[Task]) -> None:
+    """Raise SchemaError if a rolling deployment of these pending tasks could lose data."""
+    _, applied, finished = state.folder.position
+    functions = [(at, task) for at, task in enumerate(due) if task.is_data and task.file >= applied]
+    for at, task in enumerate(due):
+        is_drop = isinstance(task.step, (DropField, DropTable))
+        if not (is_drop or task.loss) or task.file < finished or task.place not in state.existing:
+            continue
+        for position, function in functions:
+            if task.place in function.places and position < at and is_drop:
+                raise _drop_behind_function(folder, function, task)
+            if task.place in function.places and position > at and task.loss:
+                raise _function_behind_loss(folder, state, task, function)
+        if is_drop and task.file >= applied:
+            _refuse_skipped_release(folder, state, task)
+
+
+def _drop_behind_function(folder: Folder, function: Task, drop: Task) -> SchemaError:
+    """No release would write both the source and the result of a function, so its result could be out of date."""
+    return SchemaError(
+        f"one deployment would {function} ({folder.names[function.file]}) and {drop} ({folder.names[drop.file]}), "
+        "which loses what programs write meanwhile if the function reads the dropped values. Leave the drop to a "
+        f"later release. {_STOPPED}"
+    )
+
+
+def _function_behind_loss(folder: Folder, state: State, loss: Task, function: Task) -> SchemaError:
+    return SchemaError(
+        f"{folder.names[function.file]} cannot be applied, because {folder.names[loss.file]} has yet to {loss}. That "
+        f"deletes {loss.loss}: if `{function}` needs them, move that step behind it. If not, you have two ways. "
+        + _ways_past(folder, state, loss.file)
+    )
+
+
+def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
+    """The release that converts a field still reads it, so it must not run beside one that no longer writes it."""
+    skipped, record = max(state.folder.position.finished, state.folder.initial), state.records.get(drop.place)
+    if drop.file <= skipped or record is None:
+        return
+    for task in folder.tasks:
+        if task.file == skipped - 1 and task.is_data and task.is_after and task.key in record.done:
+            raise SchemaError(
+                f"{folder.names[drop.file]} cannot be applied, because it would {drop}. The release with "
+                f"{folder.names[task.file]} may still run, and read these values in place of the result of `{task}`. "
+                + _ways_past(folder, state, skipped)
+            )
+
+
+def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> SchemaError:
+    """Return the error for a file that depends on an unfinished step."""
+    name, step, caution = folder.names[waiting.file], waiting.step, ""
+    # After a rollback, the later file may only be meant to take a drop back.
+    if isinstance(step, DropField):
+        caution = f"That deletes its values: to keep them, give cancels={name!r} to the later AddField. "
+    elif isinstance(step, (DropIndex, DropTable)):
+        caution = "To keep it, remove the drop and the step that adds it again, unless a store has done them. "
+    elif isinstance(step, AlterTable) and waiting.loss:
+        earlier = step.replaced["expires"]
+        caution = f"That deletes {waiting.loss}: to keep them, let the next file go back to expires={earlier!r}. "
+    return SchemaError(
+        f"{folder.names[file]} cannot be applied, because {name} has yet to {waiting}. {caution}"
+        + _ways_past(folder, state, waiting.file)
+    )
+
+
+def _ways_past(folder: Folder, state: State, file: int) -> str:
+    if file < state.folder.position.applied:
+        return f"When the release with {folder.names[file]} runs everywhere, run pytikv schema finish. {_STOPPED}"
+    return f"First deploy the release with {folder.names[file]}, with its apply and finish. {_STOPPED}"
