@@ -32,7 +32,7 @@ def test_a_deployment(run, folder, db):
     listed, before = run("schema", "status", "--check"), pairs(db)
     assert listed.code == 1
     assert "0002_step: applied\n  after, pending: drop the field user.email\n" in listed.out
-    assert [one["deletes_data"] for one in run("schema", "finish", "--dry-run", "--json").json_lines()] == [True, False]
+    assert [one["deletes_data"] for one in run("schema", "finish", "--dry-run", "--json").json_lines()] == [False, True]
     assert "deleting the field user.email needs a confirmation" in run("schema", "finish").err
     assert pairs(db) == before
     assert "backfill user with add_one (5 seen, 5 written)" in run("schema", "finish", "--yes").out

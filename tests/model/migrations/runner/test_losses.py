@@ -6,7 +6,7 @@ import pytest
 
 from pytikv.model import SchemaError, Table
 from tests.model.migrations.make.folders import record
-from tests.model.migrations.runner.shop import BACKFILL, RAISE, column, pairs, rows
+from tests.model.migrations.runner.shop import BACKFILL, ORDER, RAISE, column, pairs, rows
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -50,14 +50,33 @@ def test_nothing_is_deleted_ahead_of_a_function(hotel, db, loss, function):
         with pytest.raises(SchemaError, match="the file first drops"):
             hotel.write(2, *lists, CODE % read).apply(db, stopped=True)
     with pytest.raises(SchemaError, match=r"0003_step cannot be applied.*That deletes.*--stopped"):
-        hotel.write(2, "", step).write(3, "", function, CODE % read).apply(db)
+        hotel.write(2, step).write(3, "", function, CODE % read).apply(db)
     assert pairs(db) == before
 
     sibling = 'AddField("guest", "home.street", str | None), RenameField("guest", "home.city", "town")'
     with pytest.raises(ZeroDivisionError):
-        hotel.write(3, sibling, function, CODE % "1 / 0").apply(db, stopped=True)
+        hotel.write(2, "", step).write(3, sibling, function, CODE % "1 / 0").apply(db, stopped=True)
     hotel.write(3, sibling, function, CODE % read).deploy(db)
     assert ([row["copy"] for row in rows(db, "guest")], hotel.states(db)) == (["123"], ["finished"] * 3)
+
+
+@pytest.mark.parametrize("function", FUNCTIONS)
+@pytest.mark.parametrize("loss", LOSSES)
+def test_finish_runs_the_function_of_a_later_file_first(hotel, db, loss, function, caplog):
+    step, read = LOSSES[loss]
+    hotel.write(2, "", step).write(3, "", function, CODE % read).deploy(db)
+    assert [row["copy"] for row in rows(db, "guest")] == ["123"]
+    assert ("no longer writes" in caplog.text) == (loss != "expiry")
+
+
+@pytest.mark.parametrize(
+    ("target", "function"),
+    [('AddField("guest", "zip", str | None)', FUNCTIONS[0]), (ORDER % "", 'Run(save_all, ["order", "guest"])')],
+)
+def test_values_cannot_move_to_a_new_place_within_one_deployment(hotel, db, target, function):
+    step, read = LOSSES["nested field"]
+    with pytest.raises(SchemaError, match=r"That deletes the values.*--stopped"):
+        hotel.write(2, target, step).write(3, "", function, CODE % read).apply(db)
 
 
 @pytest.mark.parametrize(("hint", "form"), [(Home | None, "%s"), (dict[str, list[Home]], "{'old': [%s]}")])

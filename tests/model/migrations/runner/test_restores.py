@@ -86,7 +86,7 @@ def test_apply_repeats_the_finished_backfill_of_the_last_file(shop, db, saved):
 def test_apply_does_not_drop_what_a_restore_has_rescued(shop, db, saved):
     orders().put(db, Order(1, 1))
     backup(db, saved, kind="txn")
-    shop.write(2, "", 'DropField("user", "email", fill=""), DropTable("order")').deploy(db)
+    shop.write(2, "", 'DropField("user", "email", fill=""), DropTable("order")')
     shop.write(3, "", BACKFILL, RAISE).deploy(db)
     restore(saved, db, tables=["user", "order"], replace=True)
     assert texts(shop.apply(db)) == ["backfill user with add_one"]

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import datetime
+import itertools
 from collections.abc import Iterator, Sequence
 
 from pytikv.model.errors import SchemaError
-from pytikv.model.migrations.runner.planning import Command
+from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.data import OWN_FILE
@@ -33,6 +34,7 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         yield text
     if command == "apply":
         yield from _left_for_finish(folder, state, tasks)
+        yield from _functions_behind_drops(folder, state)
     for task in tasks:
         if task.kind is not Kind.STEP or not task.job:
             continue
@@ -59,6 +61,18 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
             yield f"{text}, so the deletes of the new release still follow on_delete={step.dropped.on_delete!r}"
         elif isinstance(step, AddReference) or (isinstance(step, AlterTable) and "expires" in step.options):
             yield f"{text}, so the new release must not rely on it before"
+
+
+def _functions_behind_drops(folder: Folder, state: State) -> Iterator[str]:
+    pending = pending_tasks(folder, state, len(folder.names))
+    drops = [task for task in pending if task.kind is Kind.STEP and isinstance(task.step, DropField)]
+    functions = [task for task in pending if task.is_data and task.file >= state.folder.position.applied]
+    for drop, function in itertools.product(drops, functions):
+        if drop.file < function.file and drop.place in state.existing.intersection(function.places):
+            yield (
+                f"`{function}` of {folder.names[function.file]} still gets {drop.loss}, which the new release no "
+                f"longer writes. If it reads them, leave the drop of {folder.names[drop.file]} to a later release"
+            )
 
 
 def _has_changed_rows(state: State, task: Task) -> bool:

@@ -1,8 +1,8 @@
 """Keep the steps that delete data away from the functions and releases that may still need it. No I/O.
 
-Nothing declares what a function reads, so each counts as a conversion of everything in its tables. While programs run,
-`apply` refuses to bring both kinds of step together. Where they meet all the same, as with `--stopped` or after a
-restore, the functions run first.
+Nothing declares what a function reads, so the functions on a table run before anything is deleted from it. That saves
+the stored values, but not what programs write during a deployment. So `apply` also refuses what looks like a
+conversion in fewer than three releases.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from typing import Final
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, needs_rule_gone
-from pytikv.model.migrations.steps.fields import DropField, FieldStep
+from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropIndex
-from pytikv.model.migrations.steps.tables import AlterTable, DropTable
+from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 
 _STOPPED: Final = "Or stop all programs that use the tables, and run apply with --stopped (stopped=True)"
 
@@ -75,10 +75,19 @@ def refuse_losses(folder: Folder, state: State, due: Sequence[Task]) -> None:
         for position, function in functions:
             if task.place in function.places and position < at and is_drop:
                 raise _drop_behind_function(folder, function, task)
-            if task.place in function.places and position > at and task.loss:
+            if task.place in function.places and position > at and _needs_own_release(folder, task, function):
                 raise _function_behind_loss(folder, state, task, function)
         if is_drop and task.file >= applied:
             _refuse_skipped_release(folder, state, task)
+
+
+def _needs_own_release(folder: Folder, earlier: Task, function: Task) -> bool:
+    """Tell whether a loss cannot wait for a function, or drops a field while the function gets a new one to fill."""
+    if not earlier.is_after:
+        return bool(earlier.loss)
+    added = [task for task in folder.tasks if isinstance(task.step, (AddField, CreateTable))]
+    has_target = any(earlier.file <= task.file <= function.file and task.place in function.places for task in added)
+    return isinstance(earlier.step, DropField) and has_target
 
 
 def _drop_behind_function(folder: Folder, function: Task, drop: Task) -> SchemaError:
