@@ -150,7 +150,7 @@ class Operator:
         return True
 
     def _is_right_refusal(self, error: SchemaError, target: int) -> bool:
-        return "--stopped" in str(error) and _may_refuse(*self._releases[self.finished : target + 1])
+        return "--stopped" in str(error) and _may_refuse(self._releases[self.finished + 1 : target + 1])
 
     def _rules_until_finish(self, target: int) -> Rules:
         """Of the rules of unfinished releases, only the unique indexes hold."""
@@ -292,9 +292,8 @@ class Operator:
             await self._rt.sleep(0.1)
 
 
-def _may_refuse(finished: Release, *pending: Release) -> bool:
+def _may_refuse(pending: list[Release]) -> bool:
     """Tell whether `apply` has a reason not to take a store through the pending releases at once."""
     if any(one.backfills or one.touched & later.touched for one, later in itertools.combinations(pending, 2)):
         return True
-    drops = ["drop_field" in one.changes for one in pending]
-    return bool((pending[-1].backfills and any(drops)) or (finished.backfills and any(drops[1:])))
+    return bool(pending[-1].backfills) and any("drop_field" in one.changes for one in pending)

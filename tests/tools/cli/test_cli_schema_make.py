@@ -84,6 +84,12 @@ def test_table_commands_take_the_tables_of_the_project(run, module, monkeypatch)
     assert "the project has no table 'host'" in run("table", "check", "host").err
 
 
+def test_table_commands_do_not_choose_between_two_classes_of_a_table(run):
+    run("schema", "apply")
+    refused = run("table", "check", "guest")
+    assert (refused.code, "declares table 'guest' several times" in refused.err) == (2, True)
+
+
 def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
     declare(module, "email: str; city: str")
     refused = run("schema", "make", "tidy")

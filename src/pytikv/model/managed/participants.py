@@ -50,6 +50,10 @@ class OmittedFields(Participant):
         self._codec = codec
         self._omits_fields = omits_fields
 
+    def may_skip_read(self, write: Write[Any]) -> bool:
+        """A row may keep the rules only with the stored values of its omitted fields."""
+        return not self._omits_fields
+
     def keys(self, write: Write[Any]) -> Sequence[bytes]:
         """See `Participant`."""
         return write.places() if write.kind == PUT and self._reads(write) else ()

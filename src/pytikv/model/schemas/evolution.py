@@ -17,13 +17,13 @@ from pytikv.model.schemas.types import Type, arms_of, inner_types, is_nullable, 
 
 NEW_FIELD: Final = """Convert it in three releases:
   1. Add a new field, write both, and add a Backfill of the new one to `after`.
-  2. Read the new field, and still write both. Add a file even so (make --empty): then apply refuses to skip step 1.
+  2. Read the new field, and still write both. Add an empty file (make --empty): then apply refuses to skip a step.
   3. Drop the old field.
 If all programs can stop meanwhile, one file can do it all, with pytikv schema apply --stopped."""
 
 NEW_TABLE: Final = """Move the rows to a new table in three releases:
   1. Declare the new table, write both, and add a Run step that copies the rows to `after`.
-  2. Read the new table, and still write both. Add a file even so (make --empty): then apply refuses to skip step 1.
+  2. Read the new table, and still write both. Add an empty file (make --empty): then apply refuses to skip a step.
   3. Drop the old table.
 If all programs can stop meanwhile, one file can do it all, with pytikv schema apply --stopped."""
 

@@ -104,12 +104,11 @@ def test_a_new_field_for_the_expiry_can_be_backfilled(shop, db):
     assert column(db) == [1, 2, 3, 4, 5]
 
 
-@pytest.mark.parametrize("second", ["", 'AddIndex("order", "id")'])
 @pytest.mark.parametrize("drop", ['DropField("user", "credit")', 'DropTable("user")'])
-def test_the_second_release_of_a_conversion_cannot_be_skipped(shop, db, second, drop):
+def test_the_second_release_of_a_conversion_cannot_be_skipped(shop, db, drop):
     shop.write(2, "", BACKFILL, RAISE).deploy(db)
     with pytest.raises(SchemaError, match="First deploy the release with 0003_step"):
-        shop.write(3, second).write(4, "", drop).apply(db)
+        shop.write(3).write(4, "", drop).apply(db)
     assert shop.apply(db, stopped=True, dry_run=True)
     shop.release(3).apply(db)
     with pytest.raises(SchemaError, match="0003_step runs everywhere, run pytikv schema finish"):
@@ -117,6 +116,15 @@ def test_the_second_release_of_a_conversion_cannot_be_skipped(shop, db, second, 
     shop.finish(db)
     shop.deploy(db)
     assert shop.states(db) == ["finished"] * 4
+
+
+def test_only_an_empty_file_marks_the_second_release(shop, db):
+    drop = 'DropField("user", "credit")'
+    shop.write(2, "", BACKFILL, RAISE).deploy(db)
+    assert shop.write(3, 'AddIndex("order", "id")').write(4, "", drop).apply(db, dry_run=True)
+    shop.release(3).deploy(db)
+    with pytest.raises(SchemaError, match="First deploy the release with 0004_step"):
+        shop.write(4).write(5, "", drop).apply(db)
 
 
 def test_a_conversion_holds_up_no_drop_in_another_table(shop, db):

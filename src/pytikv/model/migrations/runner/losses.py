@@ -108,12 +108,18 @@ def _function_behind_loss(folder: Folder, state: State, loss: Task, function: Ta
 
 
 def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
-    """The release that converts a field still reads it, so it must not run beside one that no longer writes it."""
-    skipped, record = max(state.folder.position.finished, state.folder.initial), state.records.get(drop.place)
-    if drop.file <= skipped or record is None:
+    """The release that converts a field still reads it, so it must not run beside one that no longer writes it.
+
+    An empty file stands for the release in between.
+    """
+    unfinished = range(max(state.folder.position.finished, state.folder.initial), drop.file)
+    empty = set(unfinished) - {task.file for task in folder.tasks if task.step is not None}
+    record = state.records.get(drop.place)
+    if not empty or record is None:
         return
-    for task in folder.tasks:
-        if task.file == skipped - 1 and task.is_data and task.is_after and task.key in record.done:
+    skipped = min(empty)
+    for task in reversed(folder.tasks):
+        if task.file < skipped and task.is_data and task.is_after and task.key in record.done:
             raise SchemaError(
                 f"{folder.names[drop.file]} cannot be applied, because it would {drop}. The release with "
                 f"{folder.names[task.file]} may still run, and read these values in place of the result of `{task}`. "

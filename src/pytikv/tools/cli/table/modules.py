@@ -72,9 +72,18 @@ class ReadFlags(TableFlags):
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:
     """Return the tables of a module, or else of the project, like `_by_name`. Raises Failure."""
     if not spec and setting("tables"):
-        return _by_name(project_tables())
+        return _by_name(_unambiguous(project_tables()))
     _, tables = module_and_tables(spec)
     return _by_name(tables)
+
+
+def _unambiguous(tables: list[Table[Any]]) -> list[Table[Any]]:
+    """The services of a project may have different classes for one table, and the result depends on the class."""
+    last = {table.schema.place: table for table in tables}
+    for table in tables:
+        if table is not last[table.schema.place]:
+            raise Failure(f"the project declares table {table.name!r} several times", advice=_ADVICE, code=USAGE)
+    return tables
 
 
 def project_tables() -> list[Table[Any]]:
