@@ -90,6 +90,13 @@ def test_table_commands_do_not_choose_between_two_classes_of_a_table(run):
     assert (refused.code, "declares table 'guest' several times" in refused.err) == (2, True)
 
 
+def test_an_empty_file_is_refused_while_the_classes_have_changes(run, module):
+    declare(module, "mail: str; fax: str | None")
+    refused = run("schema", "make", "mark", "--empty")
+    assert (refused.code, "First make their file" in refused.err) == (1, True)
+    assert not list(module.parent.glob("steps/0002*"))
+
+
 def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
     declare(module, "email: str; city: str")
     refused = run("schema", "make", "tidy")

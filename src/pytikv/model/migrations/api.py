@@ -81,7 +81,7 @@ class Migrations:
             drops: The fields and tables whose data may be deleted, as in `["user.credit"]`.
             values: For a new required field, its value in the stored rows. For a required field that is dropped, its
                 value in the rows that the new release inserts.
-            empty: Write a file even if nothing has changed: for your own steps, or so that `apply` insists on the
+            empty: Write a file without steps: for your own steps, or so that `apply` insists on the
                 backfills of the files before it.
         """
         # The import is here because a deployed program makes no files.

@@ -38,11 +38,21 @@ def make(
     check_migration_name(name)
     maker = Maker(folder, tables)
     draft = maker.draft(Answers(renames, drops, values))
+    if empty:
+        require_no_changes(draft)
     if draft.entries or empty:
         return maker.write(name, draft)
     if reminder := maker.reminder:
         logger.warning("%s", reminder)
     return None
+
+
+def require_no_changes(draft: Draft) -> None:
+    """Raise SchemaError if a file would have steps. Only an empty one marks a release that no store may skip."""
+    if draft.entries:
+        raise SchemaError(
+            "the classes have changes, so the file would not be empty. First make their file, without --empty"
+        )
 
 
 def check_migration_name(name: object) -> None:

@@ -51,7 +51,7 @@ def make(
     folder: FolderOption = None,
     check: Annotated[bool, typer.Option("--check", help="Write nothing, and exit with 1 if a file is due.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="List the steps, and write nothing.")] = False,
-    empty: Annotated[bool, typer.Option("--empty", help="Write a file even if nothing has changed.")] = False,
+    empty: Annotated[bool, typer.Option("--empty", help="Write a file without steps.")] = False,
     answers: AnswerFlags = AnswerFlags(),
     as_json: JsonOption = False,
 ) -> None:
@@ -60,7 +60,7 @@ def make(
     It never guesses a rename or a drop: it asks in a terminal, and otherwise names the option to add.
     """
     from pytikv.model import SchemaError
-    from pytikv.model.migrations.make import Maker, check_migration_name
+    from pytikv.model.migrations.make import Maker, check_migration_name, require_no_changes
 
     if name is not None:
         check_migration_name(name)
@@ -69,6 +69,8 @@ def make(
     try:
         maker = Maker(folder_of(folder), _tables(tables))
         draft = _draft(maker, answers, asks=confirmation.can_ask() and not check and not as_json)
+        if empty:
+            require_no_changes(draft)
     except SchemaError as error:
         raise Failure(str(error)) from error
     for table in sorted(set(maker.undeclared).difference(answers.drop or ())):
