@@ -343,7 +343,7 @@ class Client:
         activity = self._begin(f"txn = db.begin(**{options})", txn)
         try:
             await body(activity, txn)
-        except errors.TikvError:
+        except Exception:
             with self.surviving():
                 await txn.rollback()
             raise
