@@ -90,7 +90,7 @@ class SharedTransaction(AsyncTransaction):
 
     _borrower: Attempts | None = None
     loan: object = None
-    """Stands for the present use of the transaction."""
+    """Identifies the run of a function that has borrowed the transaction last."""
     _ended_loans: set[object]
 
     def __repr__(self) -> str:
