@@ -231,3 +231,17 @@ def test_the_defaults_in_the_signature_of_query_are_those_that_it_uses():
     table, parameters = table_of(), inspect.signature(Table.query).parameters.values()
     defaults = {one.name: one.default for one in parameters if one.kind is one.KEYWORD_ONLY}
     assert table._parser.parse("query", (), defaults) == table._parser.parse("query", (), {})
+
+
+@pytest.mark.parametrize("most_ranges", [1, 2, 1024])
+@pytest.mark.parametrize("new_index", ["b", ("b", "a"), ("a", "b")])
+@pytest.mark.parametrize("scan", [False, True])
+def test_an_index_that_is_not_built_changes_no_query_with_many_ranges(
+    db, new_prefix, monkeypatch, most_ranges, new_index, scan
+):
+    monkeypatch.setattr(key_ranges, "MAX_RANGES", most_ranges)
+    prefix, conditions = new_prefix(), {"a": [3, 1, 2], "b": [0], "scan": scan}
+    old = table_of(prefix=prefix, index=["a"])
+    old.put_many(db, [Row(at, a=5 - at) for at in range(6)])
+    new = table_of(prefix=prefix, index=["a", new_index])
+    assert list(new.query(db, **conditions)) == list(old.query(db, **conditions))

@@ -143,7 +143,19 @@ class Planner(Generic[R]):
         return {field: value for field, value in single.items() if field not in self._types.by_element}
 
     def _best(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> Plan:
-        request = self._request(query, asks_subqueries, left_out)
+        plan = self._with_fewest_ranges(self._request(query, asks_subqueries, left_out))
+        if query.named is None and plan.index is not None:
+            plan.fallback = functools.partial(self._without, left_out | {plan.index.name}, query, asks_subqueries)
+        return plan
+
+    def _without(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> Plan | None:
+        """Return the plan that a query would have if some indexes were not declared."""
+        try:
+            return self._best(left_out, query, asks_subqueries)
+        except RowError:
+            return None
+
+    def _with_fewest_ranges(self, request: Request) -> Plan:
         try:
             return self._within_limit(request)
         except TooManyRanges:
@@ -181,9 +193,12 @@ class Planner(Generic[R]):
         searches = searches_of(query.conditions, self._types, trusts_types=True)
         request = Request(query, searches)
         shape = self._shape(request)
+        shape = shape if query.order else shape._replace(may_be_none=_NOTHING)
         with contextlib.suppress(RowError):
-            earlier = self._plan(request, shape if query.order else shape._replace(may_be_none=_NOTHING))
-            yield from _with_fewer_indexes(earlier)
+            yield (earlier := self._plan(request, shape))
+            while shape.named is None and earlier.index is not None:
+                shape = shape._replace(left_out=shape.left_out | {earlier.index.name})
+                yield (earlier := self._plan(request, shape))
 
     def _narrowed_plans(self, best: Plan) -> Iterator[Plan]:
         """Yield the plans by which version 0.3 sorted a few rows, although another path gave their order."""
@@ -233,8 +248,6 @@ class Planner(Generic[R]):
     def _plan(self, request: Request, shape: Shape) -> Plan:
         path = self._paths.get(shape) or self._choose(shape)
         plan = self._builder.along(request, path)
-        if shape.named is None and path.index is not None:
-            plan.fallback = functools.partial(self._without, request, shape, path.index.name)
         plan.shape = shape
         return plan
 
@@ -258,12 +271,6 @@ class Planner(Generic[R]):
                 fixed = choice.best(prefers_keys=True)
             found = self._candidates[shape] = candidate_paths(choice, shape, self._builder.facts, fixed)
         return found
-
-    def _without(self, request: Request, shape: Shape, name: str) -> Plan | None:
-        try:
-            return self._plan(request, shape._replace(left_out=shape.left_out | {name}))
-        except RowError:
-            return None
 
 
 def _with_fewer_indexes(plan: Plan | None) -> Iterator[Plan]:
