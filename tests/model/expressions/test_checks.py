@@ -1,11 +1,12 @@
 """The checks of a table refuse a row on every way that writes one."""
 
 import dataclasses
+import datetime
 import pickle
 
 import pytest
 
-from pytikv.model import CheckViolation, Ref, SchemaError, Table, bulk
+from pytikv.model import CheckViolation, Ref, SchemaError, Table, bulk, columns
 from tests.model.expressions.users import ANN, BOB, IS_LIVE, User, c
 
 CHECKS = {"credit": c.credit >= c.spent, "tags": c.tags.length() <= 2}
@@ -103,3 +104,11 @@ def test_a_wrong_declaration_is_refused(checks, text):
 def test_a_check_cannot_read_other_rows(users):
     with pytest.raises(SchemaError, match="only its own row"):
         Table("other", User, key="id", checks={"a": c.id.in_(users.select().values("id"))})
+
+
+def test_a_check_refuses_an_expired_row_that_would_not_be_stored(db):
+    Code = dataclasses.make_dataclass("Code", [("id", int), ("code", str), ("until", datetime.datetime | None)])
+    codes = Table("code", Code, key="id", unique=["code"], expires="until", checks={"id": columns(Code).id > 0})
+    codes.put(db, Code(1, "taken", None))
+    with pytest.raises(CheckViolation):
+        codes.put(db, Code(0, "taken", datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)))

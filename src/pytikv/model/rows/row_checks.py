@@ -45,8 +45,8 @@ class Checks(Participant):
     def __init__(self, checks: RowChecks) -> None:
         self._checks = checks
 
-    def decide(self, write: Write[Any]) -> None:
-        """See `Participant`."""
+    def revise(self, write: Write[Any]) -> None:
+        """Judge each requested row, also one that a later row replaces or that is expired and will not be stored."""
         # Maintenance changes no record, and must get past the rows that are older than a check.
         if write.source == UPKEEP:
             return
