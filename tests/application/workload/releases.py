@@ -142,11 +142,17 @@ class Releases(list[Release]):
         return self._view(release, program, fields, hidden)
 
     def whole_view(self, number: int, *, is_wide: bool = False) -> View:
-        """Return a view with all fields. A wide one can also read the rows that do not fit their types yet."""
-        fields = self[number].fields
+        """Return a view with all fields.
+
+        A wide one can also read the rows that do not fit their types yet. It declares no rules, because a store skips
+        those that a later file removes.
+        """
+        release, fields = self[number], self[number].fields
         if is_wide:
             fields = {id_: dataclasses.replace(field, type=field.family[0]) for id_, field in fields.items()}
-        return self._view(self[number], "operator", fields, set())
+            tables = {name: _without_rules(table) for name, table in release.tables.items()}
+            release = dataclasses.replace(release, tables=tables)
+        return self._view(release, "operator", fields, set())
 
     def _view(self, release: Release, program: str, fields: dict[str, Field], hidden: set[object]) -> View:
         omitted = dict(self._values_of_omitted(release.number))
@@ -180,6 +186,11 @@ class Releases(list[Release]):
         # The rules of a new field hold before any program can write it.
         last = rules_of(Schema(self[-1].tables))
         return rules + [rule for rule in last if isinstance(rule, HasParent) and rule.reference.fields[-1] in unborn]
+
+
+def _without_rules(table: Table) -> Table:
+    indexes = tuple(one for one in table.indexes if not one.is_unique)
+    return dataclasses.replace(table, indexes=indexes, references=(), checks=())
 
 
 def _shown(table: Table, fields: dict[str, Field], hidden: set[object], omitted: dict[str, Any]) -> Table:
