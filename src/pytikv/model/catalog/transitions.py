@@ -54,10 +54,14 @@ async def refuse_managed(reader: Reader, place: Place, operation: str) -> None:
         )
 
 
+class SchemaChanged(SchemaError):
+    """A migration or a restore has changed the schema under which a job began."""
+
+
 def require_own_schema(declaration: Declaration, row: CatalogRow) -> None:
-    """Stop the step of a migration that another program or a restore has overtaken."""
+    """Stop the step of a job that a migration or a restore has overtaken."""
     if declaration.digest not in ("", row.schema):
-        raise SchemaError(f"the schema of table {declaration.schema.name!r} has changed meanwhile: run again")
+        raise SchemaChanged(f"the schema of table {declaration.schema.name!r} has changed meanwhile: run again")
 
 
 class Transitions:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import logging
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv._properties import cached_property
@@ -13,6 +13,7 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog.leases import Leases
+from pytikv.model.errors import SchemaError
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.encoders import indexed_fields
 from pytikv.model.managed.recoding import recoder_of
@@ -85,37 +86,50 @@ class _StructRows(BoundRows[Any]):
         self._constraints.check_stored(values)
 
 
-def rows_of(schema: Schema, fields: Collection[str] | None = None) -> Rows[Any]:
+def rows_of(schema: Schema, *, is_for_deletes: bool = False) -> Rows[Any]:
     """Return rows with all indexes of a schema, whose records are generated structs; see `structs`.
 
-    They have all fields, or those of the key and the indexes and `fields`. Like those of any class, their reads and
-    writes follow the schema that the store has at that moment.
+    They have all fields, unless they are those of `indexed_rows`. Like those of any class, their reads and writes
+    follow the schema that the store has at that moment.
     """
-    records, declared = struct_of(schema, schema.fields if fields is None else {*fields, *indexed_fields(schema)})
+    records, declared = struct_of(schema, indexed_fields(schema) if is_for_deletes else schema.fields)
 
     def bind(stored: Schema | None) -> Rows[Any]:
         if stored is None:
             raise schema.error("it is no longer managed, because it was dropped or restored meanwhile")
         view = fit(declared, stored)._replace(indexes={name: name for name in schema.indexes})
         rows = _StructRows(records, declared.replace(indexes=schema.indexes), stored, view, bindings)
-        rows.origin = lambda: (rows_of, (schema, fields))
+        rows.origin = lambda: (functools.partial(rows_of, is_for_deletes=is_for_deletes), (schema,))
         return _with_references(rows, {})
 
-    bindings: Bindings[Rows[Any]] = Bindings(schema.place, bind)
+    def bind_or_abort(stored: Schema | None) -> Rows[Any]:
+        try:
+            return bind(stored)
+        except SchemaError:
+            raise _overtaken(schema.place) from None
+
+    bindings: Bindings[Rows[Any]] = Bindings(schema.place, bind_or_abort if is_for_deletes else bind)
     return bindings.to(digest_of(schema), schema)
 
 
 async def indexed_rows(txn: Reader, place: Place) -> Rows[Any]:
-    """Return the rows of a managed table with only its indexed fields, for a cascade or a sweep."""
+    """Return the rows of a managed table with only its indexed fields, for a cascade, a sweep or a truncation.
+
+    They serve one transaction. If a migration takes one of these fields meanwhile, they raise TransactionAborted.
+    """
 
     def bind(schema: Schema | None) -> Rows[Any]:
         if schema is None:
-            raise TransactionAborted(
-                f"table {place.name!r} was dropped or restored while the transaction ran: retry it"
-            )
-        return rows_of(schema, ())
+            raise _overtaken(place)
+        return rows_of(schema, is_for_deletes=True)
 
     leases = Leases.of(backend_of(txn), place.catalog_key)
     bindings: Bindings[Rows[Any]] = leases.bindings or Bindings(place, bind)
     leases.bindings = bindings
     return await bindings.on(txn)
+
+
+def _overtaken(place: Place) -> TransactionAborted:
+    return TransactionAborted(
+        f"table {place.name!r} was migrated, dropped or restored while the transaction ran: retry it"
+    )

@@ -17,11 +17,12 @@ a problem that is left. A continued check lacks the sums, so it reads the row of
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 import hashlib
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 
 from pytikv._moved import pickled_in
@@ -33,8 +34,9 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.fence import FenceLease
 from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.row import READY
+from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.shared_indexes import sharers
+from pytikv.model.catalog.transitions import SchemaChanged, require_own_schema
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes, time_of
@@ -160,6 +162,14 @@ def _require_stored_entries(rows: Rows[Any], row: StoredRow, stored: Sequence[En
                 f"has a row that {rows.records.cls.__name__} reads with {shown(given_key(entry.values))} in index "
                 f"{entry.index_name!r}, but that stores another value: store what the class reads, with a Backfill"
             )
+
+
+async def under_one_schema(run: Callable[[], Awaitable[CheckReport]]) -> CheckReport:
+    """Run a new check whenever a migration has made the findings of the last one doubtful, up to a limit."""
+    for _ in range(_ATTEMPTS):
+        with contextlib.suppress(SchemaChanged):
+            return await run()
+    return await run()
 
 
 class Check(TableJob):
@@ -294,7 +304,7 @@ class Check(TableJob):
         findings = Findings(rows=len(found))
         whole = await self._stored.whole(snapshot.batch_get, self._stored.all_at(dict(found)))
         await self._find_wrong_rows(snapshot, names, whole, findings)
-        return findings
+        return await self._confirmed(snapshot, findings)
 
     async def _look_at_entries(
         self,
@@ -308,7 +318,14 @@ class Check(TableJob):
         doubted = found if buckets is None else [entry for entry in found if _digest(entry) % _BUCKETS in buckets]
         keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
         problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
-        return Findings(entries=len(found) if buckets is None else 0, problems=problems)
+        findings = Findings(entries=len(found) if buckets is None else 0, problems=problems)
+        return await self._confirmed(snapshot, findings)
+
+    async def _confirmed(self, snapshot: AsyncSnapshot, findings: Findings) -> Findings:
+        """Return the findings of a step. Raises SchemaChanged if its problems may be the work of a migration."""
+        if findings.problems and self._follows_schema:
+            require_own_schema(self._declaration, CatalogRow.decode(await snapshot.get(self._catalog.key)))
+        return findings
 
     async def _find_wrong_rows(
         self, txn: AsyncSnapshot, names: Sequence[str], rows: Sequence[StoredRow], findings: Findings

@@ -215,17 +215,21 @@ class Sweep(TableJob):
         """Delete the expired rows of the first `size` entries. Return the number of entries and of deleted rows."""
         index = self._schema.indexes[self._name]
         owners = {entry: self._layout.row_of_timed_entry(index, entry) for entry in entries[:size]}
-        deleted = await self._rows.writer.delete_expired(txn, sorted(set(owners.values())))
+        rows = await self._rows_to_delete(txn)
+        if rows.schema.expiry_index != self._name:
+            # A migration has changed the expiry since the sweep began.
+            return size, 0
+        deleted = await rows.writer.delete_expired(txn, sorted(set(owners.values())))
         if left := await txn.batch_get(list(owners)):
-            await self._correct(txn, {entry: owners[entry] for entry in left})
+            await self._correct(txn, rows, {entry: owners[entry] for entry in left})
         return size, len(deleted)
 
-    async def _correct(self, txn: AsyncTransaction, owners: dict[bytes, bytes]) -> None:
+    async def _correct(self, txn: AsyncTransaction, rows: Rows[Any], owners: dict[bytes, bytes]) -> None:
         """Replace entries by those that their rows have now.
 
         A release that does not maintain the index leaves the old entry when it extends or deletes a row.
         """
-        held = await Claims(self._rows, txn, self._name).of_rows(owners.values())
+        held = await Claims(rows, txn, self._name).of_rows(owners.values())
         known = {entry: owner for entry, owner in owners.items() if owner not in held or not held[owner].unknown}
         right = [entry for owner in set(known.values()) if owner in held for entry in held[owner].entries]
         there = await read_to_write(txn, [entry.key for entry in right])

@@ -37,6 +37,8 @@ class TableJob:
 
     _OF_CALLER: ClassVar[tuple[str, ...]] = ()
     """The attributes of a subclass that workers do not get."""
+    _follows_schema = False
+    """Whether the job has replaced the rows of a class by those of the stored schema."""
 
     def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
         self._db = db
@@ -69,7 +71,16 @@ class TableJob:
         self._rows = (
             rows_of(bound.stored_schema) if needs_all_fields else await indexed_rows(snapshot, self._schema.place)
         )
+        self._follows_schema = True
         self._derive()
+
+    async def _rows_to_delete(self, txn: AsyncTransaction) -> Rows[Any]:
+        """Return the rows for a step that deletes. In a managed table, a migration may have changed them."""
+        if not self._follows_schema:
+            return self._rows
+        from pytikv.model.managed.binding import indexed_rows
+
+        return await indexed_rows(txn, self._schema.place)
 
     def __getstate__(self) -> dict[str, Any]:
         left_out = (*_OF_CLIENT, *_DERIVED, *self._OF_CALLER)

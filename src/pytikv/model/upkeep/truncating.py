@@ -35,7 +35,8 @@ class Truncation(TableJob):
             await self._clear(link)
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-            return await self._rows.writer.delete_at(txn, [row_key for row_key, _ in found])
+            rows = await self._rows_to_delete(txn)
+            return await rows.writer.delete_at(txn, [row_key for row_key, _ in found])
 
         async with emptying(self._db, self._schema.place):
             return await self._walker(self._on_progress).run(self._layout.ranges(None), step)

@@ -7,7 +7,7 @@ imported by the first call, because most programs make none.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from concurrent.futures import Executor
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
@@ -147,21 +147,24 @@ class TableUpkeep(Generic[R]):
         its report covers all calls. Without a name, a check writes nothing but its repairs. To continue it, pass the
         last `position` that `on_progress` got as `after`. That position stays before the first problem that was not
         repaired. The report then counts from there.
+
+        A check starts again if it finds a problem after a migration has changed the table.
         """
-        from pytikv.model.upkeep.checks import Check
+        from pytikv.model.upkeep.checks import Check, under_one_schema
         from pytikv.model.upkeep.named_checks import NamedCheck
 
         pace = Pace(batch, jobs, rate, executor)
         check_name(name)
         if name is not None and after:
             raise InvalidArgument("a check with a name stores its own positions: leave out after")
-        if name is not None:
-            return self._run_job(
-                "check", db, lambda core: NamedCheck(core, self.rows, pace, on_progress, repair).run_named(name)
-            )
-        return self._run_job(
-            "check", db, lambda core: Check(core, self.rows, pace, on_progress, repair).run(after), writes=repair
-        )
+
+        def run(core: AsyncTransactionClient) -> Awaitable[CheckReport]:
+            if name is None:
+                return Check(core, self.rows, pace, on_progress, repair).run(after)
+            return NamedCheck(core, self.rows, pace, on_progress, repair).run_named(name)
+
+        writes = repair or name is not None
+        return self._run_job("check", db, lambda core: under_one_schema(lambda: run(core)), writes=writes)
 
     @overload  # generated
     def migrate(
