@@ -40,15 +40,18 @@ class DictRecords(Records[Row]):
 
     def get(self, record: Row, name: str) -> Any:
         """Return the value of a field, or None if the row lacks it."""
-        if name in self._properties:
+        if self._is_term(name):
             return super().get(record, name)
         return record.get(name)
 
     def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
         """See `Records.picker`."""
-        if not self._properties.keys().isdisjoint(names):
+        if any(map(self._is_term, names)):
             return super().picker(names)
         return lambda record: tuple(map(record.get, names))
+
+    def _is_term(self, name: str) -> bool:
+        return name not in self.fields and self.part(name) is not None
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         """See `Records.values`."""
