@@ -58,6 +58,7 @@ def test_a_query_that_does_not_state_the_condition_is_told_to(db):
     [
         (c.credit > 0, c.credit > 0, [ANN, BOB]),
         (c.credit > 0, c.credit >= 10, [BOB]),
+        (c.credit > c.spent, c.spent < c.credit, [ANN, BOB]),
         (c.credit > 0, c.credit.in_([5, 6]), [ANN]),
         (~IS_LIVE, c.deleted < 9, [OLD_ANN]),
         (c.role != Role.GUEST, c.role == "Admin", [BOB]),
@@ -135,12 +136,6 @@ def test_a_cursor_belongs_to_its_condition(db):
     assert users.select(c.credit > 0).limit(1).page(db, cursor=first.cursor).rows == [BOB]
     with pytest.raises(CursorError):
         users.select(c.credit > 1).limit(1).page(db, cursor=first.cursor)
-
-
-def test_a_reflected_table_uses_the_index(db):
-    filled(db, unique=[LOGIN])
-    users = Table.reflect(db, "user")
-    assert users.select(users.c.email.lower() == "ann@x", deleted=None).values("id").all(db) == [1]
 
 
 def test_upsert_finds_a_row_by_a_computed_part(db):

@@ -3,8 +3,10 @@
 The condition of an index is true or false, as in `select`: None equals None, and is neither less nor greater than any
 value. A check has SQL's third result, *unknown*, for a comparison with None, and fails only if it is false.
 
-A comparison of values that Python cannot compare is false. It raises nothing, since any stored row must have entries
-that a delete can compute.
+msgspec's UNSET counts as None, because a program without the class only sees that the value is missing.
+
+A comparison of values of different types is false, since a field may have several. But a time with a zone beside one
+without is a mistake, which could leave an index empty for good. So a row is refused if its result depends on that.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import operator
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from pytikv._dates import datetime
 from pytikv.model.expressions.nodes import And, Comparison, Expression, In, Not, Or
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import comparable
@@ -23,8 +26,17 @@ Get = Callable[[Any, str], object]
 _Test = Callable[[Any], bool | None]
 
 
+class MixedZonesError(Exception):
+    """The result of a condition depends on comparing a time that has a zone with one that has none."""
+
+
+def is_unset_class(cls: type) -> bool:
+    """Tell whether this is the class of msgspec's UNSET, without importing msgspec."""
+    return cls.__name__ == "UnsetType" and cls.__module__ == "msgspec"
+
+
 def index_test(expression: Expression, get: Get = getattr) -> Callable[[Any], bool]:
-    """Return a function that tells whether a row belongs in an index with this condition."""
+    """Return a function that tells whether a row belongs in an index with this condition, or raises MixedZonesError."""
     test = _Compiler(get, unknown=False).test(expression)
     return lambda row: test(row) is True
 
@@ -32,7 +44,14 @@ def index_test(expression: Expression, get: Get = getattr) -> Callable[[Any], bo
 def check_test(expression: Expression, get: Get = getattr) -> Callable[[Any], bool]:
     """Return a function that tells whether a row passes a check."""
     test = _Compiler(get, unknown=None).test(expression)
-    return lambda row: test(row) is not False
+
+    def passes(row: Any) -> bool:
+        try:
+            return test(row) is not False
+        except MixedZonesError:
+            return False
+
+    return passes
 
 
 def _contains(value: Any, part: Any) -> bool:
@@ -59,6 +78,29 @@ def holds(left: Any, symbol: str, right: Any) -> bool:
         return bool(_OPERATORS[symbol](left, right))
     except (TypeError, ValueError, decimal.InvalidOperation):
         return False
+
+
+def _holds_in_row(left: Any, symbol: str, right: Any) -> bool:
+    """Like `holds`, but raise MixedZonesError."""
+    if holds(left, symbol, right):
+        return True
+    if symbol != "==" and have_mixed_zones(left, right):
+        raise MixedZonesError(f"{left} is not comparable with {right}: give both a time zone, or neither")
+    return False
+
+
+def have_mixed_zones(left: Any, right: Any) -> bool:
+    """Tell whether two values are datetimes or times, of which only one has a zone."""
+    for cls in (datetime.datetime, datetime.time):
+        if isinstance(left, cls) and isinstance(right, cls):
+            return (left.utcoffset() is None) != (right.utcoffset() is None)
+    return False
+
+
+def _compared_value(value: object) -> object:
+    if is_unset_class(type(value)):
+        return None
+    return comparable(value)
 
 
 class _Compiler:
@@ -92,8 +134,8 @@ class _Compiler:
     def _reader(self, term: Term) -> Callable[[Any], object]:
         get, field = self._get, term.field
         if term.is_field:
-            return lambda row: comparable(get(row, field))
-        return lambda row: comparable(term.of(get(row, field)))
+            return lambda row: _compared_value(get(row, field))
+        return lambda row: _compared_value(term.of(get(row, field)))
 
     def _in(self, term: Term, values: frozenset[object]) -> _Test:
         read, for_none = self._reader(term), self._unknown
@@ -119,7 +161,7 @@ class _Compiler:
             value = read(row)
             if value is None:
                 return unknown
-            return holds(value, symbol, constant)
+            return _holds_in_row(value, symbol, constant)
 
         return test
 
@@ -131,7 +173,7 @@ class _Compiler:
             left, right = read_left(row), read_right(row)
             if has_unknown and (left is None or right is None):
                 return None
-            return holds(left, symbol, right)
+            return _holds_in_row(left, symbol, right)
 
         return test
 
@@ -146,12 +188,19 @@ def _junction(parts: Sequence[_Test], *, decisive: bool) -> _Test:
 
     def test(row: Any) -> bool | None:
         whole: bool | None = not decisive
+        failure = None
         for part in parts:
-            result = part(row)
+            try:
+                result = part(row)
+            except MixedZonesError as error:
+                failure = error
+                continue
             if result is decisive:
                 return decisive
             if result is None:
                 whole = None
+        if failure is not None:
+            raise failure
         return whole
 
     return test

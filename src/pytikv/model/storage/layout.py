@@ -32,7 +32,7 @@ from pytikv._interrupts import pass_interrupt
 from pytikv._properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
-from pytikv.model.expressions.evaluation import index_test
+from pytikv.model.expressions.evaluation import MixedZonesError, index_test
 from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
@@ -349,7 +349,7 @@ class Layout:
         if index.where is None:
             return True
         if isinstance(index.where, Expression):
-            return self._conditions[index.name](record)
+            return self._meets_condition(index, record)
         if self.schema.groups:
             fields = {name: self._records.get(record, name) for name in self.schema.main_fields}
             record = Loose(self._records.view, fields)
@@ -361,6 +361,12 @@ class Layout:
             raise self._records.error(
                 f"cannot evaluate where= of index {index.name!r} for {shown(record)}{hint}: {error!r}"
             ) from error
+
+    def _meets_condition(self, index: IndexSchema, record: Any) -> bool:
+        try:
+            return self._conditions[index.name](record)
+        except MixedZonesError as error:
+            raise self._records.error(f"cannot evaluate where= of index {index.name!r}, because {error}") from None
 
     def _values(self, index: IndexSchema, record: Any) -> Sequence[tuple[Any, ...]]:
         values = self.pickers[index.name](record)

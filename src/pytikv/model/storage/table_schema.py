@@ -25,10 +25,11 @@ from typing import Any, Final, NamedTuple, Protocol
 from pytikv._dates import datetime
 from pytikv._pickles import loads_older_pickles
 from pytikv.errors import WrongType
+from pytikv.introspection.libraries import is_root_model
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.expressions.nodes import Expression, compared_terms
 from pytikv.model.records.classes import Records
-from pytikv.model.records.fields import has_records
+from pytikv.model.records.fields import ClassView, has_records, view_of
 from pytikv.model.records.hints import arms
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.records.terms import Term
@@ -370,6 +371,19 @@ class _Checker:
         self.field(term.field, what)
         if self._records.part(term.text) is None:
             raise self.error(f"{what} cannot use {term!r}: the field has no such value, or a property computes it")
+        for depth in range(len(term.members)):
+            self._check_owner(Term(term.field, term.members[:depth]), what)
+
+    def _check_owner(self, owner: Term, what: str) -> None:
+        """Refuse a record whose fields a program without the class could not find."""
+        field = self._records.part(owner.text)
+        assert field is not None
+        for view in filter(None, map(view_of, arms(field.hint))):
+            if _is_stored_without_names(view):
+                raise self.error(
+                    f"{what} cannot use a field of {owner!r}, because a {view.cls.__name__} is stored without the "
+                    "names of its fields: use a class with named fields, such as a dataclass"
+                )
 
     def _check_expression(self, expression: Expression, what: str) -> None:
         for term in sorted(expression.terms, key=repr):
@@ -475,6 +489,13 @@ class _Checker:
                     raise self.error(f"the field {field!r} is in two groups, {owner[field]!r} and {group!r}")
                 owner[field] = group
         return {group: tuple(fields) for group, fields in groups.items()}
+
+
+def _is_stored_without_names(view: ClassView) -> bool:
+    cls: Any = view.cls
+    if view.kind == "struct":
+        return bool(cls.__struct_config__.array_like)
+    return view.kind == "named tuple" or is_root_model(cls)
 
 
 def _part(spec: Any) -> Part:

@@ -70,7 +70,7 @@ class PlanBuilder(Generic[R]):
         self._types = types
         self._records = types.records
         self._is_text = layout.schema.is_text
-        self.partial = PartialIndexes(layout.schema)
+        self.partial = PartialIndexes(layout.schema, types.records)
         self.facts: dict[str | None, IndexFacts] = {None: IndexFacts()}
         for name, one in layout.schema.indexes.items():
             identity = repr((one.name, one.parts, one.is_unique, one.each))

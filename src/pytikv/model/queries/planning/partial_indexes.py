@@ -1,29 +1,38 @@
-"""Compare the conditions of a query with those of the table's partial indexes. No I/O."""
+"""Compare the conditions of a query with those of the table's partial indexes. No I/O.
+
+An index takes UNSET for None, whereas a query tells them apart. So if `a` may be UNSET, a row with `a != None` need
+not be in the index with that condition, and a row of the index with `a == None` need not meet it in a query.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Set
+from typing import Any
 
 from pytikv.model.errors import SchemaError
-from pytikv.model.expressions.implication import implies
+from pytikv.model.expressions.evaluation import is_unset_class
+from pytikv.model.expressions.implication import finds_none, implies
 from pytikv.model.expressions.nodes import Expression, all_of
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.rules import expression_of
+from pytikv.model.records.classes import Records
 from pytikv.model.storage.table_schema import TableSchema
 
 
 class PartialIndexes:
     """The indexes of one table whose `where` is an expression. Immutable."""
 
-    def __init__(self, schema: TableSchema) -> None:
+    def __init__(self, schema: TableSchema, records: Records[Any]) -> None:
         self.conditions = {name: index.condition for name, index in schema.indexes.items() if index.condition}
-        self.fields = frozenset(field for condition in self.conditions.values() for field in condition.fields)
+        terms = {term for condition in self.conditions.values() for term in condition.terms}
+        self.fields = frozenset(term.field for term in terms)
+        self._may_be_unset = {term for term in terms if any(map(is_unset_class, records.classes_of(term.text) or ()))}
 
     def implied_by(self, query: Query) -> frozenset[str]:
         """Return the indexes whose condition each row of a query meets."""
         # A query with an anchor is accepted before the values of these fields are known.
-        stated = _expressions(query.conditions, self.fields.difference(query.anchor))
+        stated = self._expressions(query.conditions, self.fields.difference(query.anchor), is_given=True)
         if not stated:
             return frozenset()
         given = all_of(stated.values())
@@ -31,18 +40,24 @@ class PartialIndexes:
 
     def guaranteed(self, index: str, conditions: Iterable[Condition]) -> list[Condition]:
         """Return those conditions that all rows of an index meet, so that they need no filter."""
-        stated = _expressions(conditions, self.fields)
+        stated = self._expressions(conditions, self.fields, is_given=False)
         return [condition for condition, wanted in stated.items() if implies(self.conditions[index], wanted)]
 
+    def _expressions(
+        self, conditions: Iterable[Condition], fields: Set[str], *, is_given: bool
+    ) -> dict[Condition, Expression]:
+        """Return the conditions that read one of some fields and that an index could have, each as an expression.
 
-def _expressions(conditions: Iterable[Condition], fields: Set[str]) -> dict[Condition, Expression]:
-    """Return the conditions that read one of some fields and that an index could have, each as an expression."""
-    found = {}
-    for condition in conditions:
-        if fields.isdisjoint([subject.field for subject in condition.subjects()]):
-            continue
-        try:
-            found[condition] = expression_of(condition)
-        except SchemaError:
-            continue
-    return found
+        With `is_given`, each row of a condition meets its expression. Otherwise it is the other way round.
+        """
+        found = {}
+        for condition in conditions:
+            if fields.isdisjoint([subject.field for subject in condition.subjects()]):
+                continue
+            try:
+                expression = expression_of(condition)
+            except SchemaError:
+                continue
+            if not (self._may_be_unset and finds_none(expression, self._may_be_unset, is_negated=is_given)):
+                found[condition] = expression
+        return found
