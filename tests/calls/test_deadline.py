@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pytikv.calls.current import current_deadline, deadline, effective
+from pytikv.calls.current import context, current_deadline, deadline, effective, import_for_call
 from pytikv.errors import InvalidArgument
 from pytikv.rt.clock import ambient_clock
 
@@ -118,3 +118,50 @@ def test_every_block_ends_within_its_outer_blocks(nested) -> None:
         assert current_deadline() is None
 
     contextvars.copy_context().run(inside)
+
+
+class SlowImports:
+    """A runtime and its clock. All tasks wait for one import, which takes a minute."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+
+    async def import_module(self, name: str) -> None:
+        await asyncio.sleep(0)
+        self.now = 60.0
+
+
+BLOCKS = {
+    "shorter": lambda: deadline(5),
+    "longer": lambda: deadline(50, reserve=1),
+    "endless": lambda: deadline(math.inf),
+    "context": lambda: context(tenant_id="acme"),
+    "headers": lambda: context.from_headers({"grpc-timeout": "8S"}),
+}
+
+
+@given(st.lists(st.sampled_from([*BLOCKS, "tasks"]), max_size=4))
+def test_an_import_counts_against_no_deadline_around_its_call(levels: list[str]) -> None:
+    rt = SlowImports()
+
+    async def descend(levels: list[str]) -> None:
+        left_s = current_deadline() - rt.now
+        if not levels:
+            await import_for_call(rt, "slow")
+        elif levels[0] == "tasks":
+            await asyncio.gather(descend(levels[1:]), descend(levels[1:]))
+        else:
+            with BLOCKS[levels[0]]():
+                await descend(levels[1:])
+        assert current_deadline() - rt.now == left_s
+
+    async def main() -> None:
+        ambient_clock.set(lambda: rt.now)
+        with deadline(10):
+            await descend(levels)
+            with deadline(2):
+                assert current_deadline() == 62
+        with deadline(10):
+            assert current_deadline() == 70
+
+    asyncio.run(main())

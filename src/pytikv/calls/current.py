@@ -37,12 +37,35 @@ if TYPE_CHECKING:
     from pytikv.rt.interface import Runtime
 
 
-class Ambient(NamedTuple):
-    """The settings of a block. None: not set."""
+class _Extension:
+    """The time that imports have added to a deadline. Its inner blocks and their tasks share this object."""
 
-    deadline: float | None = None
+    __slots__ = ("_counted_until", "seconds")
+
+    def __init__(self) -> None:
+        self.seconds = 0.0
+        self._counted_until = -math.inf
+
+    def add(self, began: float, ended: float) -> None:
+        """Add a wait. Tasks that have waited at the same time count once."""
+        self.seconds += max(0.0, ended - max(began, self._counted_until))
+        self._counted_until = max(ended, self._counted_until)
+
+
+class Ambient(NamedTuple):
+    """The settings of a block. None: not set. `until` is the deadline without its `extension`."""
+
+    until: float | None = None
     context: CallContext | None = None
     service_class: str | None = None
+    extension: _Extension | None = None
+
+    @property
+    def deadline(self) -> float | None:
+        """When the calls in the block must end."""
+        if self.until is None or self.extension is None:
+            return self.until
+        return self.until + self.extension.seconds
 
 
 class Timed(Protocol):
@@ -118,8 +141,10 @@ class deadline(_Surrounding):
     """Limit the time of all calls in a block: `with pytikv.deadline(seconds):`.
 
     Calls that take longer raise DeadlineExceeded, or a more specific error. A nested deadline can only shorten the
-    outer deadline. Make a new object for each block. The first use of a table in a process imports some code. That time
-    is not counted for the task that waits for it, and an event loop goes on meanwhile unless it is very busy.
+    outer deadline. Make a new object for each block.
+
+    The first use of a table in a process imports some code. That time is added to all deadlines around the call, but
+    not to the calls that other tasks have already begun. An event loop goes on meanwhile unless it is very busy.
 
     Args:
         seconds: Time from the beginning of the block, at least 0. `math.inf` sets no limit, for use with `reserve`.
@@ -140,7 +165,7 @@ class deadline(_Surrounding):
         self._token = None
 
     def _inside(self, outer: Ambient) -> Ambient:
-        return outer._replace(deadline=_sooner(outer.deadline, self._seconds, self._reserve))
+        return _limited(outer, self._seconds, self._reserve)
 
 
 class context(_Surrounding):
@@ -220,9 +245,9 @@ class context(_Surrounding):
         return taken
 
     def _inside(self, outer: Ambient) -> Ambient:
-        at = outer.deadline if self._seconds is None else _sooner(outer.deadline, self._seconds, 0.0)
+        limited = outer if self._seconds is None else _limited(outer, self._seconds, 0.0)
         whose = (outer.context or NOBODY).changed(self._changes) if self._changes else outer.context
-        return Ambient(at, whose, self._service_class or outer.service_class)
+        return Ambient(limited.until, whose, self._service_class or outer.service_class, limited.extension)
 
     def __repr__(self) -> str:
         names = [*self._changes, *(["service_class"] if self._service_class is not None else [])]
@@ -237,20 +262,24 @@ def _check_seconds(seconds: float, what: str) -> float:
     return seconds
 
 
-def _sooner(outer: float | None, seconds: float, reserve: float) -> float | None:
+def _limited(outer: Ambient, seconds: float, reserve: float) -> Ambient:
+    """Return the settings with a deadline in `seconds`, unless the outer one is sooner."""
     if seconds == math.inf:
-        return None if outer is None else outer - reserve
-    at = ambient_clock.get()() + seconds
-    return (at if outer is None or at < outer else outer) - reserve
+        return outer if outer.until is None else outer._replace(until=outer.until - reserve)
+    extension = outer.extension or _Extension()
+    until = ambient_clock.get()() + seconds - extension.seconds
+    if outer.until is not None:
+        until = min(until, outer.until)
+    return Ambient(until - reserve, outer.context, outer.service_class, extension)
 
 
 def effective(now: float, timeout: float) -> float:
     """Return when a call that begins at `now` must end: after `timeout` seconds, or at the ambient deadline."""
     at = now + timeout
     ambient = _ambient.get()
-    if ambient is None or ambient.deadline is None or at < ambient.deadline:
+    if ambient is None or (end := ambient.deadline) is None or at < end:
         return at
-    return ambient.deadline
+    return end
 
 
 def end_of_call(now: float, options: Timed, more_s: float = 0.0) -> float:
@@ -263,9 +292,9 @@ def end_of_call(now: float, options: Timed, more_s: float = 0.0) -> float:
     ambient = _ambient.get()
     name = options.service_class if ambient is None else ambient.service_class or options.service_class
     at = now + (options.timeout if name is None else options.sla.seconds(name)) + more_s
-    if ambient is None or ambient.deadline is None or at < ambient.deadline:
+    if ambient is None or (end := ambient.deadline) is None or at < end:
         return at
-    return ambient.deadline
+    return end
 
 
 def seconds_of_call(options: Timed) -> float:
@@ -293,14 +322,14 @@ def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Corout
 
 
 async def import_for_call(rt: Runtime, *modules: str) -> None:
-    """Import modules that only a process's first call can choose, and add that time to the ambient deadline."""
+    """Import modules that only a process's first call can choose, and add that time to the ambient deadlines."""
     now = ambient_clock.get()
     began = now()
     for name in modules:
         await rt.import_module(name)
     ambient = _ambient.get()
-    if ambient is not None and ambient.deadline is not None:
-        _ambient.set(ambient._replace(deadline=ambient.deadline + (now() - began)))
+    if ambient is not None and ambient.extension is not None:
+        ambient.extension.add(began, now())
 
 
 def forget_ambient() -> None:
