@@ -6,6 +6,7 @@ import importlib
 import json
 import pickle
 import pkgutil
+import re
 import subprocess
 import sys
 import typing
@@ -22,7 +23,7 @@ from pytikv.model.export import ExportReport
 from pytikv.model.regions import TablePart
 from tests.pickle_samples import USERS, User, results
 from tests.support.paths import ROOT
-from tests.support.releases import environment_of
+from tests.support.releases import RELEASES, environment_of, files_of
 
 # Each commit pickled the list that the first test unpacks.
 PICKLES = json.loads(Path(__file__).with_name("released_pickles.json").read_text())
@@ -112,6 +113,34 @@ def test_options_of_a_release_load(tmp_path):
     plain, low, read, config = pickle.loads(pickled)
     assert (plain, low) == (pytikv.TxnOptions(), pytikv.TxnOptions(priority="low"))
     assert (read, config) == (pytikv.ReadOptions(task_id=3), pytikv.ClientConfig(timeout=3))
+
+
+# pytikv catches these errors itself, so no program has pickled them.
+INNER_ERRORS = {"StepTooLarge", "TooManyRanges"}
+
+
+def errors_of(commit):
+    """Return the paths of the subclasses of TikvError in a commit."""
+    bases_by_path = {}
+    for file in files_of(commit, "src/pytikv/*.py"):
+        module = file.at.removeprefix("src/").removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+        for name, bases in re.findall(r"^class (\w+)\((.*)\):", file.read_text("utf-8"), re.MULTILINE):
+            bases_by_path[module, name] = bases.split(", ")
+    found, names = [], ["TikvError"]
+    for base in names:
+        subclasses = [path for path, bases in bases_by_path.items() if base in bases and path not in found]
+        found += subclasses
+        names += [name for _, name in subclasses]
+    return [f"{module}:{name}" for module, name in found if name not in INNER_ERRORS]
+
+
+@pytest.mark.long
+def test_each_error_of_the_last_release_is_where_its_pickles_look():
+    _, commit = RELEASES[0]
+    paths = errors_of(commit)
+    assert "pytikv.errors:WriteConflict" in paths
+    for path in paths:
+        assert issubclass(pkgutil.resolve_name(path), pytikv.TikvError), path
 
 
 def test_a_result_without_changes_stays_false(made):

@@ -42,6 +42,7 @@ MOVED: Final = {
     "pytikv.model.queries.query": "pytikv.model.queries.language.query",
     "pytikv.model.queries.subqueries": "pytikv.model.queries.language.subqueries",
     "pytikv.model.queries.values": "pytikv.model.queries.language.values",
+    "pytikv.model.rows.read_checks": "pytikv.model.inferred.rows.read_checks",
     "pytikv.model.schema": "pytikv.model.storage.table_schema",
     "pytikv.model.schema.checks": "pytikv.model.upkeep.checks",
     "pytikv.model.sweeper": "pytikv.model.patterns.sweeper",
