@@ -320,18 +320,19 @@ class Client:
         async def attempt(txn: AsyncTransaction) -> None:
             if attempts:
                 attempts[-1].is_not_applied = True
-            steps = activity_of(txn).event.steps
+            activity = activity_of(getattr(txn, "_lender", txn))
+            steps = activity.event.steps
             first = len(steps)
             steps.append((_SAVEPOINT, None))
             try:
-                await self._steps(activity_of(txn), block.steps, txn)
+                await self._steps(activity, block.steps, txn)
             except errors.TikvError:
                 del steps[first:]
                 raise
             steps.append((_ROLLBACK if block.is_undone else _RELEASE, None))
             if block.is_undone:
                 raise _OwnError
-            attempts.append(activity_of(txn))
+            attempts.append(activity)
 
         with self.surviving(), contextlib.suppress(_OwnError), self._ending(attempts):
             await group.run(attempt)

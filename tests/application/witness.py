@@ -15,6 +15,7 @@ from unittest import mock
 
 from pytikv import AsyncTransaction, Outcome
 from pytikv.client.txn.for_tables.access import OwnTransaction
+from pytikv.client.txn.for_tables.lending import SharedTransaction
 from pytikv.client.txn.state.buffer import DELETED, UNCHANGED
 from pytikv.model import Table
 from pytikv.model.migrations.runner.backfills import BackfillJob
@@ -61,6 +62,9 @@ class Witness:
 
         def noting(txn: AsyncTransaction, *arguments: Any) -> None:
             initialize(txn, *arguments)
+            # The loan of a group commit is only a view of the group's transaction.
+            if isinstance(txn, SharedTransaction):
+                return
             self._made.append(txn)
             if activity := _current.get():
                 activity.transactions.append(txn)

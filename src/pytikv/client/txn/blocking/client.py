@@ -10,7 +10,7 @@ retry rules (`retries`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
@@ -22,7 +22,7 @@ from pytikv.client.txn.blocking.snapshot import Snapshot
 from pytikv.client.txn.blocking.transaction import Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, shows_none
+from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, plain_result, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.blocks import BlockLoop
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -44,7 +44,6 @@ __all__ = ["Snapshot", "Transaction", "TransactionAttempts", "TransactionClient"
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 SelfT = TypeVar("SelfT", bound="TransactionClient")
-_NOT_ASYNC = "run needs a plain function here; an async one is for AsyncTransactionClient"
 
 
 class TransactionClient(Administration[AsyncTransactionClient]):
@@ -69,11 +68,7 @@ class TransactionClient(Administration[AsyncTransactionClient]):
                 try:
                     rt.run(core._begin())
                     with Transaction(core, rt) as txn:
-                        result = fn(txn, *args)
-                        if isinstance(result, Coroutine):
-                            result.close()
-                            raise WrongType(_NOT_ASYNC)
-                        return result
+                        return plain_result(fn(txn, *args))
                 except Exception as error:
                     if not tries.failed(error, core, fn, args) or not rt.run(tries.wait(error)):
                         raise

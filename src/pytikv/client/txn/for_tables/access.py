@@ -42,7 +42,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, Outcome, TikvError
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.caller import CallerRuntime
-from pytikv.types import MAX_TIMESTAMP
+from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 if TYPE_CHECKING:
     from pytikv.client.lifetime import Connection
@@ -345,7 +345,10 @@ async def write_in_order(txn: AsyncTransaction, writes: Mapping[bytes, bytes | N
 
 
 async def was_committed(txn: AsyncTransaction, lost: CommitUndetermined) -> bool | None:
-    """End a transaction whose commit has raised `lost`, and ask the store for its outcome. None: it cannot tell."""
+    """End a transaction whose commit has raised `lost`, and ask the store for its outcome. None: it cannot tell.
+
+    The transaction's `outcome` and `commit_ts` then agree with the answer.
+    """
     if txn.outcome is not Outcome.UNDETERMINED:
         return txn.outcome is Outcome.APPLIED
     if lost._primary is None or txn._id is None:
@@ -353,12 +356,14 @@ async def was_committed(txn: AsyncTransaction, lost: CommitUndetermined) -> bool
     backend, call = txn._backend, txn._backend.call()
     try:
         # A commit that has withdrawn goes on under a new id, which is not its start_ts.
-        if await engine.end_transaction(backend, lost._primary, txn._id, call):
+        if commit_ts := await engine.end_transaction(backend, lost._primary, txn._id, call):
+            txn._outcome, txn._commit_ts = Outcome.APPLIED, Timestamp(commit_ts)
             return True
         # Garbage collection may have removed the record of the commit.
         await engine.Visibility.of(backend).ensure(txn._id, call.backoffer.deadline)
     except TikvError:
         return None
+    txn._outcome = Outcome.NOT_APPLIED
     return False
 
 

@@ -67,6 +67,12 @@ class TransactionReads:
         self._reader = engine.SnapshotReader(self._writes.backend, self._start_ts, self._options._read_options)
         return self._reader
 
+    def shared_with(self, writes: TransactionWrites) -> TransactionReads:
+        """Return the reads for a loan of this transaction. They have the same cache."""
+        reads = TransactionReads(self._options, self._start_ts, writes)
+        reads._reader = self._reader or self._new_reader()
+        return reads
+
     def cached_keys(self, most_bytes: int) -> list[bytes]:
         """See `SnapshotReader.cached_keys`."""
         return [] if self._reader is None else self._reader.cached_keys(most_bytes)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import sys
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from inspect import CO_VARKEYWORDS, Parameter, Signature, signature
 from types import FunctionType, MethodType
 from typing import Final, TypeVar, cast
@@ -15,6 +15,7 @@ from pytikv.errors import WrongType
 from pytikv.settings.strictness import warn_caller
 
 F = TypeVar("F", bound=Callable[..., object])
+T = TypeVar("T")
 
 NOT_GIVEN: Final = cast("None", ...)
 """The default of `attempts` in `run`. It means None, but a None in the call may be meant for a field."""
@@ -36,6 +37,21 @@ def shows_none(run: F) -> F:
     shown = [one.replace(default=None) if one.default is NOT_GIVEN else one for one in declared.parameters.values()]
     vars(run)["__signature__"] = declared.replace(parameters=shown)
     return run
+
+
+def awaitable_result(result: Awaitable[T]) -> Awaitable[T]:
+    """Return what the function of an asyncio client has returned. Raises WrongType if it is a plain function."""
+    if not isinstance(result, Awaitable):
+        raise WrongType("run needs an async function here: async def fn(txn, ...)")
+    return result
+
+
+def plain_result(result: T) -> T:
+    """Return what the function of a blocking client has returned. Raises WrongType if it is an async function."""
+    if isinstance(result, Coroutine):
+        result.close()
+        raise WrongType("run needs a plain function here; an async one is for AsyncTransactionClient")
+    return result
 
 
 def check_keywords(

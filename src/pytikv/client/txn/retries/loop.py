@@ -7,9 +7,9 @@ from typing import Any, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.retries.arguments import awaitable_result
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import WrongType
 
 T = TypeVar("T")
 
@@ -31,10 +31,7 @@ async def run_retried(
             attempts.begin(txn)
             try:
                 async with txn:
-                    result = fn(txn, *args)
-                    if not isinstance(result, Awaitable):
-                        raise WrongType("run needs an async function here: async def fn(txn, ...)")
-                    return await result
+                    return await awaitable_result(fn(txn, *args))
             except Exception as error:
                 if not attempts.failed(error, txn, fn, args) or not await attempts.wait(error):
                     raise

@@ -2,7 +2,8 @@
 
     NEW -> OPEN -> COMMITTED | ROLLED_BACK | FAILED
 
-FAILED means that the commit raised; the transaction's `outcome` says whether the writes were applied.
+FAILED means that the commit raised; the transaction's `outcome` says whether the writes were applied. The loan that a
+function gets from a group commit ends as RETURNED (`for_tables.lending`).
 
 One operation runs at a time. Tasks that start another one meanwhile, as `asyncio.gather` does, wait in the order of
 their calls, but a task keeps the token for calls that follow each other directly (`task_order`). The order of threads
@@ -28,6 +29,7 @@ class State(enum.Enum):
     COMMITTED = "has been committed: begin a new one"
     ROLLED_BACK = "has been rolled back: begin a new one"
     FAILED = "ended with a failed commit: begin a new one"
+    RETURNED = "belongs to a function that has ended: begin a new one"
 
 
 # Looking up a member of an enum takes as long as two calls, and each transaction does it ten times.

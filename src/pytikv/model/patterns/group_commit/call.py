@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv._interrupts import ignore_timeout, pass_interrupt
@@ -12,8 +12,9 @@ from pytikv.calls.outcome import count_writes, may_retry, settle
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of
-from pytikv.client.txn.for_tables.lending import Borrower, SharedTransaction, revoke
-from pytikv.errors import CommitUndetermined, DeadlineExceeded, Outcome, TikvError, TransactionTooLarge, WrongType
+from pytikv.client.txn.for_tables.lending import Borrower, SharedTransaction
+from pytikv.client.txn.retries.arguments import awaitable_result, plain_result
+from pytikv.errors import CommitUndetermined, DeadlineExceeded, Outcome, TikvError, TransactionTooLarge
 from pytikv.model.patterns.group_commit.queue import Limits, Member, Queue, Signal
 from pytikv.rt.caller import CallerRuntime
 
@@ -49,33 +50,25 @@ class Call:
         while (signal := await self._next_signal(queue)) is Signal.RUN:
             txn = self._borrow()
             try:
-                running = self._fn(txn, *self._args)
-                if not isinstance(running, Awaitable):
-                    raise WrongType("run needs an async function here: async def fn(txn, ...)")
-                self._result = await running
+                self._result = await awaitable_result(self._fn(txn, *self._args))
                 txn.check_loan()
             except Exception as error:
                 pass_interrupt()
                 self._error = error
             await txn.finish_calls()
-            self._give_back(queue)
+            self._give_back(queue, txn)
         return await self.run_alone() if signal is Signal.RUN_ALONE else self._committed_result()
 
     def run_in_thread(self, queue: Queue, rt: CallerRuntime) -> Any:
         """Like `run_in_task`, for a blocking client."""
         while (signal := self._block_for_signal(queue, rt)) is Signal.RUN:
-            txn = Transaction(self._borrow(), rt)
+            txn = self._borrow()
             try:
-                self._result = self._fn(txn, *self._args)
-                if isinstance(self._result, Coroutine):
-                    self._result.close()
-                    raise WrongType("run needs a plain function here, because the client is blocking")
+                self._result = plain_result(self._fn(Transaction(txn, rt), *self._args))
             except Exception as error:
                 pass_interrupt()
                 self._error = error
-            finally:
-                revoke(txn)
-            self._give_back(queue)
+            self._give_back(queue, txn)
         return self.run_alone() if signal is Signal.RUN_ALONE else self._committed_result()
 
     def leave(self, queue: Queue) -> bool:
@@ -92,14 +85,14 @@ class Call:
         assert self.member.group is not None
         self._borrower.prepare_attempt()
         self._error = None
-        self.member.group.txn.lend(self._borrower)
-        return self.member.group.txn
+        self.member.loan = self.member.group.txn.lend(self._borrower)
+        return self.member.loan
 
-    def _give_back(self, queue: Queue) -> None:
+    def _give_back(self, queue: Queue, txn: SharedTransaction) -> None:
         error = self._error
         self.member.has_failed = error is not None
         needs_retry = error is not None and (may_retry(error, None) or isinstance(error, TransactionTooLarge))
-        queue.finish(self.member, self._backend.rt.now(), stays=not needs_retry)
+        queue.finish(self.member, self._backend.rt.now(), stays=not needs_retry and not txn.wants_own_commit)
 
     def _committed_result(self) -> Any:
         if self._error is not None:

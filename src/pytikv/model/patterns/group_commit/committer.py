@@ -10,7 +10,7 @@ from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import deadline
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, own_store, was_committed
-from pytikv.client.txn.for_tables.lending import SharedTransaction, run_shared
+from pytikv.client.txn.for_tables.lending import Lender, run_shared
 from pytikv.errors import CommitUndetermined, KeyExists, Outcome, TikvError, WriteConflict
 from pytikv.model.patterns.group_commit.queue import Group, Member, Queue, Signal
 
@@ -48,7 +48,7 @@ class Committer:
     def _note_arrivals(self) -> None:
         self._last_number = self._queue.last_number
 
-    async def _attempt(self, txn: SharedTransaction) -> None:
+    async def _attempt(self, txn: Lender) -> None:
         queue = self._queue
         group = queue.open(txn, self._last_number, self._rt.now())
         try:
@@ -71,7 +71,7 @@ class Committer:
         halfway = [(began + member.deadline) / 2 for member in tuple(group.members)]
         with ignore_timeout():
             await self._rt.wait(group.closed, min([began + seconds + self._patience_s, *halfway]))
-        while not (group.closed.done() or group.members or self._queue.waiting):
+        while group.running is not None and not (group.closed.done() or group.members or self._queue.waiting):
             with ignore_timeout():
                 await self._rt.wait(group.closed, self._rt.now() + seconds)
 
@@ -107,14 +107,11 @@ class Committer:
         self._queue.dismiss(duplicates)
 
     async def _recover(self, group: Group, error: TikvError, largest_group: int) -> None:
-        """Find out whether a failed commit is applied, and end its group if that is known."""
+        """Find out whether a failed commit is applied, and dissolve its group if it is not."""
         group.lost_commit = str(error)
-        is_applied = False if group.txn.outcome is Outcome.NOT_APPLIED else None
         if isinstance(error, CommitUndetermined):
-            is_applied = await was_committed(group.txn, error)
-        if is_applied:
-            self._queue.announce(group, Signal.COMMITTED)
-        elif is_applied is not None:
+            await was_committed(group.txn, error)
+        if group.txn.outcome is Outcome.NOT_APPLIED:
             self._queue.dissolve(group, largest_group)
 
 

@@ -19,7 +19,7 @@ from collections import OrderedDict
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from pytikv.client.txn.for_tables.lending import SharedTransaction
+from pytikv.client.txn.for_tables.lending import Lender, SharedTransaction
 from pytikv.errors import Outcome, Overloaded
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
@@ -56,6 +56,8 @@ class Member:
     number: int = 0
     signal: SharedFuture[Signal] = dataclasses.field(default_factory=SharedFuture)
     group: Group | None = None
+    loan: SharedTransaction | None = None
+    """The transaction of its function, while that runs."""
     keys: Collection[bytes] = ()
     """What it has written or locked in that group."""
     has_failed: bool = False
@@ -66,7 +68,7 @@ class Member:
 class Group:
     """One attempt to commit several calls."""
 
-    txn: SharedTransaction
+    txn: Lender
     candidates: Iterator[Member]
     has_newest_calls: bool
     closes_at: float
@@ -133,7 +135,7 @@ class Queue:
 
     # --- for the committer --------------------------------------------------------------------------------------------
 
-    def open(self, txn: SharedTransaction, last_number: int, now: float) -> Group:
+    def open(self, txn: Lender, last_number: int, now: float) -> Group:
         """Begin a group, and start the turn of its first call.
 
         Calls after `last_number` have arrived since the transaction began, so it may lack commits that they know of.
@@ -182,16 +184,16 @@ class Queue:
         group = member.group
         assert group is not None
         # Other calls must not make it repeat its inner transactions again and again.
-        if group.txn.has_inner_writes():
+        if member.loan is not None and member.loan.has_inner_writes():
             member.largest_group = 0
-        keys = group.txn.take_back(keeps_writes=stays and not member.has_failed)
+        keys = group.txn.take_back(member.loan, keeps_writes=stays and not member.has_failed)
         is_usable, member.keys = keys is not None, keys or ()
         member.signal = SharedFuture()
+        group.running = member.loan = None
         if stays and is_usable and not group.is_over:
             group.members.append(member)
         else:
             self._put_back([member], largest_group=0)
-        group.running = None
         if group.is_over:
             group.txn.discard()
         elif is_usable:
@@ -204,11 +206,16 @@ class Queue:
         if member is None or not self._has_room(group, member, now):
             group.closed.set_result(None)
             return
-        del self.waiting[member]
         group.most_calls = min(group.most_calls, member.largest_group)
         group.closes_at = min(group.closes_at, (now + member.deadline) / 2, member.deadline - 2 * self.commit_s)
+        # Ctrl-C in this thread must not leave the next call out of the queue and asleep.
+        del self.waiting[member]
         group.running, member.group = member, group
-        member.signal.set_result(Signal.RUN)
+        try:
+            member.signal.set_result(Signal.RUN)
+        except BaseException:
+            member.signal.set_result(Signal.RUN)
+            raise
 
     def _has_room(self, group: Group, member: Member, now: float) -> bool:
         if now >= group.closes_at:
