@@ -113,3 +113,14 @@ async def test_the_read_of_a_newer_row_does_not_change_the_put_of_another_call(s
     sales = GroupCommit(db)
     await in_order(sim, sales.run(add_one), sales.run(old.get, 1), sales.run(old.put, Order(7, id=1)))
     assert await new.get(db, 1) == Order(700, id=1)
+
+
+@in_simulation
+async def test_the_calls_before_a_slow_function_do_not_wait_for_the_next_slow_one(sim):
+    async def buy(txn, guest):
+        await sim.rt.sleep(3 if guest in (3, 4, 5) else 0)
+        return await add_one(txn, b"%d" % guest)
+
+    sales = GroupCommit(await sim.connect())
+    seconds = await in_order(sim, *(sim.seconds_of(sales.run(buy, guest)) for guest in range(6)))
+    assert max(seconds[:3]) < 1.2

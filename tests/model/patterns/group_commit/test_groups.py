@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import dataclasses
 import random
 
@@ -10,6 +11,7 @@ import pytest
 
 import pytikv
 from pytikv import Outcome, errors
+from pytikv.calls.current import current_context
 from pytikv.model import Sequence, Table
 from pytikv.model.patterns import GroupCommit
 from pytikv.model.patterns.group_commit import queue
@@ -96,6 +98,27 @@ async def test_calls_share_only_with_those_of_the_same_key_and_rights(sim, diffe
 
     found = await in_order(sim, *map(call, "aaabbb"))
     assert found[1] == found[2] != found[4] == found[5]
+
+
+@pytest.mark.parametrize(("tenants", "common"), [("abb", "b"), ("aab", None)])
+@in_simulation
+async def test_a_commit_has_only_the_context_that_all_its_calls_have(sim, tenants, common):
+    async def note_commit(rpc, proceed):
+        if rpc.name == "KvPrewrite":
+            whose = current_context()
+            commits.append((whose.tenant_id, whose.request_source, span.get()))
+        return await proceed(rpc)
+
+    async def call(tenant):
+        # OpenTelemetry keeps its current span in such a variable.
+        span.set("of a request")
+        with pytikv.context(tenant_id=tenant, request_source="shop"):
+            await sales.run(add_one)
+
+    span, commits = contextvars.ContextVar("span", default=None), []
+    sales = GroupCommit(await sim.connect(interceptors=(note_commit,)))
+    await in_order(sim, *map(call, tenants))
+    assert commits == [("a", "shop", "of a request"), (common, "shop", None)]
 
 
 @in_simulation

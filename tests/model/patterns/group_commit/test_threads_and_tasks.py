@@ -174,7 +174,7 @@ def test_a_strict_client_is_refused_in_place_of_the_transaction(place):
         (lambda db: GroupCommit(db, max_bytes="1"), "max_bytes"),
         (lambda db: GroupCommit(db, max_seconds=0), "max_seconds"),
         (lambda db: GroupCommit(db).run(None), "needs a function"),
-        (lambda db: GroupCommit(db).run(count_up, 1, key=[1]), "key must be hashable"),
+        (lambda db: GroupCommit(db).run(count_up, 1, key=(1, [1])), "key must be hashable.*'list'"),
     ],
 )
 def test_bad_arguments_are_named(use, text):

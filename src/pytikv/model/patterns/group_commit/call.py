@@ -7,7 +7,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv._interrupts import ignore_timeout, pass_interrupt
-from pytikv.calls.current import current_deadline, end_of_call, seconds_of_call
+from pytikv.calls.context import NOBODY
+from pytikv.calls.current import current_context, current_deadline, end_of_call, seconds_of_call
 from pytikv.calls.outcome import count_writes, may_retry, settle
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -35,9 +36,9 @@ class Call:
         self._fn = fn
         self._args = args
         self._borrower = Borrower(db, fn, args)
-        now, deadline = backend.rt.now(), current_deadline()
+        now, deadline, context = backend.rt.now(), current_deadline(), current_context() or NOBODY
         self._until = end_of_call(now, backend.config)
-        self.member = Member(now, math.inf if deadline is None else deadline, limits.calls)
+        self.member = Member(now, math.inf if deadline is None else deadline, limits.calls, context)
         self._result: Any = None
         self._error: Exception | None = None
 

@@ -7,7 +7,7 @@ import logging
 from typing import Final
 
 from pytikv._interrupts import ignore_timeout
-from pytikv.calls.current import deadline
+from pytikv.calls.current import context, deadline
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, own_store, was_committed
 from pytikv.client.txn.for_tables.lending import Lender, run_shared
@@ -82,7 +82,7 @@ class Committer:
         if self._is_embedded:
             patience_s = max(patience_s, self._longest_s)
         try:
-            with deadline(patience_s):
+            with deadline(patience_s), _common_context(list(group.members)):
                 await group.txn.commit()
         except WriteConflict as error:
             self._conflicted = list(group.members)
@@ -113,6 +113,17 @@ class Committer:
             await was_committed(group.txn, error)
         if group.txn.outcome is Outcome.NOT_APPLIED:
             self._queue.dissolve(group, largest_group)
+
+
+def _common_context(members: list[Member]) -> context:
+    """Attribute a commit to the tenant and the source of its calls, where they all agree."""
+    tenant_id = _common({member.context.tenant_id for member in members})
+    request_source = _common({member.context.request_source for member in members})
+    return context(tenant_id=tenant_id, request_source=request_source)
+
+
+def _common(values: set[str | None]) -> str | None:
+    return values.pop() if len(values) == 1 else None
 
 
 def _is_about_one_call(error: WriteConflict, members: list[Member]) -> bool:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import contextvars
 from collections.abc import Callable, Hashable, Iterator
 from typing import Any, NamedTuple, TypeVar, TypeVarTuple, Unpack, cast
 
 from pytikv._interrupts import ignore_timeout
-from pytikv.calls.blocks import current_block, leave_blocks, surrounding_transactions
-from pytikv.calls.current import context, current_context, forget_ambient
-from pytikv.calls.outcome import uncounted
+from pytikv.calls.blocks import current_block, surrounding_transactions
+from pytikv.calls.current import context, current_context
 from pytikv.client.arguments import check_count, check_seconds
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -18,7 +18,6 @@ from pytikv.errors import ClientClosed, InvalidArgument, WrongType
 from pytikv.model.patterns.group_commit.call import Call
 from pytikv.model.patterns.group_commit.committer import Committer
 from pytikv.model.patterns.group_commit.queue import Limits, Queue
-from pytikv.observe.telemetry import forget_record
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
 
@@ -108,7 +107,8 @@ class GroupCommit:
         if current_block() and surrounding_transactions():
             raise InvalidArgument(
                 "GroupCommit.run was called inside the block of another transaction, which the group might wait for. "
-                "Nothing was written: pass that transaction to the function, or make the call outside the block"
+                "Nothing was written: pass that transaction to the function, or make the call outside the block. "
+                "Start an independent task with create_task(..., context=contextvars.Context())"
             )
         queue, is_first = None, False
         try:
@@ -127,7 +127,9 @@ class GroupCommit:
     def _join(self, call: Call, key: _QueueKey, queue: Queue) -> None:
         queue.join(call.member)
         if not queue.has_committer:
-            backend_of(core_of(self._db)).rt.spawn(self._serve(key, queue), name="group commit")
+            rt = backend_of(core_of(self._db)).rt
+            # The task works for all calls, so it must not inherit this caller's deadline, block or trace.
+            contextvars.Context().run(rt.spawn, self._serve(key, queue), name="group commit")
             queue.has_committer = True
 
     def _end_first_call(self, key: _QueueKey, queue: Queue) -> None:
@@ -144,9 +146,6 @@ class GroupCommit:
 
     async def _serve(self, key: _QueueKey, queue: Queue) -> None:
         """Commit groups until the queue is empty."""
-        forget_ambient()
-        forget_record()
-        leave_blocks()
         db = core_of(self._db)
         try:
             rt = backend_of(db).rt
@@ -155,7 +154,7 @@ class GroupCommit:
                 await rt.wait(queue.first_call, rt.now() + self._limits.seconds)
             with _context_of(key):
                 while not self._drop_if_empty(key, queue):
-                    await uncounted(Committer(db, queue).run())
+                    await Committer(db, queue).run()
         except ClientClosed:
             # Each waiting call gets this error from its own attempt.
             pass
@@ -175,8 +174,8 @@ class GroupCommit:
 def _queue_key(key: Hashable) -> _QueueKey:
     try:
         hash(key)
-    except TypeError:
-        raise WrongType(f"key must be hashable, such as a string or a tuple, not {type(key).__name__}") from None
+    except TypeError as error:
+        raise WrongType(f"key must be hashable, such as a string or a tuple of ids: {error}") from None
     whose = current_context()
     if whose is None:
         return _QueueKey(key)

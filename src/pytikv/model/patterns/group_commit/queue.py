@@ -19,6 +19,7 @@ from collections import OrderedDict
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
+from pytikv.calls.context import NOBODY, CallContext
 from pytikv.client.txn.for_tables.lending import Lender, SharedTransaction
 from pytikv.errors import Outcome, Overloaded
 from pytikv.rt.locks import mutex
@@ -53,6 +54,7 @@ class Member:
     deadline: float
     """The ambient deadline, or infinity."""
     largest_group: int
+    context: CallContext = NOBODY
     number: int = 0
     signal: SharedFuture[Signal] = dataclasses.field(default_factory=SharedFuture)
     group: Group | None = None
@@ -149,7 +151,10 @@ class Queue:
     def begin_commit(self, group: Group) -> bool:
         """Return whether a group may commit. From then on, a call that leaves cannot take its writes back."""
         with self._mutex:
-            group.is_committing = group.running is None and not group.is_over
+            if group.running is not None:
+                # A larger group could end with another slow function.
+                self._dissolve(group, largest_group=len(group.members))
+            group.is_committing = not group.is_over
             return group.is_committing
 
     def announce(self, group: Group, signal: Signal) -> None:
