@@ -169,6 +169,7 @@ def read_decimal(text: str, form: Form) -> decimal.Decimal:
 # --- dates ------------------------------------------------------------------------------------------------------------
 
 _NO_TIME: Final = datetime.timedelta()
+_MINUTE: Final = datetime.timedelta(minutes=1)
 _OFFSET: Final = re.compile(r"Z|[+-]\d\d(?::?\d\d)?")
 _DATE: Final = re.compile(r"(\d{1,4})([./-])(\d{1,2})\2(\d{1,4})")
 _MONTHS: Final = "janfebmaraprmayjunjulaugsepoctnovdec"
@@ -222,7 +223,7 @@ def read_datetime(text: str, form: Form = ANY_FORM) -> datetime.datetime:
 def in_zone(moment: datetime.datetime, zone: datetime.tzinfo | None) -> datetime.datetime:
     """Add a time zone, unless there is one. Raises ValueError if the clocks were turned at that time."""
     if zone is None or moment.tzinfo is not None:
-        return moment
+        return _with_storable_offset(moment)
     before, after = (moment.replace(tzinfo=zone, fold=fold) for fold in (0, 1))
     turned = (after.utcoffset() or _NO_TIME) - (before.utcoffset() or _NO_TIME)
     if turned < _NO_TIME:
@@ -230,7 +231,20 @@ def in_zone(moment: datetime.datetime, zone: datetime.tzinfo | None) -> datetime
         raise ValueError(f"clocks were turned back, so it occurs twice: add {offsets}")
     if turned:
         raise ValueError(f"clocks were turned forward, so it does not exist in {zone}")
-    return before
+    return _with_storable_offset(before)
+
+
+def _with_storable_offset(moment: datetime.datetime) -> datetime.datetime:
+    """Return the same instant with an offset of whole minutes, which is all that JSON can store.
+
+    Before a place had standard time, its zone has seconds, as in PostgreSQL's `1900-01-01 00:00:00+00:19:32`.
+    """
+    offset = moment.utcoffset()
+    if offset is None or not offset.seconds % 60:
+        return moment
+    # Rounding up keeps the first day of the year 1 within the range.
+    rest = -offset % _MINUTE
+    return (moment + rest).replace(tzinfo=datetime.timezone(offset + rest))
 
 
 def check_iso(text: str) -> str:

@@ -20,6 +20,7 @@ from __future__ import annotations
 import decimal
 import enum
 import json
+import re
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
@@ -65,6 +66,7 @@ _READERS: Final[dict[type, Callable[[str, Form], Any]]] = {
 }
 _NUMBERS: Final = frozenset(scalar.cls for scalar in SCALARS if scalar.is_number)
 _DATES: Final = frozenset((datetime.date, datetime.datetime))
+_OFFSET_WITH_SECONDS: Final = re.compile(r"[+-]\d\d:\d\d:")
 
 
 def _value_class(field: Field) -> type | None:
@@ -152,7 +154,8 @@ def column_reader(field: Field, form: Form) -> ColumnReader | None:
 def _many_datetimes(texts: Sequence[str]) -> list[datetime.datetime]:
     if True in map(str.isdigit, texts):
         raise ValueError
-    check_iso("\n".join(texts))
+    if _OFFSET_WITH_SECONDS.search(check_iso("\n".join(texts))):
+        raise ValueError
     return list(map(datetime.datetime.fromisoformat, texts))
 
 
