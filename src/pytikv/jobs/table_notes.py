@@ -20,11 +20,13 @@ class TableNote(NamedTuple):
         emptied: When a truncation or a drop last began or ended, or 0.
         revoked: The latest calls that ended while workers had their tasks.
         directory: `head` and `base` of the table's `Directory` in hex, once a call has used it.
+        swept: The position of a sweep that has deleted nothing, as `model.upkeep.sweep_positions` notes it.
     """
 
     emptied: int = 0
     revoked: Sequence[str] = ()
     directory: Sequence[str] = ()
+    swept: Sequence[Any] = ()
 
 
 def _from_json(held: Mapping[str, Any]) -> TableNote:

@@ -52,6 +52,19 @@ def test_sweeps_that_find_nothing_pass_the_old_entries_of_extended_rows_once(db,
     assert costs == [0, 0, 5, 5, 5]
 
 
+def test_idle_sweeps_of_new_processes_do_not_pass_ever_more_entries(db, at, skipped):
+    table, costs = logins(), []
+    for at.now in range(0, 8 * HOUR, HOUR // 2):
+        table.put(db, Login(1, None, at(at.now + HOUR * 3 // 4)))
+        before = list(db.snapshot().scan())
+        skipped.take()
+        in_client(db, lambda core: Sweep(core, table.rows, Pace(), None, Unattended()).run())
+        costs.append(skipped.take())
+        assert list(db.snapshot().scan()) == before
+    # A sweep goes back two hours in each hour, and was last at the start of the index after four.
+    assert max(costs[-5:]) <= 7
+
+
 def interrupt(progress):
     raise InterruptedError
 

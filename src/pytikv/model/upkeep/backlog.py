@@ -6,7 +6,6 @@ notes (see `sweep`). So it does not cross the entries that earlier sweeps have d
 
 from __future__ import annotations
 
-import json
 from typing import NamedTuple
 
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -15,6 +14,7 @@ from pytikv.model.rows.expiry import LATE_S, noted_entries, time_at
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 from pytikv.model.storage.walk import read_batch
+from pytikv.model.upkeep.sweep_positions import Positions
 from pytikv.types import Timestamp
 
 
@@ -37,10 +37,10 @@ async def backlog(snapshot: AsyncSnapshot, layout: Layout, now: int, *, grace_s:
     if row.indexes.get(index.name) != READY:
         return Backlog()
 
-    position = json.loads(await snapshot.get(layout.sweep_key(index.name)) or b"{}")
-    swept = position.get("swept", 0)
+    stored = await snapshot.get(layout.sweep_key(index.name))
+    swept, first = await Positions(layout.schema.place, index.name, stored).last(snapshot)
     # The position is invalid if the index was built again, or if a restore has brought it from another clock.
-    if not row.since.get(index.name, 0) < position.get("first", 0) <= swept <= now:
+    if not row.since.get(index.name, 0) < first <= swept <= now:
         swept = 0
     grace_began = now - Timestamp.compose(int(grace_s * 1000))
     upto = grace_began if swept > grace_began else now

@@ -23,11 +23,10 @@ import datetime
 import functools
 import json
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple
+from typing import Any, Final, TypeVar, TypeVarTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, for_deleting, write_all
-from pytikv.client.txn.reads.restores import last_restore
+from pytikv.client.txn.for_tables.access import for_deleting, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
@@ -39,6 +38,7 @@ from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, repeatable
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.sweep_guard import SweepGuard, SweepRefused
+from pytikv.model.upkeep.sweep_positions import Position, Positions
 from pytikv.model.upkeep.table_job import TableJob
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp
@@ -46,38 +46,18 @@ from pytikv.types import Timestamp
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-_HOUR: Final = Timestamp.compose(3_600_000)
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _NOTES: Final = 64
 _ATTEMPTS: Final = 20
-
-
-class Position(NamedTuple):
-    """The timestamps at which two finished sweeps began: the last one, and the first since the index was built."""
-
-    swept: int = 0
-    first: int = 0
-
-    def advanced(self, now: int, built: int) -> tuple[int, Position]:
-        """Return the timestamp after which a sweep at `now` reads (0: the beginning), and the position after it.
-
-        `built` is the timestamp from which on the index is complete.
-        """
-        if not built < self.first <= self.swept <= now:
-            return 0, Position(now, now)
-        was, hours = (self.swept - self.first) // _HOUR, (now - self.first) // _HOUR
-        if hours.bit_length() > was.bit_length():
-            return 0, Position(now, self.first)
-        return max(0, self.swept - 2 * _HOUR) if hours > was else self.swept, Position(now, self.first)
 
 
 @dataclasses.dataclass(slots=True)
 class Unattended:
     """The state of periodic sweeps that run outside the table's own programs, as in `pytikv maintain`.
 
-    Such sweeps always use `SweepGuard`, even if the client is not strict. A sweep that deletes nothing writes no
-    position, so that a store and its copy stay equal. It keeps its `position` here instead. That position is valid as
-    long as the position key in the store has the value `stored`.
+    Such sweeps always use `SweepGuard`, even if the client is not strict. A sweep that deletes nothing keeps its
+    `position` here, and once an hour in the table's note (`sweep_positions`). That position is valid as long as the
+    position key in the store has the value `stored`.
     """
 
     stored: bytes | None = None
@@ -133,8 +113,9 @@ class Sweep(TableJob):
         now = int(await self._db.current_timestamp())
         snapshot = self._db.snapshot(now)
         await catalog.require(snapshot, self._name)
-        stored = await snapshot.get(key)
-        after, position = (await self._last_position(snapshot, stored)).advanced(now, built)
+        positions = Positions(self._schema.place, self._name, await snapshot.get(key))
+        last = await self._last_position(snapshot, positions)
+        after, position = last.advanced(now, built)
         after = 0 if full else after
         spans = self._spans(after, now)
         # The notes come first: the scan then sees all entries whose notes were deleted.
@@ -142,11 +123,17 @@ class Sweep(TableJob):
         ranges = [(one.head + one.start, one.head + one.end) for one in spans]
         async for _, found in batches(self._db, ranges, self._pace.batch):
             await self._settle([entry for entry, _ in found])
-        if self._unattended is None or self._deleted:
-            await repeatable(self._db, self._guarded, self._store, position, attempts=_ATTEMPTS)
-        else:
-            self._unattended.stored, self._unattended.position = stored, position
+        await self._keep(positions, position, went_back=after < last.swept or not after)
         return self._report(None)
+
+    async def _keep(self, positions: Positions, position: Position, *, went_back: bool) -> None:
+        if self._unattended is None or self._deleted:
+            await repeatable(self._db, self._guarded, self._store, positions, position, attempts=_ATTEMPTS)
+            return
+        self._unattended.stored, self._unattended.position = positions.stored, position
+        # Only the first sweep of an hour goes back. A new process then passes at most one hour's entries again.
+        if went_back:
+            await positions.note(self._db, position)
 
     async def _check(self) -> None:
         try:
@@ -164,20 +151,15 @@ class Sweep(TableJob):
     async def _run_step(self, steps: Steps, work: Callable[[AsyncTransaction, int], Awaitable[T]], most: int) -> T:
         return await steps.run(lambda txn, size: self._guarded(txn, work, size), most)
 
-    async def _last_position(self, snapshot: AsyncSnapshot, stored: bytes | None) -> Position:
+    async def _last_position(self, snapshot: AsyncSnapshot, positions: Positions) -> Position:
         kept = self._unattended
-        if kept is not None and kept.stored == stored and not await self._is_outdated(snapshot, kept.position):
+        if kept and kept.stored == positions.stored and not await positions.is_outdated(snapshot, kept.position):
             return kept.position
-        held = json.loads(stored or b"{}")
-        return Position(held.get("swept", 0), held.get("first", 0))
+        return await positions.last(snapshot)
 
-    async def _store(self, txn: AsyncTransaction, position: Position) -> None:
-        if not await self._is_outdated(txn, position):
+    async def _store(self, txn: AsyncTransaction, positions: Positions, position: Position) -> None:
+        if not await positions.is_outdated(txn, position):
             await write_all(txn, {self._layout.sweep_key(self._name): json.dumps(position._asdict()).encode()})
-
-    async def _is_outdated(self, reader: Reader, position: Position) -> bool:
-        """Tell whether a restore may have brought back entries that a sweep position has already passed."""
-        return position.swept <= await last_restore(reader, self._schema.place.ranges([self._name]))
 
     def _spans(self, after: int, upto: int) -> list[Span]:
         """Return the ranges of the entries whose times are after one timestamp (0: any) and not after another."""
