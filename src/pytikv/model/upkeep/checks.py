@@ -184,7 +184,7 @@ class Check(TableJob):
         self._repairs = repair
         self._report = CheckReport()
         self._of_class: Rows[Any] | None = None
-        """In a managed table, the rows of the caller's class, if its code may read other values than are stored."""
+        """In a managed table, the rows of the caller's class, which may refuse or change what is stored."""
         self._known: set[bytes] = set()  # the first wrong entries, so that they do not count as dangling too
         self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
         self._may_misplace = not rows.schema.is_text and any(map(rows.records.may_misfit, rows.schema.key_fields))
@@ -208,7 +208,7 @@ class Check(TableJob):
         """Return the indexes to check, each with the timestamp from which on it is complete."""
         declared = self._rows
         await self._follow_schema(needs_all_fields=True)
-        if declared is not self._rows and declared.records.runs_code:
+        if declared is not self._rows:
             self._of_class = await declared.on(self._db.snapshot())
         report, indexes = self._report, self._schema.indexes
         if indexes:
@@ -338,8 +338,7 @@ class Check(TableJob):
             try:
                 record = stored.record_of(row)
                 self._rows.check_record(backend_of(txn), row.row_key, row.values, record)
-                if self._of_class is not None:
-                    _require_stored_entries(self._of_class, row, layout.entries(record, row.encoded_key, row.key))
+                self._require_fit_to_class(row, record)
                 entries = layout.entries(record, row.encoded_key, row.key, names)
                 if self._may_misplace and layout.is_former_key(row.key, layout.key_of(record)):
                     reason = "its key has a number of another class than the field declares"
@@ -360,6 +359,16 @@ class Check(TableJob):
         orphans = await orphans_among(txn, self._rows, self._links, readable)
         problems += [Problem("orphan", "", one.row.row_key, None, given_key(one.row.key), str(one)) for one in orphans]
         await self._find_wrong_entries(txn, wanted, findings)
+
+    def _require_fit_to_class(self, row: StoredRow, record: Any) -> None:
+        """Raise RowError if the caller's class cannot use a row that fits the stored schema."""
+        own = self._of_class
+        if own is None:
+            return
+        if own.records.runs_code:
+            _require_stored_entries(own, row, self._layout.entries(record, row.encoded_key, row.key))
+        else:
+            own.stored.record(row.row_key, row.values)
 
     async def _find_wrong_entries(self, txn: Reader, wanted: Sequence[Entry], findings: Findings) -> None:
         """Add a problem for each missing or wrong entry, and a digest for each correct one."""
