@@ -250,13 +250,28 @@ class AsyncBatchWriter(AsyncWriter[Item]):
             item = await self.add_with_id(table, record)
         else:
             operation = table.rows.writer.put_operation(record, None, self._is_load)
-            # The record's revision must be compared with the result of the earlier write, so that cannot be dropped.
-            if table.rows.writer.put_needs_old_row and operation.place in self._waiting and not self._is_closed:
+            if self._builds_on_waiting(operation):
                 await self.flush()
             item = self._add(operation)
         if self.is_full:
             await self.flush()
         return item
+
+    def _builds_on_waiting(self, put: Operation) -> bool:
+        """Tell whether the waiting write of the same row must be made first, because a put cannot take its place."""
+        earlier = self._waiting.get(put.place)
+        if earlier is None or self._is_closed:
+            return False
+        # A revision is compared with the result of the earlier write. Another class may have more fields.
+        return put.writer.put_needs_old_row or (earlier.row is not None and earlier.writer is not put.writer)
+
+    def _add_if_independent(self, table: TableLike[R], record: R) -> Item | None:
+        """Like `add`, but return None if the record needs `put`."""
+        if table.rows.writer.needs_id(record):
+            return None
+        self._check_class(table, record)
+        operation = table.rows.writer.put_operation(record, None, self._is_load)
+        return None if self._builds_on_waiting(operation) else self._add(operation)
 
     def add(self, table: TableLike[R], record: R, id: int | None = None) -> Item:
         """Add a record, but write nothing. `id` fills its key."""
@@ -554,10 +569,10 @@ class BatchWriter(Writer[AsyncBatchWriter, Item]):
         Returns the table's name and the key, as in `result`. Raises RowError if the record does not fit the table.
         If the table has a `revision`, a stale record is not written, and the result lists its StaleRow.
         """
-        # By hand: only ids, revisions and a full batch need the runtime.
-        if table.rows.writer.needs_id(record) or table.rows.writer.put_needs_old_row:
+        # By hand: only ids, a second write of a row and a full batch need the runtime.
+        item = self._core._add_if_independent(table, record)
+        if item is None:
             return self._rt.run(self._core.put(table, record))
-        item = self._core.add(table, record)
         if self._core.is_full or self._rt.is_closed:
             self.flush()
         return item
