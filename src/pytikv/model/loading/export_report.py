@@ -54,8 +54,21 @@ def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -
     """Add the notes to the report of a finished export, and log them."""
     if has_old_rows:
         report.notes.append(_CONTINUED)
+    if omitted := _omitted_fields(table):
+        report.notes.append(f"the class omits {', '.join(map(repr, omitted))}, so the export is no copy of the table")
     if report.formulas:
         report.notes.append(formulas_note(report.formulas))
     for note in report.notes:
         logger.warning("the export of table %r: %s", table.name, note)
     return report
+
+
+def _omitted_fields(table: Table[Any]) -> list[str]:
+    """Return the fields of a stored schema that the class does not show, except those that wait to be dropped."""
+    latest: Any = table.rows.bindings.latest
+    records = table.rows.records
+    if not latest or records.has_extras or records.kind == "reflected":
+        return []
+    stored = latest[0].stored_schema.record
+    shown = list(map(stored.find, records.fields))
+    return [name for name, field in stored.fields.items() if field not in shown and not field.is_dropping]

@@ -17,6 +17,7 @@ from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.fence import read_fence
 from pytikv.jobs.parts import Part, totals
+from pytikv.model.description.digests import fields_digest
 from pytikv.model.errors import RowError
 from pytikv.model.loading import export_steps
 from pytikv.model.loading.export_folder import ExportLedger, Identity, PartFiles, WorkFolder, check_timestamp
@@ -206,7 +207,8 @@ class FileExport:
 
 def _class_digest(rows: Rows[Any]) -> str:
     """Return a text that changes with the fields of a table's class, their types and their order."""
-    return digest((list(rows.records.fields), rows.catalog.rules.digest()))[:12]
+    # In a managed table, the digest of the rules is that of the schema, which many classes fit.
+    return digest((list(rows.records.fields), fields_digest(rows.records.cls), rows.catalog.rules.digest()))[:12]
 
 
 def _is_moved(file: Path, target: Path) -> bool:
