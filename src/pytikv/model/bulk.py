@@ -346,6 +346,9 @@ def _load_in_parallel(db: Any, shared: Load, rows: Any, reading: Reading, course
     async def run(_: object) -> LoadReport:
         assert course.executor is not None
         terms, ledger = await _read_terms(shared, reading), None
+        # A stored schema may have references that the class does not declare.
+        await shared.table.rows.on(shared.db.snapshot())
+        refuse_order(shared)
         stored = await stored_state(await shared.db.snapshot(cache=False), label.name)
         earlier = parts_in(course.progress_file, label) if stored is None else stored.parts
         parts = await surveyed_by_workers(shared, files, new, earlier, course.executor)

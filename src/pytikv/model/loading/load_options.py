@@ -9,6 +9,7 @@ from typing import Any
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.fence import Scope
+from pytikv.model.catalog.links import Link
 from pytikv.model.files.releases import Allowed, Release
 from pytikv.model.loading.deferred_fields import DeferredFields
 from pytikv.model.loading.load_report import Ending, LoadReport
@@ -50,11 +51,30 @@ class Load:
         self.ending = Ending(self.table.name, self.report, self.losses, self.deferred, strict)
 
     @property
+    def links(self) -> list[Link]:
+        """The references that the rows must keep. Those of a stored schema are known once the table has been used."""
+        links: list[Link | None] = list(self.table.rows.catalog.declaration.parents)
+        if latest := self.table.rows.bindings.latest:
+            rows, view = latest
+            links += map(rows.catalog.declaration.link_in_class, rows.catalog.duty_of(view).links)
+        return [link for link in links if link is not None and set(link.fields).isdisjoint(self.deferred.names)]
+
+    @property
     def scope(self) -> Scope:
         """The table, with the parents that its rows need. A half-restored parent would make good rows look bad."""
-        links = self.table.rows.catalog.declaration.parents
-        parents = {link.target.place for link in links if set(link.fields).isdisjoint(self.options.defer_fields)}
+        parents = {link.target.place for link in self.links}
         return scope_of(self.table.schema.place, has_files=True)._replace(related=tuple(map(scope_of, sorted(parents))))
+
+    def note_omitted_ids(self) -> None:
+        """Report a sequence that only the stored schema has. It does not say where that is stored."""
+        latest: Any = self.table.rows.bindings.latest
+        if not self.report.rows or not latest or self.table.rows.writer.ids is not None:
+            return
+        if name := latest[0].stored_schema.ids:
+            self.note(
+                f"the sequence {name!r} was not moved past the loaded ids, because the table is declared without it: "
+                "add ids=..., or call advance on the sequence"
+            )
 
     def row_key(self, unsharded_key: bytes) -> bytes:
         """Return the key in the store for a key that the load has kept."""

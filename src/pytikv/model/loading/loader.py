@@ -264,6 +264,7 @@ class Loader:
         report = self.report
         if report.duplicates and not self._losses.keep_last:
             self._note(duplicates_note(report.duplicates))
+        self._load.note_omitted_ids()
         self._ending.has_new_ids = self._keys.fills
         self._ending.conclude()
         return report
@@ -451,7 +452,7 @@ class Loader:
             # A waiting row may give up the unique value that another row needs.
             later.update(at for at, error in errors.items() if isinstance(error, KeyExists) and _is_refusal(error))
         for at in sorted(later):
-            waiting.add(self._added[at], errors[at])
+            waiting.add(self._plain.in_full(self._added[at]), errors[at])
         return {at: error for at, error in errors.items() if at not in later}
 
     async def _write_waiting(self, wave: Wave) -> None:
@@ -553,6 +554,8 @@ class Loader:
         if orphans:
             try:
                 await self._lease.check()
+                # The lease may be older than the first write, which has found the references of a stored schema.
+                await Fence(self._load.scope).check(backend_of(self._db))
             except TikvError as failure:
                 return errors | dict.fromkeys(orphans, failure)
         return errors

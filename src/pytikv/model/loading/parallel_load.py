@@ -84,8 +84,8 @@ def refuse_order(load: Load) -> None:
         raise InvalidArgument(
             "workers load the rows in any order, so none is the last: leave out keep_last or executor"
         )
-    for link in load.table.rows.catalog.declaration.parents:
-        if link.target.place == link.child and set(link.fields).isdisjoint(load.deferred.names):
+    for link in load.links:
+        if link.target.place == link.child:
             raise InvalidArgument(
                 f"table {load.table.name!r} refers to itself by {link.name!r}, so a worker could meet a row before "
                 "another one has written its parent: leave out executor"
@@ -331,6 +331,7 @@ class ParallelLoad:
             settle(report.error, report.rows)
         if report.duplicates:
             self._load.note(f"rows with a duplicate key: {report.duplicates:,}. Of those with one key, any one is kept")
+        self._load.note_omitted_ids()
         self._load.ending.conclude()
         return report
 

@@ -16,7 +16,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.files.columns import Numbered
-from pytikv.model.loading.wave_rows import Given
+from pytikv.model.loading.wave_rows import Given, Taken
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import has_late
 from pytikv.model.rows.new_rows import MAX_KEY, NewRow
@@ -119,6 +119,18 @@ class PlainRows:
 
     def _operation_of(self, value: bytes) -> Operation:
         return self._rows.writer.stamped_operation(self._rows.codec.decode([value]))
+
+    def in_full(self, row: Taken) -> Taken:
+        """Return a row of a wave with its `NewRow`, even if it is plain."""
+        if isinstance(row.operation.row, NewRow):
+            return row
+        return Taken(row.line, self._operation_of(value_of(row.operation)), row.given)
+
+    def in_order(self, operations: Sequence[Operation]) -> Sequence[Operation]:
+        """Implements `RowWriter`. The rows may have been made before the load knew the references of the schema."""
+        plain = {operation.row_key: operation for operation in operations}
+        ordered = self._rows.writer.in_order([self._operation_of(value_of(operation)) for operation in operations])
+        return [plain[operation.row_key] for operation in ordered]
 
     def _new_rows(self, rows: Sequence[PlainRow]) -> list[NewRow[Any]]:
         found = []
