@@ -1,6 +1,7 @@
 """Indexes with computed parts and conditions: their declaration, their entries, and the queries that use them."""
 
 import dataclasses
+import datetime
 import pickle
 
 import msgspec
@@ -21,6 +22,7 @@ from pytikv.model import (
     UniqueViolation,
     columns,
 )
+from pytikv.model.expressions import evaluation, expression_json
 from tests.model.expressions.users import ANN, BOB, IS_LIVE, LOGIN, OLD_ANN, USERS, Address, Role, User, c
 
 
@@ -128,6 +130,20 @@ def test_functions_need_no_index(db):
 
 def test_a_nested_field_wins_over_a_function(db):
     assert filled(db, index=c.address.length).select(c.address.length == 3).all(db) == [ANN]
+
+
+def test_a_list_is_compared_with_the_conditions_once_for_all_parents(db, monkeypatch):
+    days = [datetime.datetime(2026, 1, day, tzinfo=datetime.UTC) for day in range(1, 29)]
+    cls = dataclasses.make_dataclass("Visit", [("id", int), ("user", int), ("day", datetime.datetime)])
+    users, day = filled(db), columns(cls).day
+    index = ["user", Index("user", "day", where=day >= days[0])]
+    visits = Table("visit", cls, key="id", index=index, refs={"user": Ref(users)})
+    visits.put(db, cls(1, 3, days[1]))
+    query, compared = users.select().with_children(visits.select(day.in_(days))), []
+    monkeypatch.setattr(evaluation, "holds", lambda *values: compared.append(values) or True)
+    monkeypatch.setattr(expression_json, "_encoded_constant", None)
+    assert [len(found) for _, found in query.all(db)] == [0, 0, 1]
+    assert len(compared) < len(days)
 
 
 def test_a_cursor_belongs_to_its_condition(db):

@@ -70,9 +70,14 @@ def from_json(stored: Any) -> Expression:
 
 def stored_constant(value: object) -> object:
     """Return a constant as the store would give it back. Raises SchemaError if it has no stored form."""
-    if type(value) in _KEPT:
+    if type(value) in _KEPT or _is_plain_time(value):
         return value
     return _decoded_constant(json.loads(json.dumps(_encoded_constant(value))))
+
+
+def _is_plain_time(value: object) -> bool:
+    """Tell whether this is a datetime that needs no trial of the stored form. A query may have thousands."""
+    return type(value) is datetime.datetime and value.tzinfo in (None, datetime.UTC) and not value.fold
 
 
 def _encoded(expression: Expression) -> list[object]:

@@ -65,6 +65,11 @@ class In(Expression):
         """See `Expression`."""
         return (self.term, *self.values)
 
+    @property
+    def terms(self) -> frozenset[Term]:
+        """See `Expression`."""
+        return frozenset([self.term])
+
     def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
         """See `Expression`."""
         return In(replace(self.term), self.values)
@@ -110,6 +115,11 @@ class Not(Expression):
     def operands(self) -> Iterable[object]:
         """See `Expression`."""
         return self.inner.operands()
+
+    @property
+    def terms(self) -> frozenset[Term]:
+        """See `Expression`."""
+        return self.inner.terms
 
     def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
         """See `Expression`."""

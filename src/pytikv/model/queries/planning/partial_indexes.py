@@ -21,13 +21,15 @@ from pytikv.model.storage.table_schema import TableSchema
 
 
 class PartialIndexes:
-    """The indexes of one table whose `where` is an expression. Immutable."""
+    """The indexes of one table whose `where` is an expression. Threads may share it."""
 
     def __init__(self, schema: TableSchema, records: Records[Any]) -> None:
         self.conditions = {name: index.condition for name, index in schema.indexes.items() if index.condition}
         terms = {term for condition in self.conditions.values() for term in condition.terms}
         self.fields = frozenset(term.field for term in terms)
         self._may_be_unset = {term for term in terms if any(map(is_unset_class, records.classes_of(term.text) or ()))}
+        self._last: tuple[Expression | None, frozenset[str]] = (None, frozenset())
+        """The last question of `implied_by` and its answer. A query for children asks it again for each parent."""
 
     def implied_by(self, query: Query) -> frozenset[str]:
         """Return the indexes whose condition each row of a query meets."""
@@ -36,7 +38,11 @@ class PartialIndexes:
         if not stated:
             return frozenset()
         given = all_of(stated.values())
-        return frozenset([name for name, wanted in self.conditions.items() if implies(given, wanted)])
+        asked, names = self._last
+        if given != asked:
+            names = frozenset([name for name, wanted in self.conditions.items() if implies(given, wanted)])
+            self._last = (given, names)
+        return names
 
     def guaranteed(self, index: str, conditions: Iterable[Condition]) -> list[Condition]:
         """Return those conditions that all rows of an index meet, so that they need no filter."""
