@@ -46,9 +46,10 @@ class Has(Relation):
         related = self._related
         tables = [(one._queries.rows.schema, one._relations) for one in (outer, related)]
         reference, is_parent = reference_either_way(*tables[0], *tables[1], names_in(self._via), self._is_parent)
-        own, others = reference.parent.schema.key_fields, reference.fields
+        # The reference may name another release of the parent table, whose key has other names.
+        own, others = outer._queries.rows.schema.key_fields, reference.fields
         if is_parent:
-            own, others = others, own
+            own, others = reference.fields, related._queries.rows.schema.key_fields
 
         query = related._query._replace(fields=others, max_distinct=None)
         source = related._with(query, _value=others[0], _relatives=())

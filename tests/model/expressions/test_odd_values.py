@@ -3,13 +3,23 @@
 import dataclasses
 import datetime
 import itertools
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import msgspec
 import pydantic
 import pytest
 
-from pytikv.model import CheckViolation, Index, Migrations, RowError, SchemaError, Table, UniqueViolation, columns
+from pytikv.model import (
+    CheckViolation,
+    Index,
+    Migrations,
+    QueryWarning,
+    RowError,
+    SchemaError,
+    Table,
+    UniqueViolation,
+    columns,
+)
 from tests.model.expressions.users import LOGIN, USERS, User
 
 
@@ -145,3 +155,34 @@ def test_a_stored_expression_cannot_name_a_member_whose_name_is_not_stored(inner
     for rule in [{"index": [member]}, {"checks": {"a": member > 0}}, {"index": [Index("id", where=member > 0)]}]:
         with pytest.raises(SchemaError, match="without the names of its fields"):
             Table("shop", cls, key="id", **rule)
+
+
+# --- fields with several classes --------------------------------------------------------------------------------------
+
+
+def test_two_fields_without_an_order_do_not_match_and_are_reported(db):
+    patches = Table("patch", Patch, key="id")
+    patches.put_many(db, [Patch(1, 1), Patch(2, 1, 2), Patch(3)])
+    is_less = patches.c.a < patches.c.b
+    with pytest.warns(QueryWarning, match=r"cannot evaluate c\.a < c\.b"):
+        assert patches.select(is_less).allow_scan().values("id").all(db) == [2]
+    with pytest.raises(RowError, match="cannot evaluate"):
+        patches.select(~is_less).allow_scan().delete(db)
+
+
+def test_count_by_skips_a_collection_that_is_unset(db):
+    cls = msgspec.defstruct("Post", [("id", int), ("tags", list[str] | msgspec.UnsetType, msgspec.UNSET)])
+    posts = Table("post", cls, key="id")
+    posts.put_many(db, [cls(1), cls(2, ["a"])])
+    assert posts.select().count_by(db, "tags") == {"a": 1}
+
+
+def test_the_column_of_a_base_class_is_refused_if_the_field_has_another_type(db):
+    base = dataclasses.make_dataclass("Base", [("id", int | None), ("kind", str), ("price", int)])
+    fields = [("id", int), ("kind", Literal["a"]), ("price", float)]
+    cls, c = dataclasses.make_dataclass("Item", fields, bases=(base,)), columns(base)
+    items = Table("item", cls, key="id", index=["price"])
+    items.put(db, cls(1, "a", 2.0))
+    assert items.select(c.id == 1, c.kind == "a").count(db) == 1
+    with pytest.raises(RowError, match="Item gives the field another type"):
+        items.select(c.price == 2)

@@ -198,3 +198,12 @@ def test_a_column_of_another_table_is_not_taken_for_the_field_of_that_name(new_p
         getattr(orders.select(), method)(customers.c.id)
     archive = Table("archive", Order, key="id")
     assert repr(getattr(archive.select(), method)(orders.c.id)) == f"archive.select().{method}('id')"
+
+
+def test_has_follows_a_reference_to_another_release_of_the_parent():
+    old = Table("shelf", dataclasses.make_dataclass("Shelf", [("id", int)]), key="id")
+    new = Table("shelf", dataclasses.make_dataclass("Shelf", [("number", int)]), key="number")
+    book = dataclasses.make_dataclass("Book", [("id", int), ("shelf", int)])
+    books = Table("book", book, key="id", index=["shelf"], refs={"shelf": Ref(new)})
+    assert repr(old.select(Has(books))).startswith("shelf.select(c.id.in_(")
+    assert repr(books.select(Has(old))).endswith(".values('id')))")

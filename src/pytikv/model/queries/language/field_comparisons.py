@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from pytikv.model.errors import shown
-from pytikv.model.expressions.evaluation import holds
+from pytikv.model.expressions.evaluation import have_mixed_zones, holds, is_unset_class
 from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.leaves import are_texts_or_numbers
 from pytikv.model.records.paths import Path
@@ -25,10 +25,24 @@ class FieldComparison(Condition):
 
     def matches(self, read: Read) -> bool:
         """See `Condition`."""
-        left, right = comparable(self.left.value(read)), comparable(self.right.value(read))
-        if self.operator != "==" and _is_mismatch(left, right):
-            raise self.left.root.error(f"has the value {shown(left)}, not comparable with {shown(right)}")
-        return holds(left, self.operator, right)
+        return self.accepts(*self.values(read))
+
+    def values(self, read: Read) -> tuple[object, object]:
+        """Return the two values of a row."""
+        return comparable(self.left.value(read)), comparable(self.right.value(read))
+
+    def accepts(self, left: object, right: object) -> bool:
+        """Compare two values. As with a constant, raise RowError for those of one class that have no order."""
+        if holds(left, self.operator, right):
+            return True
+        if type(left) is type(right) and not is_unset_class(type(left)) and self.is_mismatch(left, right):
+            advice = ": give both a time zone, or neither" if have_mixed_zones(left, right) else ""
+            raise self.left.root.error(f"has the value {shown(left)}, not comparable with {shown(right)}{advice}")
+        return False
+
+    def is_mismatch(self, left: object, right: object) -> bool:
+        """Tell whether Python cannot compare two values; see `type_mismatches`."""
+        return self.operator != "==" and _lack_order(left, right)
 
     def subjects(self) -> Iterable[Subject]:
         """See `Condition`."""
@@ -38,7 +52,7 @@ class FieldComparison(Condition):
         return f"{self.left.term!r} {self.operator} {self.right.term!r}"
 
 
-def _is_mismatch(left: Any, right: Any) -> bool:
+def _lack_order(left: Any, right: Any) -> bool:
     """Tell whether two values have no order. None, and a text beside a number, have a result by the usual rules."""
     if left is None or right is None or are_texts_or_numbers(left, right):
         return False

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import operator
+import typing
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MethodType
@@ -19,6 +20,9 @@ from pytikv.model.queries.language.conditions import MAX_DEPTH, Condition, Read
 from pytikv.model.queries.language.formatted_columns import has_formatted_column, note_formatted
 from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import is_flat
+from pytikv.model.records.hints import arms_but_none, per_class
+from pytikv.model.records.kinds import records_of
 from pytikv.model.records.values import NO_TABLE, Subject
 from pytikv.settings.strictness import Hazard, report
 
@@ -262,3 +266,25 @@ def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -
                 )
             if cls is object or not issubclass(records.cls, cls):
                 raise records.error(f"cannot use {use} field {field!r} of class {cls.__name__}: use its own `c`")
+            # The column converts its values by the type in its own class, so an index would be searched for others.
+            if cls is not records.cls and _type_in(cls, field) != _type_in(records.cls, field):
+                raise records.error(
+                    f"cannot use {use} field {field!r} of class {cls.__name__}, because {records.cls.__name__} gives "
+                    "the field another type: use its own `c`"
+                )
+
+
+def _type_in(cls: type, name: str) -> object:
+    """Return the classes that a field or property has, or its type if that has inner types. None is left out."""
+    field = _parts_of_class(cls).part(name)
+    if field is None:
+        return None
+    alternatives = arms_but_none(field.hint)
+    if all(is_flat(arm) or typing.get_origin(arm) is typing.Literal for arm in alternatives):
+        return set(field.classes or ()) - {type(None)}
+    return alternatives
+
+
+@per_class
+def _parts_of_class(cls: type) -> Records[Any]:
+    return records_of(cls, NO_TABLE)

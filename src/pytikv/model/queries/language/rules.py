@@ -45,8 +45,8 @@ def columns(cls: type) -> Columns:
         c = columns(User)
         users = Table("user", User, key="id", unique=[Index(c.email.lower())], checks={"credit": c.credit >= 0})
 
-    They also work in the queries of every table of this class or a subclass. Raises SchemaError if no table can have
-    the class.
+    They also work in the queries of every table of this class, or of a subclass that keeps the type of the field.
+    Raises SchemaError if no table can have the class.
     """
     records: Records[Any] = records_of(cls, NO_TABLE)
     return Columns(FieldTypes(None, records).column, records.fields)

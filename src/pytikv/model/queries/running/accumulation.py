@@ -41,7 +41,7 @@ def with_one_nan(values: Sequence[object]) -> Iterable[object]:
 
 def elements_of(values: Sequence[object]) -> Iterator[object]:
     """Yield the distinct elements of each collection."""
-    for value in values:
+    for value in _without_unset(values):
         if value is not None:
             yield from dict.fromkeys(cast("Iterable[object]", value))
 
