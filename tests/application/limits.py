@@ -83,6 +83,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_MAX_KEYS": _COUNT,
         "_MAX_LEADING": (1, 2),
         "_MAX_SCANS": _COUNT,
+        "_MAX_TRIED_LEVELS": (1, 2),
         "_PARENTS_AT_ONCE": _COUNT,
         "_TRIAL_GROWTH": (1, 2),
         "_RATIO": _COUNT,

@@ -260,3 +260,16 @@ def test_each_of_two_elements_is_searched(db, new_prefix):
         query = orders.select(*map(orders.c.tags.contains, tags)).values("id")
         assert query.explain(db).rows_read == 101 + 3
         assert all_pages(query.limit(2), db) == [147, 148, 149]
+
+
+@pytest.mark.long
+def test_the_reads_of_nested_subqueries_do_not_double_with_each_level(db):
+    cls = dataclasses.make_dataclass("Folder", [("id", int), ("parent", int | None), ("size", int)])
+    folders = Table("folder", cls, key="id", index=["parent", "size"], refs={"parent": Ref("folder")})
+    folders.put_many(db, [cls(id, id - 10 if id >= 10 else None, 1) for id in range(250)])
+    queries = [folders.select(size=1)]
+    for _ in range(8):
+        queries.append(folders.select(Has(queries[-1], is_parent=False), size=1))
+    shallow, deep = queries[4].explain(db), queries[8].explain(db)
+    assert deep.rows_returned == 170
+    assert deep.rows_read < 3 * shallow.rows_read

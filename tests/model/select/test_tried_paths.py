@@ -226,6 +226,43 @@ def test_an_index_that_is_not_built_changes_no_subquery(db, new_prefix, built):
         after.select(**({"status": "paid"} if refs else {"customer": 1})).count(db)
 
 
+@pytest.mark.parametrize("index", [["customer", "status"], ["status", "customer"]])
+def test_another_path_takes_over_whatever_the_class_raises(db, index):
+    known = {"paid": 1, "lost": 0}
+    fields = [("id", int), ("customer", int), ("status", str)]
+    cls = dataclasses.make_dataclass("Order", fields, namespace={"__post_init__": lambda row: known[row.status]})
+    orders = Table("order", cls, key="id", index=index)
+    orders.put_many(db, [cls(1, 7, "lost"), cls(2, 7, "paid"), cls(3, 8, "paid")])
+    del known["lost"]
+    assert orders.select(customer=7, status="paid").all(db) == [cls(2, 7, "paid")]
+    with pytest.raises(KeyError, match="lost"):
+        orders.select(customer=7, status="lost").all(db)
+
+
+@pytest.mark.parametrize("pessimistic", [False, True])
+def test_a_write_with_a_limit_needs_no_unbuilt_index_for_its_order(db, new_prefix, pessimistic):
+    prefix, built = new_prefix(), ("status", "customer")
+    orders_table(prefix, [built]).put_many(db, [Order(id, 9 - id, "paid") for id in range(5)])
+    paid = orders_table(prefix, [built, "status"]).select(status="paid")
+    with pytest.raises(SchemaError):
+        paid.order_by("id").limit(3).delete(db)
+    assert [db.run(paid.limit(3).delete, pessimistic=pessimistic) for _ in range(3)] == [3, 2, 0]
+
+
+def test_a_subquery_over_an_unbuilt_index_is_asked_while_the_others_are_read(db, new_prefix):
+    customers = Table("customer", Customer, key="id", prefix=new_prefix())
+    prefix, refs = customers.schema.prefix, {"customer": Ref(customers)}
+    customers.put_many(db, [Customer(id) for id in range(4)])
+    orders_table(prefix, ["customer"], refs=refs).put_many(db, [Order(id, id, "ab"[id % 2]) for id in range(4)])
+    orders = orders_table(prefix, refs=refs)
+    either, by_status = Has(orders.select(id=1)) | Has(orders.select(id=2)), Has(orders.select(status="a"))
+    assert customers.select(either, by_status).all(db) == [Customer(2)]
+    assert customers.select(either, by_status).limit(1).page(db).rows == [Customer(2)]
+    assert customers.select(either, ~by_status).update(db, city=1) == 1
+    with pytest.raises(SchemaError):
+        customers.select(by_status, by_status | Has(orders.select(id=1))).all(db)
+
+
 # --- answers ----------------------------------------------------------------------------------------------------------
 
 

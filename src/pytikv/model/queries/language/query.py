@@ -78,6 +78,11 @@ class Query(NamedTuple):
         """Whether it matters in which order the rows come."""
         return bool(self.order) or self.breaks_ties
 
+    @property
+    def only_prefers_key_order(self) -> bool:
+        """Whether it is a write with a limit, which takes any rows if no path has the order of the key."""
+        return self.changes_rows and self.limit is not None and not (self.order or self.offset or self.takes_any_rows)
+
     def may_exclude_rows(self, schema: TableSchema) -> bool:
         """Tell whether the query has a condition that is not true by its form. A named partial index is one."""
         index = None if self.named is None else schema.indexes.get(self.named)

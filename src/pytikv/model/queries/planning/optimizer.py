@@ -163,16 +163,18 @@ class Optimizer(Generic[R]):
                 continue
             preview = self._after_results(task, dict.fromkeys(read, ()))
             if preview:
-                node_with = functools.partial(self._node_with, task)
+                node_with = functools.partial(self._node_with, task, read)
                 yield AfterSubqueries(read, node_with, cheapest_of(preview), len(read) == len(readable))
 
     def _after_results(self, task: _Task, results: Results) -> list[Node]:
         return self._without_subqueries(task._replace(query=with_results(task.query, results)))
 
-    def _node_with(self, task: _Task, results: Results) -> Node:
+    def _node_with(self, task: _Task, read: Sequence[Use], results: Results) -> Node | None:
         options = self._after_results(task, results)
         if options:
             return cheapest_of(options)
+        if not all(use in results for use in read):
+            return None
         return _whatever_the_values(self._planner.plan, with_results(task.query, results), task.left_out)
 
     def _without_subqueries(self, task: _Task) -> list[Node]:

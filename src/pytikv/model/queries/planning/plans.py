@@ -278,7 +278,8 @@ class AfterSubqueries(NamedTuple):
     """Read some subqueries whole, and plan the rest with their results."""
 
     subqueries: Sequence[Use]
-    node_with: Callable[[Results], Node]
+    node_with: Callable[[Results], Node | None]
+    """Gives None if results are lacking without which no path finds the rows."""
     preview: Node
     """The result of `node_with` for empty results. It shows the paths before the subqueries are read."""
     is_complete: bool

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.for_tables.access import Reader
+from pytikv.model.errors import SchemaError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, Tree, UnionOf
@@ -357,9 +358,13 @@ class _StepBuilder(Generic[R]):
                 return self._path(node, reads)
 
     async def _after_subqueries(self, node: AfterSubqueries, reads: Reads) -> Step:
-        results = await read_whole(reads, node.subqueries, self._query.changes_rows)
+        unread: list[SchemaError] = []
+        results = await read_whole(reads, node.subqueries, self._query.changes_rows, unread)
+        rest = node.node_with(results)
+        if rest is None:
+            raise unread[-1]
         self.results.update(results)
-        return self.step(node.node_with(results), reads)
+        return self.step(rest, reads)
 
     def _path(self, plan: Plan, reads: Reads) -> Step:
         order, mark = self._order, self._mark

@@ -16,6 +16,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 from pytikv.client.pages import Paging
 from pytikv.client.txn.for_tables.access import Reader, has_writes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import TikvError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import FIRST_KEYS, Plan
 from pytikv.model.queries.planning.projection import may_drop_rows, needed_groups, projection_of
@@ -23,7 +24,7 @@ from pytikv.model.queries.running.filtering import Filter
 from pytikv.model.queries.running.loading import END, Loader, RowBatch, rereads_rows
 from pytikv.model.queries.running.ranges import FIRST_PAGE, KeysAlong, StoredPages
 from pytikv.model.queries.running.reads import Meter, Reads
-from pytikv.model.queries.running.steps import MAX_HELD, Estimate, RowErrors, in_form
+from pytikv.model.queries.running.steps import MAX_HELD, Estimate, RowErrors, fail_option, in_form
 from pytikv.model.queries.running.ties import TiesByKey
 from pytikv.model.queries.running.usage import followed, for_projection
 from pytikv.model.rows.by_key import Rows
@@ -171,7 +172,13 @@ class IndexScan(Generic[R]):
 
     async def decoded(self, pairs: Sequence[Found]) -> RowBatch:
         """Return the rows of some pairs of `next_stored` that meet all conditions."""
-        page = await self._loader.load(pairs)
+        try:
+            page = await self._loader.load(pairs)
+        except Exception as error:
+            # A validator may raise anything, also for a row that another option never reads.
+            if self._meter is None or isinstance(error, TikvError):
+                raise
+            fail_option(error)
         page.plan, page.usage = self.plan, self.usage
         if self._filter is not None:
             page = await self._filter.matching(page)

@@ -20,21 +20,39 @@ from pytikv.model.records.values import comparable
 T = TypeVar("T")
 
 _ASKED_AT_ONCE: Final = 512
+_MAX_TRIED_LEVELS: Final = 3
+"""A trial may read the levels below it twice, so the cost of a deeper subquery would double with each level."""
 
 
-async def read_whole(reads: Reads, uses: Sequence[Use], changes_rows: bool) -> Results:
+async def read_whole(
+    reads: Reads, uses: Sequence[Use], changes_rows: bool, unread: list[SchemaError] | None = None
+) -> Results:
     """Read subqueries from the inside out, so that their depth takes no room on the stack.
 
-    An inner subquery that can be asked is left to the query around it, whose trial decides whether to read it.
+    An inner subquery that can be asked is left to the query around it, whose trial decides whether to read it. With
+    `unread`, so is one of `uses` that needs an index which is not built, and its error is added to that list.
     """
     check_with_none(uses)
     results: dict[Use, Collection[Row]] = {}
     # If several queries share a subquery, their trials would multiply its reads from level to level.
-    inner_of = Use.inner if _share_a_subquery(uses) else Use.prerequisites
+    inner_of = Use.inner if _share_a_subquery(uses) else _read_before
     for use in innermost_first(uses, inner_of):
         query = with_results(use.query(), results) if inner_of(use) else use.query()
-        results[use] = await use.read(reads, query._replace(changes_rows=changes_rows))
+        try:
+            results[use] = await use.read(reads, query._replace(changes_rows=changes_rows))
+        except SchemaError as error:
+            if not use.condition.can_ask or (unread is None and use in uses):
+                raise
+            if unread is not None:
+                unread.append(error)
     return results
+
+
+def _read_before(use: Use) -> list[Use]:
+    """Return the inner subqueries that are read without a trial."""
+    if use.condition.levels > _MAX_TRIED_LEVELS:
+        return use.inner()
+    return use.prerequisites()
 
 
 def _share_a_subquery(uses: Sequence[Use]) -> bool:

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn, Protocol
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.model.errors import RowError
 from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.reads import Reads
@@ -96,7 +97,7 @@ class RowErrors:
 
 
 class _FunctionFailed(RowError):
-    """Carries the error of a user's function out of an option of a trial, so that another option can take over."""
+    """Carries the error of a user's function or class out of an option of a trial, so that another can take over."""
 
 
 def call_in_trial(function: Callable[[Any], object], record: object) -> object:
@@ -104,7 +105,13 @@ def call_in_trial(function: Callable[[Any], object], record: object) -> object:
     try:
         return function(record)
     except Exception as error:
-        raise _FunctionFailed("the function of a subquery has failed") from error
+        fail_option(error)
+
+
+def fail_option(error: Exception) -> NoReturn:
+    """In an `except` block, end an option of a trial with an error of the program's code."""
+    pass_interrupt()
+    raise _FunctionFailed("the code of the program has failed for a row") from error
 
 
 def raise_final(reads: Reads, error: Exception) -> NoReturn:

@@ -12,8 +12,10 @@ from typing import Generic, TypeVar
 from pytikv.client.txn.for_tables.access import max_txn_bytes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionTooLarge
+from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.index_scan import MAX_FETCHED
@@ -32,11 +34,23 @@ _NextKeys = Callable[[], Awaitable[Sequence[bytes]]]
 class AtomicChange(Generic[R]):
     """One call that changes the rows of a query. Without `assignments`, it deletes them. It may run several times."""
 
-    def __init__(self, rows: Rows[R], plan: Plan, query: Query, assignments: Assignments[R] | None) -> None:
+    def __init__(
+        self, rows: Rows[R], optimizer: Optimizer[R], query: Query, assignments: Assignments[R] | None
+    ) -> None:
         self._rows = rows
-        self._plan = plan
+        self._optimizer = optimizer
         self._query = query._replace(fields=())
         self._assignments = assignments
+        try:
+            self._plan = optimizer.plan(self._query)
+        except RowError:
+            if not self._query.only_prefers_key_order:
+                raise
+            self._give_up_order()
+
+    def _give_up_order(self) -> None:
+        self._query = self._query._replace(takes_any_rows=True)
+        self._plan = self._optimizer.plan(self._query)
 
     async def run(self, txn: AsyncTransaction) -> int:
         """Change the rows, and return their number. Raises TransactionTooLarge, and the errors of an update."""
@@ -51,7 +65,7 @@ class AtomicChange(Generic[R]):
         self, txn: AsyncTransaction, write: Callable[[AsyncTransaction, list[bytes]], Awaitable[T]], nothing: T
     ) -> T:
         self._rows = await self._rows.on(txn)
-        keys = await self._chosen(txn)
+        keys = await self._chosen_by_built_indexes(txn)
         if not keys:
             return nothing
         if self._plan.has_subqueries and txn.is_pessimistic and reads_newest(txn):
@@ -79,6 +93,16 @@ class AtomicChange(Generic[R]):
         records = [rows.record(txn, old.row_key, old.values) for old in deleted]
         await pending.apply()
         return records
+
+    async def _chosen_by_built_indexes(self, txn: AsyncTransaction) -> list[bytes]:
+        """Like `_chosen`. The only index with the order of the key may not be built yet."""
+        try:
+            return await self._chosen(txn)
+        except SchemaError:
+            if not self._query.only_prefers_key_order:
+                raise
+        self._give_up_order()
+        return await self._chosen(txn)
 
     async def _chosen(self, txn: AsyncTransaction) -> list[bytes]:
         """Return the encoded keys of the rows to change."""

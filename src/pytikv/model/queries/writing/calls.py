@@ -9,12 +9,11 @@ from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.arguments import check_name
-from pytikv.model.errors import RowError, read_only, shown
+from pytikv.model.errors import read_only, shown
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.per_table import Queries
-from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.writing.atomic import AtomicChange
 from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, changed_relative
 from pytikv.model.storage.dispatch import Work, on_whole_table, writing
@@ -57,8 +56,7 @@ class Writes:
     def _atomic(self, assignments: Assignments[Any] | None, result: Result | None) -> Work[object]:
         # Records are returned in the order that the query asks for.
         query = self._given if result is not None and self._given.order else self._query
-        plan, query = self._planned(query)
-        change = AtomicChange(self._rows, plan, query, assignments)
+        change = AtomicChange(self._rows, self._optimizer, query, assignments)
         if result is None:
             return change.run
 
@@ -66,16 +64,6 @@ class Writes:
             return [result(record) for record in await change.run_returning(txn)]
 
         return run
-
-    def _planned(self, query: Query) -> tuple[Plan, Query]:
-        """Return a plan and its query. A limit without an order takes any rows if no path has the key's order."""
-        try:
-            return self._optimizer.plan(query._replace(fields=())), query
-        except RowError:
-            if query.limit is None or query.order or query.offset:
-                raise
-        query = query._replace(takes_any_rows=True)
-        return self._optimizer.plan(query._replace(fields=())), query
 
     def backfill(
         self,
