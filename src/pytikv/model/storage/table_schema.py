@@ -25,7 +25,6 @@ from typing import Any, Final, NamedTuple, Protocol
 from pytikv._dates import datetime
 from pytikv._pickles import loads_older_pickles
 from pytikv.errors import WrongType
-from pytikv.introspection.libraries import is_root_model
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.expressions.nodes import Expression, compared_terms
 from pytikv.model.records.classes import Records
@@ -495,7 +494,11 @@ def _is_stored_without_names(view: ClassView) -> bool:
     cls: Any = view.cls
     if view.kind == "struct":
         return bool(cls.__struct_config__.array_like)
-    return view.kind == "named tuple" or is_root_model(cls)
+    if view.kind == "pydantic":
+        import pydantic
+
+        return issubclass(cls, pydantic.RootModel)
+    return view.kind == "named tuple"
 
 
 def _part(spec: Any) -> Part:
