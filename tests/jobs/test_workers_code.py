@@ -133,6 +133,16 @@ def test_equal_files_do_not_hide_a_constant_that_was_imported_earlier(release, t
         of_caller.require_same()
 
 
+def test_a_caller_that_does_not_know_its_source_only_warns_of_a_value_without_a_digest(release):
+    source = COMPARED_BY_SOURCE["hidden state"]
+    function = release(source, "1")
+    # So it is after an entrypoint has changed the owner of the files, and in a zip archive.
+    del IMPORT_LOG._imported["job_code"]
+    of_caller = Release([function])
+    release(source, "1")
+    assert "may have another version of module job_code" in of_caller.warnings()[-1]
+
+
 def test_a_reload_does_not_hide_the_constant_that_another_module_has_copied(release, tmp_path):
     of_caller = Release([release(CHANGES["imported constant"], "1")])
     release(CHANGES["imported constant"], "22")

@@ -17,7 +17,7 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.code_texts import is_library
 from pytikv.introspection.import_log import IMPORT_LOG
-from pytikv.introspection.module_versions import file_of, has_version, versions_of
+from pytikv.introspection.module_versions import UNKNOWN, file_of, has_version, versions_of
 from pytikv.introspection.used_globals import GlobalName, UsedGlobals
 from pytikv.introspection.value_digests import ValueDigest, module_name
 from pytikv.jobs.source_modules import source_of
@@ -75,7 +75,9 @@ class Release:
         if differing:
             _require_versions(self._versions, f"{differing[0]} differs")
         elif hidden := [name for name, found in own.items() if not found.is_complete] + self._skipped:
-            _require_versions(self._versions, f"{hidden[0]} cannot be compared")
+            # If the caller does not know its own source, nothing shows a difference, so `warnings` only logs the doubt.
+            known = {module: version for module, version in self._versions.items() if version != UNKNOWN}
+            _require_versions(known, f"{hidden[0]} cannot be compared")
         return [str(name) for name in differing if own[name].is_complete]
 
     def edited_modules(self) -> list[str]:
