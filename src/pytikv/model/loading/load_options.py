@@ -54,7 +54,8 @@ class Load:
     def links(self) -> list[Link]:
         """The references that the rows must keep. Those of a stored schema are known once the table has been used."""
         links: list[Link | None] = list(self.table.rows.catalog.declaration.parents)
-        if latest := self.table.rows.bindings.latest:
+        latest: Any = self.table.rows.bindings.latest
+        if latest:
             rows, view = latest
             links += map(rows.catalog.declaration.link_in_class, rows.catalog.duty_of(view).links)
         return [link for link in links if link is not None and set(link.fields).isdisjoint(self.deferred.names)]

@@ -43,7 +43,7 @@ class Positions(NamedTuple):
     """The positions in one expiry index, while its position key has the value `stored`."""
 
     place: Place
-    index: str
+    index_name: str
     stored: bytes | None
 
     async def last(self, reader: Reader) -> Position:
@@ -61,7 +61,7 @@ class Positions(NamedTuple):
 
     async def is_outdated(self, reader: Reader, position: Position) -> bool:
         """Tell whether a restore may have brought back entries that a position has already passed."""
-        return position.swept <= await last_restore(reader, self.place.ranges([self.index]))
+        return position.swept <= await last_restore(reader, self.place.ranges([self.index_name]))
 
     def _subject(self) -> list[str]:
-        return [self.index, (self.stored or b"").hex()]
+        return [self.index_name, (self.stored or b"").hex()]
