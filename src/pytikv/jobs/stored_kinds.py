@@ -24,6 +24,10 @@ _SAME_CALL: Final = (
     "repeat that call, with fixed values in its conditions. A job with another name would also change the rows that "
     "are done"
 )
+_NO_CALL: Final = (
+    "if this is the same job, as after a field was renamed, remove its call. Give a new job another name, and use "
+    "fixed values in its conditions"
+)
 
 
 class OnceLedger(StoreLedger):
@@ -46,7 +50,7 @@ class OnceLedger(StoreLedger):
     def _continues(self, record: Record) -> bool:
         name = self.label.name
         if not record.is_cancelled:
-            advice = Restart(_SAME_CALL, with_other_identity=False)
+            advice = Restart(_NO_CALL if record.is_finished else _SAME_CALL, with_other_identity=False)
             reason_to_restart(record._replace(life=None), terms_of(self), advice, f"job {name!r} is {record.state}")
         self._directory.still_running(record, name, record.run)
         return True
