@@ -205,6 +205,27 @@ def test_an_inner_transaction_may_create_a_missing_key(places, helper, twin, way
     play(script, places["embedded"], twin, way, strict=strict)
 
 
+@each_pair(pytest.mark.parametrize("use", ["get", "scan", "put"]), TWINS, MODES)
+def test_an_inner_transaction_may_store_the_same_values_again(places, use, twin, pessimistic):
+    async def script(program):
+        pairs = {program.prefix + b"user1": b"Ann", program.prefix + b"user2": b"Bob"}
+
+        async def order(txn):
+            await done(program.db.run(lambda inner: inner.batch_put(pairs)))
+            await done(txn.scan(min(pairs), max(pairs) + b"z") if use == "scan" else txn.get(min(pairs)))
+            if use == "put":
+                await done(txn.put(min(pairs), b"Ada"))
+            await program.add(txn, b"orders", 1)
+
+        # An optimistic write conflicts with any other, even with one that changes nothing.
+        is_endless = use == "put" and not pessimistic
+        with pytest.raises(pytikv.WriteConflict, match=CLASH) if is_endless else pytest.warns(match=REPEATED):
+            await program.retried(order, pessimistic=pessimistic)
+        assert (program.attempts, await program.number(b"orders")) == (2, 0 if is_endless else 1)
+
+    play(script, places["embedded"], twin, strict=True)
+
+
 @each_pair(TWINS, MODES, INNER_MODES)
 def test_a_repeated_inner_insert_raises_key_exists(places, twin, pessimistic, inner_locks):
     async def script(program):

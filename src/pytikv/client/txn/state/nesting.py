@@ -6,7 +6,8 @@ audit row, and for a helper that creates a missing row. If the two use the same 
 * A transaction never waits without a limit for a lock of the other one, if the code that would release the lock is
   waiting too. A task or thread that has only inherited the block may be meant to run beside it, so it waits as usual.
 * An outer transaction that conflicts with a write of its inner one is retried. If an inner transaction of the retry
-  repeats that write, its commit is refused, because each attempt would apply it again and fail again.
+  repeats that write, its commit is refused, because each attempt would apply it again and fail again. But it may store
+  the same value again where the outer one only reads, because that changes nothing.
 """
 
 from __future__ import annotations
@@ -20,7 +21,15 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv.calls.current import current_deadline
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.state.buffer import LOCKED, LOCKED_SHARED, MUST_NOT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
+from pytikv.client.txn.state.buffer import (
+    DELETED,
+    LOCKED,
+    LOCKED_SHARED,
+    MUST_NOT_EXIST,
+    UNCHANGED,
+    UNWRITTEN,
+    WriteBuffer,
+)
 from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.errors import KeyExists, KeyLocked, LockTimeout, TikvError, WriteConflict, format_key
 from pytikv.introspection.tasks import is_waiting_for
@@ -60,19 +69,29 @@ class Member(Protocol):
     def _nest(self) -> Nest: ...
 
 
+_Change = tuple[bytes, int | None]
+"""A key, and the hash of its new value or None for a deletion."""
+
+
 class Conflicts(NamedTuple):
     """Where writes of inner transactions have made an outer one fail."""
 
     keys: frozenset[bytes] = frozenset()
     ranges: frozenset[tuple[bytes, bytes]] = frozenset()
     """The scans that they have changed. A repeated insert may have another key there."""
+    harmless: frozenset[_Change] = frozenset()
+    """The inner writes whose exact repetition the outer transaction would not notice."""
 
     def union(self, other: Conflicts) -> Conflicts:
-        """Return the conflicts of both."""
-        return Conflicts(self.keys | other.keys, self.ranges | other.ranges)
+        """Return these conflicts together with those of a later attempt."""
+        harmless = other.harmless if other.keys else self.harmless
+        return Conflicts(self.keys | other.keys, self.ranges | other.ranges, harmless)
 
-    def covers(self, key: bytes) -> bool:
-        """Tell whether a write of this key would repeat a conflict."""
+    def covers(self, change: _Change) -> bool:
+        """Tell whether a write would repeat a conflict."""
+        if change in self.harmless:
+            return False
+        key = change[0]
         return key in self.keys or any(_is_within(key, *bounds) for bounds in self.ranges)
 
 
@@ -110,8 +129,8 @@ class Nest:
     def __init__(self) -> None:
         self._outer: list[weakref.ref[Member]] = []
         self._inner: weakref.WeakSet[Member] = weakref.WeakSet()
-        self._written: set[bytes] = set()
-        """The keys that inner transactions have changed."""
+        self._written: dict[bytes, int | None] = {}
+        """The last change of each key that inner transactions have written."""
         self.earlier_conflicts = Conflicts()
         """The conflicts that inner transactions caused in earlier attempts of the same call."""
         self.sources: list[object] = []
@@ -163,9 +182,9 @@ class Nest:
             # The store refuses a repeated insert itself, and the program may expect that KeyExists.
             if any(flags & MUST_NOT_EXIST and key in conflicts.keys for key, _, flags in buffer.items()):
                 continue
-            key = next(filter(conflicts.covers, _changed_keys(buffer)), None)
-            if key is not None:
-                raise _repeated_conflict(key)
+            change = next(filter(conflicts.covers, _changes(buffer)), None)
+            if change is not None:
+                raise _repeated_conflict(change[0])
 
     def warn_of_repetition(self) -> None:
         """Warn, once for each call, if the retry of an outer transaction is about to repeat this one."""
@@ -183,7 +202,7 @@ class Nest:
             nest.applied += 1
             if _have_same_data(member._backend, backend):
                 room = max(0, MAX_KEYS - len(nest._written))
-                nest._written.update(itertools.islice(_changed_keys(buffer), room))
+                nest._written.update(itertools.islice(_changes(buffer), room))
 
     def conflicts(self, error: WriteConflict | KeyExists, prewritten: Collection[bytes]) -> Conflicts:
         """Return the inner writes that explain a conflict of this transaction.
@@ -191,23 +210,27 @@ class Nest:
         `prewritten`: the keys of an optimistic transaction. An error names only one cause, but each of them is one.
         """
         # An inner transaction in another thread may commit meanwhile.
-        written = frozenset(self._written)
+        changes = self._written.copy()
+        written = frozenset(changes)
+        harmless = frozenset((key, changes[key]) for key in written.difference(prewritten))
         keys = written.intersection([error.key, *prewritten])
         bounds = getattr(error, "key_range", None)
         # Other writes in the range may not matter to the scan, as with an update and a count. A long scan names no key.
         suspects = written if error.key is None else written.intersection([error.key])
         if bounds is not None and (scanned := {key for key in suspects if _is_within(key, *bounds)}):
-            return Conflicts(keys | scanned, frozenset([bounds]))
-        return Conflicts(keys)
+            return Conflicts(keys | scanned, frozenset([bounds]), harmless)
+        return Conflicts(keys, harmless=harmless)
 
 
 def _is_within(key: bytes, start: bytes, end: bytes) -> bool:
     return start <= key and (not end or key < end)
 
 
-def _changed_keys(buffer: WriteBuffer) -> Iterator[bytes]:
+def _changes(buffer: WriteBuffer) -> Iterator[_Change]:
     """Leave out the keys that are only locked, such as the guards of references."""
-    return (key for key, _, flags in buffer.items() if not flags & (UNWRITTEN | UNCHANGED))
+    for key, value, flags in buffer.items():
+        if not flags & (UNWRITTEN | UNCHANGED):
+            yield key, None if flags & DELETED else hash(value)
 
 
 def _first_locked(buffer: WriteBuffer, keys: Iterable[bytes], is_shared: bool) -> bytes | None:
