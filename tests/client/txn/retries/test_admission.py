@@ -88,6 +88,33 @@ async def test_a_lasting_crowd_on_one_row_of_a_table_does_not_delay_its_other_ro
     assert any("to begin" in str(call.outcome) for call in calls)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("likeness", ["one wrapper", "two busy rows"])
+@in_simulation
+async def test_a_lasting_crowd_does_not_fail_the_calls_that_only_resemble_it(sim, likeness):
+    db, calls, seconds = await sim.connect(timeout=0.1), [], []
+
+    def buy(key):
+        return db.run(lambda txn: add_one(txn, key)) if likeness == "one wrapper" else db.run(add_one, key)
+
+    for number in range(20):
+        calls += [Call(sim.rt, buy(b"row %d" % (at % 2))) for at in range(8)]
+        await sim.rt.sleep(0.002)
+        seconds.append(await sim.seconds_of(buy(b"other %d" % number)))
+    await sim.rt.sleep(0.15)
+    assert max(seconds[5:]) < 0.01
+
+
+@pytest.mark.long
+@in_simulation
+async def test_the_other_calls_within_a_crowd_are_found_in_time(sim):
+    db = await sim.connect(timeout=0.2)
+    keys = [b"row" if number % 4 else b"%d" % number for number in range(200)]
+    calls = [Call(sim.rt, db.run(lambda txn, key=key: add_one(txn, key))) for key in keys]
+    await sim.rt.sleep(0.25)
+    assert [call.outcome for call in calls[::4]] == [0] * 50
+
+
 @in_simulation
 async def test_slow_calls_do_not_delay_later_ones(sim):
     db = await sim.connect()

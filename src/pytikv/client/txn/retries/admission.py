@@ -5,9 +5,12 @@ their time is over. So beyond `BURST` first attempts, further calls wait in a ba
 
 A first attempt is *wasted* if its call must then queue for a turn, and `LONG_QUEUE` calls do so already. A call
 *resembles the crowd* if it has the function of such attempts, and the arguments that they all had in common. These
-leave the backlog last, with pauses that grow with the waste. A resemblance is no proof, so it puts a new call into the
-backlog only while a crowd keeps arriving. A batch never waits long for the one before, because the functions may be
-waiting for each other.
+leave the backlog last, with pauses that grow with the waste. A batch never waits long for the one before, because the
+functions may be waiting for each other.
+
+A resemblance is no proof: all calls of a program may go through one wrapper. So it puts a new call into the backlog
+only while a crowd keeps arriving, and only until such a call has committed without meeting a queue. If the backlog
+turns out to have such calls, its batches follow each other without pauses for a while.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.retries.turns.place import Turns
+from pytikv.client.txn.state.lifecycle import COMMITTED, Lifecycle
 from pytikv.rt.interface import Future
 from pytikv.rt.timers import LazyTimer
 
@@ -51,7 +55,15 @@ class Arrival:
     fn: object
     args: Sequence[Any]
     at: float
+    life: Lifecycle | None = None
+    """The state of that attempt, once it has begun."""
+    has_met_queue: bool = False
     was_wasted: bool = False
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether the first attempt has committed where nobody waits, so that the call was no part of a crowd."""
+        return self.life is not None and self.life.state is COMMITTED and not self.has_met_queue
 
     def traits(self) -> tuple[str, frozenset[tuple[int, object]]]:
         """Return a name that all closures of the function share, and the numbered arguments that may name a row."""
@@ -77,11 +89,14 @@ class Admission:
         self._last_start = 0.0
         self._crowds: dict[str, frozenset[tuple[int, object]]] = {}
         """The common arguments of wasted attempts, by their function."""
+        self._mixed: set[str] = set()
+        """The functions of which some calls have resembled a crowd, and have not been a part of it."""
         self._crowd_arrivals: deque[float] = deque(maxlen=CROWD_BATCH)
         """When the latest calls have arrived whose attempts were wasted."""
         self._others: OrderedDict[Arrival, Future[None]] = OrderedDict()
         self._of_crowds: OrderedDict[Arrival, Future[None]] = OrderedDict()
         self._is_pacing = False
+        self._hurries_until = 0.0
         # A timer for each call would make 30,000 of them block the loop for seconds.
         self._deadlines: list[tuple[float, int, Future[None]]] = []
         self._numbers = itertools.count()
@@ -121,6 +136,8 @@ class Admission:
             self._crowds[name] = self._crowds.get(name, arguments) & arguments
             if not self._crowd_arrivals or arrival.at >= self._crowd_arrivals[0]:
                 self._crowd_arrivals.append(arrival.at)
+        elif self._crowds and arrival.has_passed and self._resembles_crowd(arrival):
+            self._mixed.add(arrival.traits()[0])
 
     def _must_wait(self, arrival: Arrival) -> bool:
         if len(self._others) + len(self._of_crowds) >= MAX_BACKLOG:
@@ -129,12 +146,15 @@ class Admission:
             self._running.clear()
         if len(self._running) >= BURST:
             return True
+        if not self._resembles_crowd(arrival) or arrival.traits()[0] in self._mixed:
+            return False
         latest = self._crowd_arrivals
-        return self._resembles_crowd(arrival) and len(latest) == CROWD_BATCH and arrival.at - latest[0] < _ARRIVING_S
+        return len(latest) == CROWD_BATCH and arrival.at - latest[0] < _ARRIVING_S
 
     def _resembles_crowd(self, arrival: Arrival) -> bool:
         if len(self._tickets) < LONG_QUEUE:
             self._crowds.clear()
+            self._mixed.clear()
             return False
         name, arguments = arrival.traits()
         return name in self._crowds and self._crowds[name] <= arguments
@@ -200,6 +220,10 @@ class Admission:
             if not self._running.isdisjoint(batch):
                 await self._rt.sleep(_POLL_S)
         ended = self._rt.now()
+        if any(arrival.has_passed for arrival in batch):
+            self._hurries_until = ended + _LONGEST_PAUSE_S
+        if ended < self._hurries_until:
+            return ended
         wasted_s = (ended - began) * sum(arrival.was_wasted for arrival in batch) / CROWD_BATCH
         return ended + min(_PAUSE_FACTOR * wasted_s, _LONGEST_PAUSE_S)
 

@@ -107,6 +107,8 @@ class Attempts:
         if not self.made:
             self._attempt_began = self._backend.rt.now()
             self._began = self._began or self._attempt_began
+            if self._arrival is not None:
+                self._arrival.life = txn._life
         self.made += 1
         txn._writes.retry = self
         if self._place is not None:
@@ -123,6 +125,9 @@ class Attempts:
     def end(self) -> None:
         """Note that no attempt follows. May be called again."""
         if self._arrival is not None:
+            # The first commit of a crowd finds no queue, but one forms behind it.
+            if self._commit is not None and self._commit.tickets:
+                self._arrival.has_met_queue = True
             self._backend.shared[Admission].leave(self._arrival)
         if self._commit is not None:
             self._backend.shared[Turns].commits.end(self._commit)
@@ -155,6 +160,8 @@ class Attempts:
     ) -> None:
         self._place = place = self._place or Place(self._backend)
         turn = place.admit(writes, stretches, commit)
+        if turn is not None and self._arrival is not None:
+            self._arrival.has_met_queue = True
         if turn is None or self.made == self._limit or not self._takes_turns(writes):
             return
         # A call without the time to queue takes its chance, unless a commit that is under way leaves it none.
