@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import datetime
 import itertools
 import random
@@ -145,11 +146,25 @@ def test_locked_jobs_are_skipped_and_taken_after_a_rollback(queue):
 
 
 def test_a_job_that_another_worker_takes_during_the_claim_is_not_taken_twice(queue):
-    ids, txn = queue.add(0, 2), queue.db.begin(pessimistic=True, isolation="SI")
-    queue.jobs.get_many(txn, ids)
-    assert queue.worker().take().id == ids[0]
-    assert queue.guide.claim(txn, dict.fromkeys(ids, at(0))).id == ids[1]
+    (id,), txn = queue.add(0), queue.db.begin(pessimistic=True)
+    seen = queue.jobs.get(queue.db, id)
+    assert queue.worker().take().id == id
+    assert queue.guide.claim(txn, seen) is None
     txn.commit()
+
+
+def test_a_worker_that_loses_a_race_does_not_try_the_jobs_that_were_taken_meanwhile(queue):
+    def overtaken(txn, seen):
+        tried.append(seen.id)
+        queue.guide.claim = claim
+        while len(taken) < 2:
+            taken.append(contextvars.Context().run(other.take).id)
+        queue.guide.claim = overtaken
+        return claim(txn, seen)
+
+    ids, other, claim, tried, taken = queue.add(0, 3), queue.worker(), queue.guide.claim, [], []
+    queue.guide.claim = overtaken
+    assert (queue.worker().take().id, tried, taken) == (ids[2], [ids[0], ids[2]], ids[:2])
 
 
 def test_a_retried_job_loses_its_place_in_the_page_of_another_worker(queue):
@@ -162,8 +177,8 @@ def test_a_retried_job_loses_its_place_in_the_page_of_another_worker(queue):
 def test_a_claim_that_fails_does_not_move_the_position(queue):
     ids, worker, claim = queue.add(-10, 2), queue.worker(), queue.guide.claim
 
-    def fail(txn, candidates):
-        claim(txn, candidates)
+    def fail(txn, seen):
+        claim(txn, seen)
         raise ConnectionError
 
     queue.guide.claim = fail
