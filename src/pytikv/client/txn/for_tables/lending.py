@@ -210,9 +210,9 @@ async def run_shared(
 
 def _mixed_in(mixin: type[TxnT], kind: type) -> type[TxnT]:
     """Add a class of this module to the class that the client uses, which may be one that records its calls."""
-    return cast("type[TxnT]", _subclass(mixin, kind))
+    return cast("type[TxnT]", _subclass((mixin, kind)))
 
 
 @functools.cache
-def _subclass(*bases: type) -> type:
+def _subclass(bases: tuple[type, ...]) -> type:
     return type("AsyncTransaction", bases, {})
