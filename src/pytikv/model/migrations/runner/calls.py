@@ -1,7 +1,7 @@
 """Drive a `Runner` for a blocking or an asyncio client, and call the functions of its `Run` steps.
 
 A file must work with both kinds of caller. So a plain function always gets a blocking client, and an `async` function
-an asyncio client.
+an asyncio client. Both are strict, because a step that has left out rows would be recorded as done.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pytikv.client.handover import blocking_client
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
-from pytikv.errors import InvalidArgument
+from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.migrations.runner.declarations import warn_of_validators
 from pytikv.model.migrations.runner.loop import Options, Runner
 from pytikv.model.migrations.runner.status import StepStatus
@@ -31,9 +31,9 @@ def run_blocking(db: TransactionClient, folder: Folder, options: Options) -> lis
         while has_work and (call := run(runner.proceed())):
             try:
                 if inspect.iscoroutinefunction(call.function):
-                    run(call.function(core_of(db)))
+                    run(call.function(core_of(db).with_options(strict=True)))
                 else:
-                    call.function(db)
+                    _call_plain(db, call.function)
             except Exception as error:
                 run(runner.end_call(call, error))
             else:
@@ -54,7 +54,7 @@ async def run_async(db: AsyncTransactionClient, folder: Folder, options: Options
         while has_work and (call := await runner.proceed()):
             try:
                 if inspect.iscoroutinefunction(call.function):
-                    await call.function(db)
+                    await call.function(db.with_options(strict=True))
                 else:
                     await backend_of(db).rt.run_blocking(_call_blocking, db, call.function)
             except Exception as error:
@@ -81,4 +81,16 @@ def _call_blocking(db: AsyncTransactionClient, function: Callable[..., object]) 
                 f"the function {function.__name__} needs a second, blocking client, which this asyncio client cannot "
                 "provide: give a store in memory a name, as in embedded://:memory:test, or make the function async"
             ) from error
-        function(client)
+        assert isinstance(client, TransactionClient)
+        _call_plain(client, function)
+
+
+def _call_plain(db: TransactionClient, function: Callable[..., object]) -> None:
+    result = function(db.with_options(strict=True))
+    if inspect.iscoroutine(result):
+        result.close()
+    if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise WrongType(
+            f"{function.__name__} has only returned a {type(result).__name__}, so its code has not run: give Run a "
+            "function without yield, and define it with `async def` if it has something to await"
+        )

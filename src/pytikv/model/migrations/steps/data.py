@@ -61,7 +61,10 @@ class Backfill(DataStep):
 
 
 class Run(DataStep):
-    """Call `function(db)`. It runs at least once, so it must be safe to repeat. `tables` names those that it uses."""
+    """Call `function(db)` with a strict client. It runs at least once, so it must be safe to repeat.
+
+    `tables` names the tables that it uses. To write them, declare them in the file, with the fields that it needs.
+    """
 
     def __init__(self, function: Callable[..., object], tables: str | Sequence[str]) -> None:
         super().__init__(function, field_names(tables))
