@@ -68,7 +68,7 @@ def test_finish_refuses_to_stop_the_tables_of_the_project(run, module):
 def test_finish_accepts_the_tables_of_a_later_release(run, module):
     run("schema", "apply")
     declare(module, "mail: str")
-    run("schema", "make", "no_fax", "--drop", "guest.fax")
+    run("schema", "make", "no_fax", "--drop", "guest.fax", "--value", "guest.fax=")
     run("schema", "apply")
     declare(module, "mail: str; fax: str = ''")
     assert run("schema", "make", "new_fax").code == run("schema", "finish", "--yes").code == 0
@@ -102,10 +102,10 @@ def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
     refused = run("schema", "make", "tidy")
     assert (refused.code, "--drop guest.mail" in refused.err) == (1, True)
     options = "--rename", "guest.mail=email", "--drop", "guest.fax", "--value", "guest.city=Oslo"
-    told = run("schema", "make", "--dry-run", *options)
+    told = run("schema", "make", "--dry-run", *options, "--value", "guest.fax=")
 
     monkeypatch.setattr(confirmation, "_is_interactive", lambda: True)
     assert run("schema", "make", "tidy", stdin="n\nn\nn\n").code != 0
-    asked = run("schema", "make", "tidy", stdin='y\nn\ny\n"Oslo"\n')
+    asked = run("schema", "make", "tidy", stdin='y\nn\ny\n""\n"Oslo"\n')
     assert asked.out.endswith(f"wrote steps/0002_tidy.py\n{told.out}")
     assert 'AddField("guest", "city", str, missing="Oslo")' in (module.parent / "steps/0002_tidy.py").read_text()

@@ -16,21 +16,13 @@ from pytikv.model.schemas.fields import Field, records_in
 from pytikv.model.schemas.fit import FieldFit, Fit, RecordFit
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.subtypes import includes
-from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, kind_of
+from pytikv.model.schemas.types import ANY, arms_within, kind_of
 
 
 def _records_within(first: Iterable[RecordFit]) -> list[RecordFit]:
     found = list(first)
     for record in found:
         found += [inner for field in record.fields for inner in field.records if inner not in found]
-    return found
-
-
-def _arms_within(type_: Type) -> list[Type]:
-    """Return the alternatives of a type and of its containers' elements."""
-    found = arms_of(type_)
-    for arm in found:
-        found += [one for inner in inner_types(arm) for one in arms_of(inner)]
     return found
 
 
@@ -43,9 +35,16 @@ def _class_fields(records: Records[Any]) -> list[ClassField]:
 
 
 def constant_fields(records: Records[Any]) -> set[str]:
-    """Return the names of the fields that have a constant default, wherever the class has them."""
+    """Return the names of the fields that have a constant default of their type, wherever the class has them."""
     fields = _class_fields(records)
-    return {one.name for one in fields} - {one.name for one in fields if not one.constant}
+    return {one.name for one in fields} - {one.name for one in fields if not one.constant or _is_untyped(one)}
+
+
+def _is_untyped(field: ClassField) -> bool:
+    """Tell whether a constant default is not what a read of it would give, such as 0 for a Decimal."""
+    if not field.constant or field.constant[0] is None or not field.classes:
+        return False
+    return not isinstance(field.constant[0], (*field.classes, int) if float in field.classes else field.classes)
 
 
 def _fields_within(fits: Iterable[RecordFit]) -> list[FieldFit]:
@@ -60,8 +59,10 @@ def _with_other_missing(records: Records[Any], fits: Iterable[RecordFit]) -> Ite
     """Yield the fields to which the class itself would not give the missing value of the schema."""
     # A description gives the missing value None to each nullable field that has no constant of its type.
     not_none = {one.name for one in _class_fields(records) if not one.constant or one.constant[0] is not None}
+    untyped = {one.name for one in _class_fields(records) if _is_untyped(one)}
     for own, stored, _ in _fields_within(fits):
-        if stored.missing not in ((), own.missing) or (stored.missing == (None,) and own.name in not_none):
+        doubted = not_none if stored.missing == (None,) else untyped
+        if stored.missing and (stored.missing != own.missing or own.name in doubted):
             yield own
 
 
@@ -100,7 +101,7 @@ def replaceable_keys(records: Records[Any], fit: RecordFit, schema: Schema) -> d
         return None
     fields = _fields_within([fit])
     for type_ in [one.type for own, stored, _ in fields for one in (own, stored)]:
-        kinds = list(map(kind_of, _arms_within(type_)))
+        kinds = list(map(kind_of, arms_within(type_)))
         # The keys of a dict are the user's data, and the names of its members tell which record of a union it is.
         if "dict" in kinds or "any" in kinds or kinds.count("record") > 1:
             return None
@@ -168,7 +169,7 @@ def _is_proven(records: Records[Any], field: FieldFit) -> bool:
         if not includes(stored.type, own.type) or (own.may_be_absent and stored.is_required):
             return False
         # A dataclass or a struct may have annotations that only pydantic enforces.
-        if records.kind != "pydantic" and any(LIMITS in arm for arm in _arms_within(stored.type)):
+        if records.kind != "pydantic" and any(LIMITS in arm for arm in arms_within(stored.type)):
             return False
     return True
 
@@ -181,7 +182,7 @@ def has_stored_values(records: Records[Any], fit: Fit, fields: Iterable[str]) ->
 
 def _is_exact(field: FieldFit) -> bool:
     own, stored, _ = field
-    if any(arm == ANY or kind_of(arm) == "record" for arm in _arms_within(stored.type)):
+    if any(arm == ANY or kind_of(arm) == "record" for arm in arms_within(stored.type)):
         return False
     return own.type == stored.type and not own.may_be_absent and not stored.may_be_absent
 

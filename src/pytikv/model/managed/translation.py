@@ -24,7 +24,7 @@ from pytikv.model.records.renames import resolved, with_old_names
 from pytikv.model.schemas.fields import Field, Record, definitions_in
 from pytikv.model.schemas.fit import FieldFit, RecordFit
 from pytikv.model.schemas.types import Type, arms_of, kind_of, record_name
-from pytikv.model.schemas.values import typed
+from pytikv.model.schemas.values import fault_of, typed
 
 Members = dict[str, Any]
 """The members of a record. Those of a row stay undecoded unless they contain records."""
@@ -257,7 +257,9 @@ class _Nested:
         if not self._is_ambiguous:
             return self._records[0]
         scores = {one: score for one in self._records if (score := _likeness(getattr(one.fit, side), value))}
-        return max(scores, key=scores.__getitem__, default=None)
+        # Records without tags may differ only in the types of their fields.
+        fitting = [one for one in scores if len(scores) > 1 and not fault_of(getattr(one.fit, side).type, value)]
+        return max(fitting or scores, key=scores.__getitem__, default=None)
 
     def hints(self, quick: Callable[[RecordTranslation], Renaming]) -> Hints:
         if self._is_ambiguous or self._tuples:

@@ -15,6 +15,7 @@ from pytikv.model.schemas.types import ANY, TEXT, Type, arms_of, inner_types, is
 
 _WITHOUT_TYPE: Final = ("any", "None", "bool", "int", "float", "str", "list", "dict")
 """The kinds of values that are read in the same way without their type."""
+_STORED_ALIKE: Final = ({"record", "dict"}, {"tuple", "list"})
 
 
 def misreadings(old: Type, new: Type) -> Iterator[str]:
@@ -25,6 +26,10 @@ def misreadings(old: Type, new: Type) -> Iterator[str]:
         texts, new_texts = _stored_as_text(before), _stored_as_text(after)
         for kind, other in itertools.product(sorted(texts), sorted(new_texts - texts)):
             yield f"a stored {kind} could be read as a {other}, since both are stored as text"
+        kinds, new_kinds = ({kind_of(arm) for arm in arms_of(one)} for one in (before, after))
+        for kind, other in itertools.product(sorted(kinds), sorted(new_kinds - kinds)):
+            if {kind.split()[0], other.split()[0]} in _STORED_ALIKE:
+                yield f"a stored {kind} could be read as a {other}, since both are stored alike"
 
 
 def lookalikes(old: Type, new: Type) -> Iterator[tuple[str, str]]:

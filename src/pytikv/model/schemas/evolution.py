@@ -13,7 +13,7 @@ from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.type_text import type_text
-from pytikv.model.schemas.types import Type, arms_of, inner_types, is_nullable, kind_of
+from pytikv.model.schemas.types import ANY, Type, arms_of, arms_within, is_nullable, kind_of, record_name
 
 NEW_FIELD: Final = """Convert it in three releases:
   1. Add a new field, write both, and add a Backfill of the new one to `after`.
@@ -47,7 +47,15 @@ def conversion_reason(schema: Schema, path: Path, old: Type, new: Type) -> str:
     if not reason:
         return ""
     recipe = NEW_TABLE if path[0] in schema.key_fields else NEW_FIELD
+    if new == ANY:
+        recipe = f"If a pydantic serializer is the cause, give it when_used='json', and no file is needed. {recipe}"
     return f"the field {'.'.join(path)!r} cannot change from {type_text(old)} to {type_text(new)}: {reason}. {recipe}"
+
+
+def has_same_kinds(old: Type, new: Type) -> bool:
+    """Tell whether two types differ at most in None, limits and the members of enumerations."""
+    records = [{record_name(arm) for arm in arms_within(one)} - {""} for one in (old, new)]
+    return _kinds_within(old) == _kinds_within(new) and records[0] == records[1]
 
 
 def check_unions(old: Schema, new: Schema) -> None:
@@ -71,7 +79,7 @@ def _kinds(type_: Type) -> set[str]:
 
 
 def _kinds_within(type_: Type) -> set[str]:
-    return _kinds(type_).union(*(_kinds_within(inner) for arm in arms_of(type_) for inner in inner_types(arm)))
+    return set(map(kind_of, arms_within(type_))) - {"None"}
 
 
 def check_schema(schema: Schema) -> None:

@@ -136,6 +136,12 @@ def by_name(fields: Iterable[Field]) -> dict[str, Field]:
     return {field.name: field for field in fields}
 
 
+def tag_in(field: Field) -> tuple[Any, ...]:
+    """Return a tuple with the only value that a field allows, or else an empty one."""
+    values = tuple(field.type.get("enum", ()))
+    return values if len(values) == 1 else ()
+
+
 def records_in(type_: Type) -> list[Record]:
     """Return the records of a type, also those in its containers, but not those within other records."""
     found = []

@@ -26,9 +26,20 @@ from pytikv.model.records import fields as classes
 from pytikv.model.records.hints import aliased, arms, class_of, is_model, stored_value, wire_names_of
 from pytikv.model.records.plain import model_form
 from pytikv.model.records.scalars import scalar_of
-from pytikv.model.schemas.fields import Field, Record, by_name
+from pytikv.model.schemas.fields import Field, Record, by_name, tag_in
 from pytikv.model.schemas.limits import limits_in, with_limits
-from pytikv.model.schemas.types import ANY, TEXT, Type, arms_of, choice, is_nullable, union, with_inner_types
+from pytikv.model.schemas.types import (
+    ANY,
+    TEXT,
+    Type,
+    arms_of,
+    choice,
+    is_nullable,
+    is_record,
+    kind_of,
+    union,
+    with_inner_types,
+)
 from pytikv.model.schemas.values import as_json, fault_of, typed
 
 MAX_RECORDS: Final = 1000
@@ -108,13 +119,16 @@ class _Translator:
 
     def type(self, hint: Any, around: tuple[Any, ...], notes: Sequence[Any] = ()) -> Type:
         found: list[Type] = []
+        given: list[Type] = []
         for arm, of_arm in _annotated_arms(hint, tuple(notes)):
             if described := [note.type for note in of_arm if isinstance(note, Described)]:
-                found += described
+                given += described
             elif arm is not msgspec.UnsetType:
                 limits = dict(limits_in(of_arm))
                 found += [with_limits(one, limits) for one in arms_of(self._arm(unfrozen(arm), around))]
-        return union(found)
+        if sum(kind_of(arm) == "record" for arm in found) > 1:
+            found = list(map(_with_required_tags, found))
+        return union([*given, *found])
 
     def _arm(self, arm: Any, around: tuple[Any, ...]) -> Type:
         if typing.get_origin(arm) is typing.Literal:
@@ -183,6 +197,17 @@ class _Translator:
         arguments = typing.get_args(arm)
         inner = [self.type(one, around) for one in arguments if one is not ...]
         return _container(cls, inner, is_fixed=bool(arguments) and ... not in arguments)
+
+
+def _with_required_tags(arm: Type) -> Type:
+    """The tag of a record in a union chooses its class, so the default of that class can never stand in for it."""
+    if not is_record(arm):
+        return arm
+    record = Record.of(arm)
+    for field in record.fields.values():
+        if tag_in(field):
+            record = record.with_field(field.name, dataclasses.replace(field, missing=()))
+    return record.type
 
 
 def _has_named_fields(view: classes.ClassView) -> bool:

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
-from pytikv.model.schemas.fields import Field, Record
+from pytikv.model.schemas.fields import Field, Record, tag_in
 from pytikv.model.schemas.types import Type, arms_of, inner_types, kind_of, record_name
 from pytikv.model.schemas.values import Scope
 
@@ -51,11 +50,6 @@ def _likeness(pair: tuple[Type, Type]) -> tuple[int, bool, int]:
     """Return whether the tags of two records agree, whether their names do, and how many fields they share."""
     own, other = map(Record.of, pair)
     shared = [(field, match) for field in own.fields.values() if (match := field_for(field, other))]
-    tags = [_tag(field) == _tag(match) for field, match in shared if _tag(field) and _tag(match)]
+    tags = [tag_in(field) == tag_in(match) for field, match in shared if tag_in(field) and tag_in(match)]
     agreement = int(bool(tags)) if all(tags) else -1
     return agreement, record_name(pair[0]) == record_name(pair[1]), len(shared)
-
-
-def _tag(field: Field) -> list[Any]:
-    values = list(field.type.get("enum", ()))
-    return values if len(values) == 1 else []

@@ -10,7 +10,7 @@ import dataclasses
 
 from pytikv.model.schemas.fields import Field, Record, records_in
 from pytikv.model.schemas.rules import Path
-from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, kind_of, map_records, record_name
+from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, kind_of, map_records, member_names, record_name
 from pytikv.model.schemas.values import Scope, fault_of
 
 
@@ -86,8 +86,10 @@ def _resolved(type_: Type, path: Path, scope: Scope) -> Path | None:
             if (field := Record.of(scope[record_name(arm)]).find(name)) is None:
                 continue
             name, inner = field.name, [field.type]
+        elif "prefixItems" in arm:
+            inner = [one for member, one in zip(member_names(arm), inner_types(arm), strict=False) if member == name]
         else:
-            # The name is a key of a dict, or a member of a named tuple.
+            # The name is a key of a dict.
             inner = inner_types(arm)
         for one in reversed(inner):
             if (rest := _resolved(one, path[1:], scope)) is not None:

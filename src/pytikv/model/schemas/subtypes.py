@@ -50,6 +50,12 @@ def is_same(one: Type, other: Type) -> bool:
     return includes(one, other) and includes(other, one) and _member_names(one) == _member_names(other)
 
 
+def renames_members(old: Type, new: Type) -> bool:
+    """Tell whether a number of an enumeration has another name in the new type."""
+    names = _member_names(new)
+    return not {value for _, value in _member_names(old) - names}.isdisjoint(value for _, value in names)
+
+
 def _member_names(type_: Type) -> set[tuple[str, int]]:
     found: set[tuple[str, int]] = set()
     for arm in arms_of(type_):

@@ -15,7 +15,9 @@ from tests.model.migrations.make.folders import fitted, record, table
 def schemas(folder):
     kept = {"n": int, "level": enum.Enum("Level", "LOW HIGH"), "home": record(city=str), "userName": str}
     folder.make(table({**kept, "mail": str, "fax": str}, index=["n"], checks={"n": c.n > 0}))
-    folder.make(table({**kept, "email": str}), renames={"made.mail": "email"}, drops=["made.fax"])
+    folder.make(
+        table({**kept, "email": str}), renames={"made.mail": "email"}, drops=["made.fax"], values={"made.fax": ""}
+    )
     return folder.finished
 
 

@@ -380,7 +380,7 @@ def test_a_union_cannot_gain_a_record_that_passes_for_another(folder):
     [
         ({}, {"sender": (str, "")}, {}),
         ({"origin": str}, {"sender": str}, {"renames": {"made.sent.Mail.origin": "sender"}}),
-        ({"subject": str}, {}, {"drops": ["made.sent.Mail.subject"]}),
+        ({"subject": int}, {}, {"drops": ["made.sent.Mail.subject"]}),
         ({"sender": int}, {"sender": int | str}, {}),
     ],
 )

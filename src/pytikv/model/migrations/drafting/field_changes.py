@@ -14,14 +14,14 @@ from pytikv.model.migrations.steps.base import SchemaStep
 from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, SetMissing
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.schemas.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
-from pytikv.model.schemas.fields import Field, Record, records_in
+from pytikv.model.schemas.fields import Field, Record, records_in, tag_in
 from pytikv.model.schemas.fit import in_names_of, layout_difference
 from pytikv.model.schemas.pairing import field_for
 from pytikv.model.schemas.paths import records_along, retyped
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import literal, one_line
-from pytikv.model.schemas.subtypes import includes, is_same, joined
+from pytikv.model.schemas.subtypes import includes, is_same, joined, renames_members
 from pytikv.model.schemas.type_text import file_value, type_text
 from pytikv.model.schemas.types import (
     Type,
@@ -45,6 +45,7 @@ _WITHOUT_ID: Final = (
     "The old release cannot edit an element that has another value than `missing` here, since the elements have "
     "no `id`. If it edits them, store other values only after finish."
 )
+_RENAMED_MEMBERS: Final = "Stored values stay, so each new name must mean what the old one did."
 _NARROWED: Final = (
     "The new release cannot read rows that do not fit. Backfill them one release earlier, or before this step with "
     "apply --stopped."
@@ -118,8 +119,12 @@ class FieldChanges:
             fill = _NEVER
         if fill is ... and field.is_required:
             fill = next((value for value in _EMPTY_VALUES if fault_of(field.type, value) is None), ...)
-            if fill is ...:
-                need = f"the old release needs {full_name} ({type_text(field.type)}) in the rows that the new one adds"
+            # The schema does not tell a text from a URL or an email address, which cannot be empty.
+            if fill in (..., ""):
+                need = (
+                    f"the old release needs {full_name} ({type_text(field.type)}) in the rows that the new one adds, "
+                    "and its class must accept that value"
+                )
                 raise ValueNeeded.at(full_name, need, "allow None in it now, and drop it in a later release")
         if fill is not ...:
             fill = file_value(field.type, checked_value(field, "fill", fill)[0])
@@ -140,9 +145,8 @@ class FieldChanges:
 
     def _add(self, field: Field, path: Path) -> None:
         table, name, full_name = self.schema.name, ".".join(path), self._full_name(*path)
-        missing = self._answers.values.pop(
-            full_name, file_value(field.type, field.missing[0]) if field.missing else ...
-        )
+        known = field.missing or (tag_in(field) if field.is_required else ())
+        missing = self._answers.values.pop(full_name, file_value(field.type, known[0]) if known else ...)
         if missing is ... and field.is_required:
             need = f"the new field {full_name} ({type_text(field.type)}) has no constant default for the stored rows"
             if any(view.expires == name for view in self._views):
@@ -233,13 +237,15 @@ class FieldChanges:
                 note += _REFUSED_DEFAULT
             if self._is_narrower_in_a_view(own, path):
                 note += " One of the given classes cannot read it either."
+            if renames_members(old, new):
+                note += f" Was {type_text(old)}. {_RENAMED_MEMBERS}"
             self._draft.add(Stage.LOOSEN, step, note)
             new = outline(new)
         if narrows:
             note = f"Was {type_text(old)}. {_NARROWED}"
             self._draft.add(Stage.TIGHTEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
         elif not widens and not is_same(old, new):
-            note = f"Was {type_text(old)}. Stored values stay, so each new name must mean what the old one did."
+            note = f"Was {type_text(old)}. {_RENAMED_MEMBERS}"
             self._draft.add(Stage.LOOSEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
 
 

@@ -1,0 +1,76 @@
+"""A row that lacks a field shows the schema's missing value, also where the default of its class would not do."""
+
+import decimal
+import enum
+from typing import Annotated, Literal
+
+import pydantic
+import pytest
+
+from pytikv.model import Migrations
+from pytikv.model.managed.codec import ManagedCodec
+from pytikv.model.schemas.declared import schema_of
+from pytikv.model.schemas.fit import fit
+from tests.model.managed.stores import dataclass, model, users, validating_model
+
+pytestmark = pytest.mark.long(after=1)
+
+Card = model("Card", kind=(Literal["card"], "card"), number=str)
+Bank = model("Bank", kind=(Literal["bank"], "bank"), number=str)
+UNIONS = [Bank | Card, Annotated[Bank | Card, pydantic.Field(discriminator="kind")]]
+
+
+class Status(enum.Enum):
+    NEW = "new"
+
+
+def applied(db, path, table):
+    migrations = Migrations(path)
+    migrations.make([table], "next")
+    migrations.apply(db)
+    return migrations
+
+
+@pytest.mark.parametrize("has_own_release", [False, True])
+@pytest.mark.parametrize("union", UNIONS)
+def test_a_record_keeps_its_class_when_it_gets_a_tag_and_joins_a_union(db, tmp_path, union, has_own_release):
+    old = users(model, pays=model("Card", number=str))
+    applied(db, tmp_path, old)
+    old.put(db, old.cls(id=1, pays={"number": "1"}))
+    if has_own_release:
+        applied(db, tmp_path, users(model, pays=Card))
+
+    new = users(model, pays=union)
+    migrations = applied(db, tmp_path, new)
+    assert new.get(db, 1).pays == Card(number="1")
+    migrations.finish(db)
+    new.put(db, new.cls(id=2, pays=Bank(number="2")))
+    assert new.select().values("pays").all(db) == [Card(number="1"), Bank(number="2")]
+
+
+def test_records_that_differ_only_in_types_get_the_right_tags(db, tmp_path):
+    old = users(model, pays=model("Card", number=str) | model("Cash", number=int))
+    applied(db, tmp_path, old)
+    old.put_many(db, [old.cls(id=1, pays={"number": "a"}), old.cls(id=2, pays={"number": 2})])
+    cash = model("Cash", kind=(Literal["cash"], "cash"), number=int)
+    new = users(model, pays=Card | cash)
+    applied(db, tmp_path, new)
+    assert new.select().values("pays").all(db) == [Card(number="a"), cash(number=2)]
+
+
+@pytest.mark.parametrize("field", [*UNIONS, (float, 0), (decimal.Decimal, decimal.Decimal(0)), (Status | None, None)])
+def test_a_table_that_began_with_tags_or_exact_defaults_needs_no_translation(field):
+    table = users(model, pays=field)
+    schema = schema_of(table)
+    assert not ManagedCodec(table.rows.records, schema, fit(schema, schema)).is_translated
+
+
+@pytest.mark.parametrize("kind", [dataclass, model, validating_model])
+def test_a_default_of_another_class_is_read_with_the_type_of_its_field(db, tmp_path, kind):
+    old = users(kind)
+    applied(db, tmp_path, old)
+    old.put(db, old.cls(id=1))
+    new = users(kind, price=(decimal.Decimal, 0), status=(Status | None, "new"))
+    applied(db, tmp_path, new)
+    user = new.get(db, 1)
+    assert (type(user.price), user.status) == (decimal.Decimal, Status.NEW)

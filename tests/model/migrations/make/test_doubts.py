@@ -1,0 +1,41 @@
+"""`make` refuses, asks or notes where the classes alone cannot show that a change is safe."""
+
+import datetime
+import enum
+from typing import Annotated, Any
+
+import pydantic
+import pytest
+
+from pytikv.model import SchemaError
+from tests.model.migrations.make.folders import model, table
+
+Card = model("Card", number=(str, ""))
+
+
+@pytest.mark.parametrize(("old", "gained"), [(dict[str, Any], Card), (Card, dict[str, Any]), (tuple[int], list[int])])
+def test_a_union_cannot_gain_a_type_that_is_stored_like_its_values(folder, old, gained):
+    folder.make(table(model(id=int, x=old)))
+    with pytest.raises(SchemaError, match="could be read as"):
+        folder.make(table(model(id=int, x=gained | old)))
+
+
+def test_the_fill_of_a_text_is_not_guessed(folder):
+    folder.make(table(model(id=int, site=pydantic.HttpUrl)))
+    with pytest.raises(SchemaError, match=r"its class must accept.*--value made\.site="):
+        folder.make(table({}), drops=["made.site"])
+    _, after = folder.make(table({}), drops=["made.site"], values={"made.site": "https://example.org/"})
+    assert after == ['DropField("made", "site", fill="https://example.org/")']
+
+
+def test_a_new_serializer_gets_its_own_advice(folder):
+    folder.make(table(model(id=int, day=datetime.date)))
+    with pytest.raises(SchemaError, match="when_used='json'"):
+        folder.make(table(model(id=int, day=Annotated[datetime.date, pydantic.PlainSerializer(str)])))
+
+
+@pytest.mark.parametrize(("names", "is_noted"), [("LOW MIDDLE TOP", True), ("LOW HIGH TOP", False)])
+def test_a_new_name_of_a_number_is_noted_beside_a_new_member(folder, names, is_noted):
+    folder.make(table({"level": enum.IntEnum("Level", "LOW HIGH")}))
+    folder.make(table({"level": enum.IntEnum("Level", names)}))
+    assert ("Stored values stay" in folder.text) == is_noted
