@@ -37,7 +37,7 @@ _RELEASES = (3, 4, 4, 5)
 @contextlib.contextmanager
 def _without_advice() -> Iterator[None]:
     # The operator shares its process with all releases, and with the uncollected tables of earlier runs.
-    with mock.patch("pytikv.model.migrations.runner.declarations.declared_tables", list), warnings.catch_warnings():
+    with mock.patch("pytikv.model.managed.ending_references.declared_tables", list), warnings.catch_warnings():
         # A generated upsert means each value of its record, also one that equals the field's default.
         warnings.filterwarnings("ignore", ".* may lose data: upsert replaces", UserWarning)
         yield

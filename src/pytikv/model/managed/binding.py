@@ -16,6 +16,7 @@ from pytikv.model.catalog.leases import Leases
 from pytikv.model.errors import SchemaError
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.encoders import indexed_fields
+from pytikv.model.managed.ending_references import EndingReferences
 from pytikv.model.managed.recoding import recoder_of
 from pytikv.model.managed.rows import BoundRows
 from pytikv.model.managed.structs import struct_of
@@ -100,6 +101,8 @@ def rows_of(schema: Schema, *, is_for_deletes: bool = False) -> Rows[Any]:
         view = fit(declared, stored)._replace(indexes={name: name for name in schema.indexes})
         rows = _StructRows(records, declared.replace(indexes=schema.indexes), stored, view, bindings)
         rows.origin = lambda: (functools.partial(rows_of, is_for_deletes=is_for_deletes), (schema,))
+        if is_for_deletes and stored.announced.ending_refs:
+            rows.writer.add(EndingReferences(stored))
         return _with_references(rows, {})
 
     def bind_or_abort(stored: Schema | None) -> Rows[Any]:

@@ -3,8 +3,9 @@
 from pytikv.model.migrations.definitions import Field, Limits, Record, Reference
 from pytikv.model.migrations.steps.data import Backfill, Cancel, Run
 from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, SetMissing
+from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.renames import RenameField
-from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, AddReference, DropCheck, DropIndex, DropReference
+from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.queries.language.rules import ANY_COLUMNS
 from pytikv.model.storage.table_schema import Index

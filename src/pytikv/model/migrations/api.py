@@ -3,11 +3,12 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import Executor
 from pathlib import Path
-from typing import Any, TypedDict, Unpack, overload
+from typing import Any, Final, TypedDict, Unpack, overload
 
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -26,6 +27,8 @@ from pytikv.model.migrations.runner.tasks import Folder
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.storage.walk import Pace, Progress
 from pytikv.model.table import Table
+
+logger: Final = logging.getLogger("pytikv")
 
 
 class RunOptions(TypedDict, total=False):
@@ -142,6 +145,8 @@ class Migrations:
 
     def _loaded(self) -> Folder:
         folder = Folder(load(self.folder))
+        if not folder.names:
+            logger.warning("%s has no migration files. Are they part of your package or image?", self.folder)
         warn_of_prefixes(folder.places)
         return folder
 

@@ -118,7 +118,8 @@ def _in_order(migrations: list[Migration]) -> Iterator[Migration]:
         if (other := children.setdefault(one.parent, one)) is not one:
             raise SchemaError(
                 f"the migrations {other.name} and {one.name} both have the parent {one.parent}. In the one that no "
-                "store has applied, set `parent` to the last migration of the other branch"
+                "store has applied, set `parent` to the last migration of the other branch. If both change the same "
+                "field, delete that file instead, and run pytikv schema make again"
             )
     name = None
     while child := children.pop(name, None):
@@ -153,8 +154,10 @@ class History:
         """Replay a file, and return it with steps that know their place. Raises SchemaError."""
         start = dict(self.schemas)
         before = tuple(self._add(migration, step, waits=False) for step in migration.before)
+        applied = dict(self.schemas)
         after = tuple(self._add(migration, step, waits=True) for step in migration.after)
         try:
+            check_parents(applied)
             self._check_references(migration)
             self._check_unions(migration, start)
         except SchemaError as error:

@@ -51,7 +51,8 @@ def require_no_changes(draft: Draft) -> None:
     """Raise SchemaError if a file would have steps. Only an empty one marks a release that no store may skip."""
     if draft.entries:
         raise SchemaError(
-            "the classes have changes, so the file would not be empty. First make their file, without --empty"
+            "the classes have changes, so the file would not be empty. First make their file, without --empty, "
+            "and then the empty one"
         )
 
 

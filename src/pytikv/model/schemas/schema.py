@@ -43,6 +43,8 @@ class Announced:
     checks: tuple[Expression, ...] = ()
     refs: tuple[Reference, ...] = ()
     options: tuple[tuple[str, Any], ...] = ()
+    ending_refs: tuple[Reference, ...] = ()
+    """The references that change children, and that `finish` will drop or give another `on_delete`."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -51,6 +51,7 @@ def members_of(schema: Schema) -> dict[str, Any]:
         "checks": list(map(to_json, schema.announced.checks)),
         "refs": list(map(reference_json, schema.announced.refs)),
         "options": schema.announced.options,
+        "ending_refs": list(map(reference_json, schema.announced.ending_refs)),
     }
     members = {
         "key": part_texts(schema.key),
@@ -82,6 +83,7 @@ def _schema(held: Any, place: Place) -> Schema:
             tuple(map(from_json, announced.get("checks", ()))),
             tuple(map(_reference, announced.get("refs", ()))),
             tuple((name, value) for name, value in announced.get("options", ())),
+            tuple(map(_reference, announced.get("ending_refs", ()))),
         ),
         **{name: held[name] for name in _AS_THEY_ARE if name in held},
     )

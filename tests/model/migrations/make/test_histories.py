@@ -1,9 +1,11 @@
 """Generated histories of classes. `Folder.make` checks that both releases fit, and a second `make` finds nothing."""
 
+import shutil
+
 import pytest
 
 import pytikv
-from pytikv.model import Migrations
+from pytikv.model import Migrations, SchemaError
 from pytikv.model.schemas.declared import schema_of
 from tests.model.migrations.make.histories import History
 
@@ -62,3 +64,24 @@ def test_two_releases_read_the_rows_of_each_other(tmp_path, seed):
             history.edit()
         use(db, history, rows, running[-1])
         assert not running[-1].table.check(db).problems
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [201, 202])
+def test_a_release_that_apply_accepts_before_finish_works(tmp_path, seed):
+    history, migrations, rows, running = History(seed), Migrations(tmp_path / "next"), [], []
+    deployed = Migrations(tmp_path / "deployed")
+    with pytikv.connect("embedded://:memory:") as db:
+        for _ in range(4):
+            running = [*running[-1:], history.release()]
+            migrations.make([running[-1].table], "next", **history.answers)
+            try:
+                migrations.apply(db)
+            except SchemaError:
+                deployed.finish(db)
+                migrations.apply(db)
+            shutil.copytree(migrations.folder, deployed.folder, dirs_exist_ok=True)
+            use(db, history, rows, *running)
+            history.edit()
+        migrations.finish(db)
+        use(db, history, rows, running[-1])

@@ -130,3 +130,14 @@ def test_only_an_empty_file_marks_the_second_release(shop, db):
 def test_a_conversion_holds_up_no_drop_in_another_table(shop, db):
     shop.write(2, "", BACKFILL, RAISE).deploy(db)
     assert shop.write(3).write(4, "", 'DropTable("order")').deploy(db) == ["drop the table order"]
+
+
+@pytest.mark.parametrize("second", ["", 'AddIndex("user", "cents")'])
+def test_the_first_file_that_uses_the_new_field_marks_the_second_release_too(shop, db, second):
+    shop.write(2, 'AddField("user", "cents", int | None)', BACKFILL, RAISE).deploy(db)
+    with pytest.raises(SchemaError, match="First deploy the release with 0003_step"):
+        shop.write(3, second).write(4, "", 'DropField("user", "credit")').apply(db)
+    shop.release(3).apply(db)
+    assert shop.states(db) == ["finished", "finished", "applied", "pending"]
+    shop.finish(db)
+    assert shop.write(4, 'AddIndex("user", "cents", "id")').write(5, "", 'DropField("user", "credit")').deploy(db)

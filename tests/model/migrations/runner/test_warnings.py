@@ -208,7 +208,7 @@ def test_a_reference_that_waits_for_finish(shop, db, said, is_moved):
 @pytest.mark.parametrize("on_delete", ["cascade", "restrict"])
 def test_a_removed_reference_that_acts_until_finish(shop, db, said, on_delete):
     shop.write(2, f'AddReference("order", "user", "user", on_delete="{on_delete}")').deploy(db)
-    assert f'on_delete="{on_delete}"' in shop.make([users(), orders()], "keep").read_text()
+    assert "cannot delete a parent" in shop.make([users(), orders()], "keep").read_text()
     assert ("has no effect until" in said(shop.apply, db)) == (on_delete == "cascade")
     assert said(shop.finish, db) == said(shop.apply, db) == ""
 
@@ -250,3 +250,9 @@ def test_files_with_another_prefix_than_the_program(folder, db, said, monkeypatc
     others = Table("guest", guests.cls, key="id", prefix=b"other/")
     assert said(folder.apply, db) == ""
     assert db.snapshot().get(others.schema.place.schema_key) is not None
+
+
+def test_a_folder_without_files_warns(folder, db, caplog):
+    folder.folder.mkdir()
+    assert folder.apply(db) == []
+    assert "has no migration files" in caplog.text

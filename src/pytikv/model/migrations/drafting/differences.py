@@ -9,7 +9,7 @@ from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.drafting.field_changes import FieldChanges
 from pytikv.model.migrations.drafting.rule_changes import RuleChanges
 from pytikv.model.migrations.drafting.union import union_of
-from pytikv.model.migrations.steps.rules import DropReference
+from pytikv.model.migrations.steps.references import DropReference
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schemas.fit import in_names_of
 from pytikv.model.schemas.schema import Schema

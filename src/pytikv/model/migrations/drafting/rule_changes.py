@@ -11,7 +11,8 @@ from typing import Any, Final
 from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.drafting.union import with_free_name
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
-from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, AddReference, DropCheck, DropIndex, DropReference
+from pytikv.model.migrations.steps.references import AddReference, DropReference
+from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.rules import Path
@@ -19,6 +20,7 @@ from pytikv.model.schemas.schema import OPTIONS, Schema
 from pytikv.model.storage.table_schema import IndexSchema
 
 _WAITS: Final = "The table keeps its present rule until finish."
+_NO_DELETES: Final = "Until finish, the new release cannot delete a parent that has such children."
 _NO_EFFECT: Final = (
     "Until finish, this has no effect, even in the new release. To bind both releases from apply on, move it to the "
     "end of `before`."
@@ -103,8 +105,7 @@ class RuleChanges:
         for ref in self._schema.refs:
             if all(ref.fields != one.fields for one in declared.refs):
                 self._check_droppable(f"the reference to {ref.parent!r}", [(name,) for name in ref.fields])
-                note = f'Until finish, the deletes of the new release still follow on_delete="{ref.on_delete}".'
-                self._draft.add(Stage.LOOSEN, DropReference(table, ref.fields), note)
+                self._draft.add(Stage.LOOSEN, DropReference(table, ref.fields), _NO_DELETES)
         for ref in declared.refs:
             if ref in self._schema.refs:
                 continue
@@ -112,6 +113,8 @@ class RuleChanges:
             # The rows of the old release have None in such a field, so they refer to nothing.
             if any(one.name in ref.fields for one in self._added_empty):
                 self._draft.add(Stage.EXPAND, step)
+            elif any((one.fields, one.parent) == (ref.fields, ref.parent) for one in self._schema.refs):
+                self._draft.add(Stage.REFER, step, _NO_DELETES)
             elif any(one.fields == ref.fields for one in self._schema.refs):
                 self._draft.add(Stage.REFER, step, _WAITS)
             else:

@@ -12,7 +12,7 @@ from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.migrations.steps.fields import AddField, DropField
-from pytikv.model.migrations.steps.rules import AddReference, DropReference
+from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.rows.expiry import is_expired
 
@@ -58,7 +58,7 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
         if task.is_data and step in folder.migrations[task.file].late_functions:
             yield f"{text}. {OWN_FILE}"
         elif isinstance(step, DropReference) and step.dropped.on_delete != "restrict":
-            yield f"{text}, so the deletes of the new release still follow on_delete={step.dropped.on_delete!r}"
+            yield f"{text}, so the new release cannot delete a row of {step.dropped.parent!r} that has such children"
         elif isinstance(step, AddReference) or (isinstance(step, AlterTable) and "expires" in step.options):
             yield f"{text}, so the new release must not rely on it before"
 

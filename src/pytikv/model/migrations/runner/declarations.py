@@ -13,14 +13,13 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.errors import TikvError
-from pytikv.jobs.source_modules import source_of
 from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.managed.ending_references import program_tables
 from pytikv.model.managed.rows import BoundRows
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Task
 from pytikv.model.references.declaration import AnyTable
-from pytikv.model.references.relations import declared_tables
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.schemas.declared import schema_of
@@ -38,11 +37,6 @@ PREFIX_ADVICE: Final = "let CreateTable take its prefix from the same setting as
 _SAMPLE_ROWS: Final = 1000
 _SAMPLE_BYTES: Final = 256 << 10
 _PAGE_ROWS: Final = 100
-
-
-def program_tables() -> list[AnyTable]:
-    """Return the declared tables, except those of migration files, which only serve their own step."""
-    return [table for table in declared_tables() if source_of(table.rows.records.cls.__module__) is None]
 
 
 def misfit(table: AnyTable, schemas: Mapping[Place, Schema]) -> str:

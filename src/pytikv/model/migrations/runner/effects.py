@@ -9,6 +9,7 @@ A step without work on the rows is completed at once. All such steps in a row sh
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
@@ -19,7 +20,8 @@ from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Run
 from pytikv.model.migrations.steps.fields import AddField, DropField
-from pytikv.model.migrations.steps.rules import AddIndex, AddReference, DropIndex, DropReference
+from pytikv.model.migrations.steps.references import AddReference, DropReference
+from pytikv.model.migrations.steps.rules import AddIndex, DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.schemas import stored_form
 from pytikv.model.schemas.evolution import check_schema
@@ -225,7 +227,8 @@ def announced(folder: Folder, state: State) -> State:
                 state = state.with_record(place, withdrawn=file_of(key))
         if steps.keys() != record.waiting.keys():
             # The running release may declare a rule whose step was corrected or cancelled, so that stays admitted.
-            schema = state.schemas[place].without_announcements().replace(announced=state.schemas[place].announced)
+            admitted = dataclasses.replace(state.schemas[place].announced, ending_refs=())
+            schema = state.schemas[place].without_announcements().replace(announced=admitted)
             for step in steps.values():
                 schema = step.announce(schema)
             state = state.with_schema(schema).with_record(place, waiting={key: str(one) for key, one in steps.items()})

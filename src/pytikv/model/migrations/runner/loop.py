@@ -17,11 +17,12 @@ from pytikv.jobs.crews import check_workers
 from pytikv.jobs.errors import JobCancelled
 from pytikv.model.catalog import leases
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
+from pytikv.model.managed.ending_references import program_tables
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.adoption import check_adoption
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for
 from pytikv.model.migrations.runner.backfills import BackfillJob
-from pytikv.model.migrations.runner.declarations import program_tables, stopped_by_finish
+from pytikv.model.migrations.runner.declarations import stopped_by_finish
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
 from pytikv.model.migrations.runner.state import State

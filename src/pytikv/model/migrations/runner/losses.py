@@ -7,12 +7,13 @@ conversion in fewer than three releases.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, needs_rule_gone
+from pytikv.model.migrations.steps.base import Subject
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropIndex
@@ -108,23 +109,49 @@ def _function_behind_loss(folder: Folder, state: State, loss: Task, function: Ta
 
 
 def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
-    """The release that converts a field still reads it, so it must not run beside one that no longer writes it.
-
-    An empty file stands for the release in between.
-    """
-    unfinished = range(max(state.folder.position.finished, state.folder.initial), drop.file)
-    empty = set(unfinished) - {task.file for task in folder.tasks if task.step is not None}
-    record = state.records.get(drop.place)
-    if not empty or record is None:
-        return
-    skipped = min(empty)
+    """The release that converts a field still reads it, so it must not run beside one that no longer writes it."""
+    done = state.records[drop.place].done if drop.place in state.records else {}
     for task in reversed(folder.tasks):
-        if task.file < skipped and task.is_data and task.is_after and task.key in record.done:
-            raise SchemaError(
-                f"{folder.names[drop.file]} cannot be applied, because it would {drop}. The release with "
-                f"{folder.names[task.file]} may still run, and read these values in place of the result of `{task}`. "
-                + _ways_past(folder, state, skipped)
-            )
+        for skipped in awaited_releases(folder, state, task) if task.key in done else ():
+            if skipped < drop.file:
+                raise _skipped_release(folder, state, task, skipped, drop)
+
+
+def awaited_releases(folder: Folder, state: State, function: Task) -> list[int]:
+    """Return the unfinished files that may stand for the release which begins to read the result of a function.
+
+    These are the empty ones. If another file is the first to change the field or table that was added for the
+    function, that one counts too.
+    """
+    if not (function.is_data and function.is_after):
+        return []
+    later = range(function.file + 1, len(folder.names))
+    empty = [file for file in later if not folder.migrations[file].steps]
+    first = sorted([*empty, *_files_on_targets(folder, function)])[:1]
+    finished = max(state.folder.position.finished, state.folder.initial)
+    return [file for file in sorted({*empty, *first}) if file >= finished]
+
+
+def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
+    targets: set[Subject] = set()
+    for task in folder.tasks:
+        if task.step is None or set(task.places).isdisjoint(function.places):
+            continue
+        if task.file > function.file:
+            tables = {Subject(name, "table", name) for name in task.step.tables}
+            if not targets.isdisjoint(task.step.touches | tables):
+                yield task.file
+        # A function may have a file of its own, behind the one that `make` has written.
+        elif task.file >= max(function.file - 1, 1) and isinstance(task.step, (AddField, CreateTable)):
+            targets |= task.step.touches
+
+
+def _skipped_release(folder: Folder, state: State, function: Task, skipped: int, drop: Task) -> SchemaError:
+    return SchemaError(
+        f"{folder.names[drop.file]} cannot be applied, because it would {drop}. The release with "
+        f"{folder.names[function.file]} may still run, and read these values in place of the result of `{function}`. "
+        + _ways_past(folder, state, skipped)
+    )
 
 
 def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> SchemaError:

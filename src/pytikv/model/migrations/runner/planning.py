@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Literal
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner.dependence import depends_on
 from pytikv.model.migrations.runner.effects import announced
 from pytikv.model.migrations.runner.history import check_history, is_ahead, is_superseded
 from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, with_losses_last
@@ -135,18 +136,8 @@ def _is_repeated(state: State, task: Task) -> bool:
 def _first_blocked_file(waiting: Task, due: Sequence[Task], opening: Collection[int]) -> int | None:
     files = [file for file in opening if file > waiting.file]
     if not waiting.is_data and waiting.kind is Kind.STEP:
-        files = [task.file for task in due if task.file in files and _depends_on(task, waiting)]
+        files = [task.file for task in due if task.file in files and depends_on(task, waiting)]
     return min(files, default=None)
-
-
-def _depends_on(later: Task, earlier: Task) -> bool:
-    if later.step is None or earlier.step is None or set(later.step.tables).isdisjoint(earlier.step.tables):
-        return False
-    if isinstance(earlier.step, (CreateTable, DropTable)):
-        return True
-    if not later.is_after and (later.is_data or isinstance(later.step, DropTable)):
-        return True
-    return not later.step.touches.isdisjoint(earlier.step.touches)
 
 
 def _refuse_partial(folder: Folder, state: State, task: Task) -> None:

@@ -8,6 +8,7 @@ from typing import Final
 
 from pytikv.model.migrations.runner.effects import has_work
 from pytikv.model.migrations.runner.history import check_history
+from pytikv.model.migrations.runner.losses import awaited_releases
 from pytikv.model.migrations.runner.planning import pending_tasks, upkeep_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
@@ -102,6 +103,7 @@ def status_of(folder: Folder, state: State) -> list[MigrationStatus]:
     check_history(folder, state)
     passed = [task for task in folder.tasks if not state.is_pending(task)]
     tasks = [*passed, *pending_tasks(folder, state, len(folder.names)), *upkeep_tasks(folder, state, purges=True)]
+    awaited = {file for task in passed for file in awaited_releases(folder, state, task)}
     found = []
     for number, name in enumerate(folder.names):
         steps = steps_of(folder, state, (task for task in tasks if task.file == number))
@@ -109,5 +111,5 @@ def status_of(folder: Folder, state: State) -> list[MigrationStatus]:
         if "before" in due or number >= state.folder.position.applied:
             found.append(MigrationStatus(name, "pending", tuple(steps)))
         else:
-            found.append(MigrationStatus(name, "applied" if due else "finished", tuple(steps)))
+            found.append(MigrationStatus(name, "applied" if due or number in awaited else "finished", tuple(steps)))
     return found + [MigrationStatus(name, "unknown") for name in state.folder.position.files[len(folder.names) :]]

@@ -28,7 +28,8 @@ from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.steps.data import Backfill
 from pytikv.model.migrations.steps.fields import AddField
-from pytikv.model.migrations.steps.rules import AddIndex, AddReference
+from pytikv.model.migrations.steps.references import AddReference
+from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.storage.job_ledgers import table_label

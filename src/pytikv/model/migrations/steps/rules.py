@@ -1,4 +1,4 @@
-"""The steps that add and drop indexes, checks and references. No I/O."""
+"""The steps that add and drop indexes and checks. No I/O."""
 
 from __future__ import annotations
 
@@ -7,14 +7,12 @@ from typing import Any, Self, TypeVar
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.expression_json import to_json
-from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
 from pytikv.model.queries.language.rules import expression_of, index_as_data
 from pytikv.model.schemas import rules
-from pytikv.model.schemas.rule_text import expression_source, index_arguments, names_source, reference_arguments
-from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.rule_text import expression_source, index_arguments
+from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source, call, literal
-from pytikv.model.schemas.stored_form import reference_json
 from pytikv.model.storage.table_schema import NAME, Index, IndexSchema, Part, index_name
 from pytikv.model.storage.tuples import Desc
 
@@ -220,84 +218,3 @@ class DropCheck(SchemaStep):
 
     def __str__(self) -> str:
         return f"drop the check {self.name} of {self.table}"
-
-
-class AddReference(SchemaStep):
-    """Add a reference, or replace the one of these fields. It takes the arguments of `Reference`.
-
-    All rows must have their parents.
-    """
-
-    def __init__(self, table: str, fields: str | tuple[str, ...], parent: str, **options: Any) -> None:
-        super().__init__(table)
-        self.reference = definitions.Reference(fields, parent, **options)
-        self.fields = self.reference.fields
-
-    @property
-    def touches(self) -> frozenset[Subject]:
-        return self._subjects("field", *self.fields)
-
-    def announce(self, schema: Schema) -> Schema:
-        return schema.with_announced("refs", self.reference)
-
-    def apply(self, schema: Schema) -> Schema:
-        others = [ref for ref in schema.refs if ref.fields != self.fields]
-        return schema.replace(refs=tuple(sorted([*others, self.reference]))).without_announced("refs", self.reference)
-
-    def cancels(self, earlier: MigrationStep) -> bool:
-        if isinstance(earlier, DropReference):
-            return (earlier.table, earlier.dropped) == (self.table, self.reference)
-        return isinstance(earlier, AddReference) and (earlier.table, earlier.fields) == (self.table, self.fields)
-
-    def content(self) -> Any:
-        return reference_json(self.reference)
-
-    def source(self) -> Source:
-        arguments, options = reference_arguments(self.reference)
-        return call("AddReference", literal(self.table), *arguments, **options)
-
-    def __str__(self) -> str:
-        return f"add the reference of {self.table}.{', '.join(self.fields)} to {self.reference.parent}"
-
-
-class DropReference(SchemaStep):
-    """Drop the reference of a field, or of a tuple of fields."""
-
-    dropped: Reference
-    """The reference, once the step is `placed`."""
-
-    def __init__(self, table: str, fields: str | tuple[str, ...]) -> None:
-        super().__init__(table)
-        self.fields = definitions.field_names(fields)
-
-    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
-        step, schema = super().placed(migration, schemas), schemas[self.table]
-        step.dropped = next(ref for ref in schema.refs if ref.fields == self.fields)
-        indexes = [name for name, index in schema.indexes.items() if index.fields[: len(self.fields)] == self.fields]
-        parent = step.dropped.parent
-        of_parent = {Subject(parent, "table", parent), Subject(parent, "option", "expires")}
-        step.frees = self.touches.union(self._subjects("index", *indexes), of_parent)
-        return step
-
-    @property
-    def touches(self) -> frozenset[Subject]:
-        return self._subjects("field", *self.fields)
-
-    def check(self, schema: Schema) -> None:
-        if self.apply(schema) == schema:
-            raise schema.error(f"it has no reference of {', '.join(self.fields)}")
-
-    def apply(self, schema: Schema) -> Schema:
-        return schema.replace(refs=tuple(ref for ref in schema.refs if ref.fields != self.fields))
-
-    def cancels(self, earlier: MigrationStep) -> bool:
-        return isinstance(earlier, AddReference) and (earlier.table, earlier.fields) == (self.table, self.fields)
-
-    def content(self) -> Any:
-        return self.fields
-
-    def source(self) -> Source:
-        return call("DropReference", literal(self.table), names_source(self.fields))
-
-    def __str__(self) -> str:
-        return f"drop the reference of {self.table}.{', '.join(self.fields)}"

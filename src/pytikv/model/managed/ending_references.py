@@ -1,0 +1,74 @@
+"""Keep a release from deleting or changing children by a rule that it has given up.
+
+The stored reference stays until `finish`, because the old release relies on it. The new release cannot follow its own
+rule yet either, since the old one might meet orphans or None. So its delete is refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from pytikv.jobs.source_modules import source_of
+from pytikv.model.catalog.links import Link
+from pytikv.model.errors import ReferenceViolation, shown
+from pytikv.model.references.declaration import AnyTable
+from pytikv.model.references.parents import Parent, parent_at, violation
+from pytikv.model.references.relations import declared_tables
+from pytikv.model.rows.changes import Write
+from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.pending import Pending
+from pytikv.model.schemas.declared import schema_of
+from pytikv.model.schemas.fit import in_names_of
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.storage.layout import given_key
+
+
+def program_tables() -> list[AnyTable]:
+    """Return the declared tables, except those of migration files, which only serve their own step."""
+    return [table for table in declared_tables() if source_of(table.rows.records.cls.__module__) is None]
+
+
+class EndingReferences(Participant):
+    """Refuses the writes of a cascade in a child table that this program declares without the stored rule."""
+
+    sees_records = False
+
+    def __init__(self, schema: Schema) -> None:
+        self._schema = schema
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        """See `Participant`. It reads nothing, but needs the deletes that the call has decided so far."""
+        for link in self._given_up(write) if pending.writes else ():
+            for parent in _parents(write, link):
+                if pending.writes.get(parent.row_key, b"") is None:
+                    raise _refusal(parent)
+
+    def _given_up(self, write: Write[Any]) -> list[Link]:
+        stored = self._schema
+        views = [schema_of(table) for table in program_tables() if table.schema.place == stored.place]
+        declared = {ref for view in views for ref in in_names_of(view.replace(indexes={}), stored).refs}
+        # A program without the table has no rule of its own.
+        ending = {ref.fields for ref in stored.announced.ending_refs if views and ref not in declared}
+        return [link for link in write.duty.links if link.fields in ending]
+
+
+def _parents(write: Write[Any], link: Link) -> Iterator[Parent]:
+    """Yield the parents that the live rows of a write have had so far."""
+    decoder = write.encoder.entry_rows
+    key_of = decoder.records.key_picker(link.fields)
+    for row in write.rows:
+        if row.old is None or row.is_expired:
+            continue
+        if parent := parent_at(link, key_of(decoder.codec.decode_one(row.old.values[0]))):
+            yield parent
+
+
+def _refusal(parent: Parent) -> ReferenceViolation:
+    link = parent.link
+    text = (
+        f"cannot delete the row {shown(given_key(parent.key))} of table {link.target.place.name!r}, because rows of "
+        f"table {link.child.name!r} refer to it in {link.name!r}. This program does not declare their present rule, "
+        f"on_delete={link.on_delete!r}, which ends with pytikv schema finish: wait for that, or change these rows first"
+    )
+    return violation(link, parent.key, text)

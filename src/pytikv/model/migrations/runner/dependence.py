@@ -1,0 +1,84 @@
+"""Decide whether the release with a step needs the `finish` of a step in an earlier file. No I/O.
+
+Steps on the same field, index, check or option depend on each other, unless one file could safely have both.
+"""
+
+from __future__ import annotations
+
+import itertools
+from typing import Final
+
+from pytikv.model.migrations.runner.tasks import Task
+from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.migrations.steps.fields import AlterField, DropField, FieldStep, SetMissing
+from pytikv.model.migrations.steps.references import AddReference, DropReference
+from pytikv.model.migrations.steps.renames import RenameField
+from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
+from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
+from pytikv.model.schemas import rules
+from pytikv.model.schemas.rules import Path
+
+_RULES_FOR_VALUES: Final = (AlterField, SetMissing, AddCheck, AddReference, DropReference, AlterTable)
+"""The steps after which a field has the same name and the same values."""
+
+
+def depends_on(later: Task, earlier: Task) -> bool:
+    """Tell whether `apply` must not bring a step while one in `after` of an earlier file is unfinished."""
+    step, other = later.step, earlier.step
+    if step is None or other is None:
+        return False
+    if _needs_removal(later, other):
+        return True
+    if set(step.tables).isdisjoint(other.tables):
+        return False
+    if isinstance(other, (CreateTable, DropTable)):
+        return True
+    if not later.is_after and (later.is_data or isinstance(step, DropTable)):
+        return True
+    shared = step.touches & other.touches
+    if any(subject.kind != "field" for subject in shared):
+        return True
+    return bool(shared) and not _only_adds_a_rule(later, other) and not _are_apart(step, other)
+
+
+def _needs_removal(later: Task, removal: MigrationStep) -> bool:
+    """Tell whether the rule that a step removes would harm the release with a later step."""
+    step = later.step
+    if step is None or step.touches.isdisjoint(removal.frees):
+        return False
+    if isinstance(step, AlterTable):
+        # A sweep of the parent would cascade.
+        return isinstance(removal, DropReference) and not later.is_after and step.table != removal.table
+    if not isinstance(step, DropField):
+        return False
+    # All rows that the release inserts get the same value.
+    has_value = step.fill not in (None, ...) or step.dropped.missing not in ((), (None,))
+    is_unique = isinstance(removal, DropIndex) and removal.dropped is not None and removal.dropped.is_unique
+    return isinstance(removal, DropCheck) or (is_unique and has_value)
+
+
+def _only_adds_a_rule(later: Task, earlier: MigrationStep) -> bool:
+    """Tell whether a step is an index or a further rule for values, and the earlier one leaves these as they are."""
+    if not isinstance(earlier, _RULES_FOR_VALUES) or (isinstance(earlier, AlterField) and not earlier.keeps_kinds):
+        return False
+    # The steps of `after` keep their order.
+    return isinstance(later.step, AddIndex) or (later.is_after and isinstance(later.step, _RULES_FOR_VALUES))
+
+
+def _are_apart(step: MigrationStep, other: MigrationStep) -> bool:
+    """Tell whether two steps only concern different fields of nested records."""
+    pairs = [pair for pair in itertools.product(_paths(step), _paths(other)) if pair[0][0] == pair[1][0]]
+    # A path may or may not have the names of records, so the paths are not compared from their starts.
+    return bool(pairs) and all(one[-1] not in two and two[-1] not in one for one, two in pairs)
+
+
+def _paths(step: MigrationStep) -> list[Path]:
+    if isinstance(step, RenameField):
+        return [step.path, (*step.path[:-1], step.new_name)]
+    if isinstance(step, FieldStep):
+        return [step.path]
+    if isinstance(step, AddIndex):
+        return rules.index_paths(step.index)
+    if isinstance(step, AddCheck):
+        return rules.paths(step.condition)
+    return []

@@ -1,0 +1,115 @@
+"""The steps that add and drop references. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Self
+
+from pytikv.model.migrations import definitions
+from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
+from pytikv.model.schemas.rule_text import names_source, reference_arguments
+from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.source import Source, call, literal
+from pytikv.model.schemas.stored_form import reference_json
+
+
+def _with_ending(schema: Schema, ref: Reference) -> Schema:
+    return schema if ref.on_delete == "restrict" else schema.with_announced("ending_refs", ref)
+
+
+def _without_reference(schema: Schema, fields: tuple[str, ...]) -> Schema:
+    for ref in schema.announced.ending_refs:
+        if ref.fields == fields:
+            schema = schema.without_announced("ending_refs", ref)
+    return schema.replace(refs=tuple(ref for ref in schema.refs if ref.fields != fields))
+
+
+class AddReference(SchemaStep):
+    """Add a reference, or replace the one of these fields. It takes the arguments of `Reference`.
+
+    All rows must have their parents.
+    """
+
+    def __init__(self, table: str, fields: str | tuple[str, ...], parent: str, **options: Any) -> None:
+        super().__init__(table)
+        self.reference = definitions.Reference(fields, parent, **options)
+        self.fields = self.reference.fields
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        return self._subjects("field", *self.fields)
+
+    def announce(self, schema: Schema) -> Schema:
+        for ref in schema.refs:
+            # A release that moves the children to another parent still wants the old rule for the old parent.
+            if ref != self.reference and ref._replace(on_delete=self.reference.on_delete) == self.reference:
+                schema = _with_ending(schema, ref)
+        return schema.with_announced("refs", self.reference)
+
+    def apply(self, schema: Schema) -> Schema:
+        schema = _without_reference(schema, self.fields).without_announced("refs", self.reference)
+        return schema.replace(refs=tuple(sorted([*schema.refs, self.reference])))
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        if isinstance(earlier, DropReference):
+            return (earlier.table, earlier.dropped) == (self.table, self.reference)
+        return isinstance(earlier, AddReference) and (earlier.table, earlier.fields) == (self.table, self.fields)
+
+    def content(self) -> Any:
+        return reference_json(self.reference)
+
+    def source(self) -> Source:
+        arguments, options = reference_arguments(self.reference)
+        return call("AddReference", literal(self.table), *arguments, **options)
+
+    def __str__(self) -> str:
+        return f"add the reference of {self.table}.{', '.join(self.fields)} to {self.reference.parent}"
+
+
+class DropReference(SchemaStep):
+    """Drop the reference of a field, or of a tuple of fields."""
+
+    dropped: Reference
+    """The reference, once the step is `placed`."""
+
+    def __init__(self, table: str, fields: str | tuple[str, ...]) -> None:
+        super().__init__(table)
+        self.fields = definitions.field_names(fields)
+
+    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+        step, schema = super().placed(migration, schemas), schemas[self.table]
+        step.dropped = next(ref for ref in schema.refs if ref.fields == self.fields)
+        indexes = [name for name, index in schema.indexes.items() if index.fields[: len(self.fields)] == self.fields]
+        parent = step.dropped.parent
+        of_parent = {Subject(parent, "table", parent), Subject(parent, "option", "expires")}
+        step.frees = self.touches.union(self._subjects("index", *indexes), of_parent)
+        return step
+
+    @property
+    def touches(self) -> frozenset[Subject]:
+        return self._subjects("field", *self.fields)
+
+    def check(self, schema: Schema) -> None:
+        if self.apply(schema) == schema:
+            raise schema.error(f"it has no reference of {', '.join(self.fields)}")
+
+    def announce(self, schema: Schema) -> Schema:
+        for ref in schema.refs:
+            if ref.fields == self.fields:
+                schema = _with_ending(schema, ref)
+        return schema
+
+    def apply(self, schema: Schema) -> Schema:
+        return _without_reference(schema, self.fields)
+
+    def cancels(self, earlier: MigrationStep) -> bool:
+        return isinstance(earlier, AddReference) and (earlier.table, earlier.fields) == (self.table, self.fields)
+
+    def content(self) -> Any:
+        return self.fields
+
+    def source(self) -> Source:
+        return call("DropReference", literal(self.table), names_source(self.fields))
+
+    def __str__(self) -> str:
+        return f"drop the reference of {self.table}.{', '.join(self.fields)}"

@@ -1,0 +1,88 @@
+"""Until `finish`, a release that has given up a cascade can neither delete children by it, nor leave orphans."""
+
+import gc
+
+import pytest
+
+from pytikv.model import Ref, ReferenceViolation, Table
+from tests.model.managed.stores import dataclass
+from tests.model.migrations.runner.shop import Folder, rows
+
+pytestmark = pytest.mark.long(after=2)
+
+Writer = dataclass("Writer", id=int)
+Essay = dataclass("Essay", id=int, author=int | None, editor=(int | None, None))
+TABLES = """
+CreateTable("writer", [Field("id", int)], key="id"),
+CreateTable(
+    "essay", [Field("id", int), Field("author", int | None), Field("editor", int | None)], key="id",
+    index=["author", "editor"],
+    refs=[Reference("author", "writer", on_delete=%r), Reference("editor", "writer", on_delete="cascade")],
+)
+"""
+
+
+def release(on_delete, cls=Essay, field="author"):
+    # The tables of an earlier test would count as declarations of this program.
+    gc.collect()
+    writers = Table("writer", Writer, key="id")
+    refs = {"editor": Ref(writers, on_delete="cascade")}
+    if on_delete:
+        refs[field] = Ref(writers, on_delete=on_delete)
+    return writers, Table("essay", cls, key="id", index=[field, "editor"], refs=refs)
+
+
+def filled(db, path, on_delete):
+    folder = Folder(path).write(1, TABLES % on_delete)
+    folder.apply(db)
+    Table("writer", Writer, key="id").put_many(db, [Writer(id=1), Writer(id=2), Writer(id=3)])
+    Table("essay", Essay, key="id").put_many(db, [Essay(id=1, author=1), Essay(id=2, author=3, editor=2)])
+    return folder
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "left"),
+    [
+        ("cascade", "set_null", [None]),
+        ("cascade", None, [1]),
+        ("set_null", None, [1]),
+        ("set_null", "cascade", []),
+    ],
+)
+def test_the_new_release_does_not_follow_the_old_rule(db, tmp_path, old, new, left):
+    folder, (writers, essays) = filled(db, tmp_path, old), release(new)
+    folder.make([writers, essays], "next")
+    folder.apply(db)
+    with pytest.raises(ReferenceViolation, match=f"on_delete='{old}'.*pytikv schema finish"):
+        writers.delete(db, 1)
+    # The other reference goes on working.
+    writers.delete(db, 2)
+    assert writers.select().values("id").all(db) == [1, 3]
+    assert essays.select().values("author").all(db) == [1]
+
+    folder.finish(db)
+    writers.delete(db, 1)
+    assert essays.select().values("author").all(db) == left
+
+
+def test_a_new_restrict_holds_for_a_renamed_field(db, tmp_path):
+    renamed = dataclass("Essay", id=int, owner=int | None, editor=int | None)
+    folder, (writers, essays) = filled(db, tmp_path, "cascade"), release("restrict", renamed, "owner")
+    folder.make([writers, essays], "next", renames={"essay.author": "owner"})
+    folder.apply(db)
+    with pytest.raises(ReferenceViolation):
+        writers.delete(db, 1)
+
+
+@pytest.mark.parametrize("program", ["old release", "without the child", "after an undo"])
+def test_other_programs_still_cascade(db, tmp_path, program):
+    folder = filled(db, tmp_path, "cascade").write(2, "", 'DropReference("essay", "author")')
+    folder.apply(db)
+    tables = release("cascade" if program == "old release" else None)
+    if program == "without the child":
+        tables = [Table("writer", Writer, key="id")]
+        gc.collect()
+    if program == "after an undo":
+        folder.write(3, "", 'AddReference("essay", "author", "writer", on_delete="cascade")').apply(db)
+    tables[0].delete(db, 1)
+    assert [row["id"] for row in rows(db, "essay")] == [2]

@@ -1,0 +1,76 @@
+"""Two files share a deployment unless the later one needs the `finish` of the earlier one."""
+
+import pytest
+
+from pytikv.model import SchemaError
+from tests.model.migrations.runner.shop import rows
+
+pytestmark = pytest.mark.long(after=1)
+
+TABLES = """
+CreateTable("shelf", [Field("id", int)], key="id"),
+CreateTable(
+    "book",
+    [
+        Field("id", int),
+        Field("code", str),
+        Field("title", str),
+        Field("note", str | None),
+        Field("shelf", int | None),
+        Field("state", Literal["a", "b"]),
+        Field("extra", Any),
+        Field("size", Record("Size", Field("wide", int), Field("high", int), Field("deep", int | None))),
+    ],
+    key="id", unique=["code", "note"], index=["shelf"], checks={"titled": c.title != ""},
+    refs=[Reference("shelf", "shelf", on_delete="cascade")],
+)
+"""
+CODE = "from datetime import date, datetime\nfrom typing import Any, Literal"
+WIDEN, CHECK = 'AlterField("book", "state", Literal["a", "b", "c"])', 'AddCheck("book", "no_b", c.state != "b")'
+DROP, RENAME = 'DropField("book", "size.high", fill=0)', 'RenameField("book", "size.high", "tall")'
+EXPIRY = 'AddField("shelf", "end", datetime | None), AddIndex("shelf", "end"), AlterTable("shelf", expires="end")'
+
+INDEPENDENT = [
+    (("", WIDEN), ("", 'AlterField("book", "state", Literal["a", "b", "c", "d"])')),
+    (("", WIDEN), ("", 'AlterField("book", "state", Literal["a", "b"])')),
+    (("", WIDEN), ('AddIndex("book", "state")', CHECK)),
+    (("", CHECK), ('AddIndex("book", "state")', WIDEN)),
+    (("", 'AddReference("book", "shelf", "shelf")'), ('AddIndex("book", "shelf", "code")', "")),
+    (("", DROP), ('AddField("book", "size.thick", int | None), AddIndex("book", c.size["wide"], name="wide")', "")),
+    ((RENAME, ""), ('RenameField("book", "size.wide", "broad")', 'DropField("book", "size.deep")')),
+    (("", 'DropIndex("book", "note")'), ("", 'DropField("book", "note")')),
+]
+DEPENDENT = [
+    (("", 'DropIndex("book", "code")'), ("", 'DropField("book", "code", fill="")')),
+    (("", 'DropCheck("book", "titled")'), ("", 'DropField("book", "title", fill="")')),
+    (("", 'DropReference("book", "shelf")'), (EXPIRY, "")),
+    (("", 'AlterField("book", "extra", date)'), ('AddIndex("book", "extra")', "")),
+    (("", 'AlterField("book", "state", Literal["a", "b"] | None)'), ("", 'DropField("book", "state")')),
+    (("", WIDEN), ('RenameField("book", "state", "phase")', "")),
+    (("", DROP), ('RenameField("book", "size.wide", "high")', "")),
+    (("", DROP), ('RenameField("book", "size", "form")', "")),
+    ((RENAME, ""), ('AddField("book", "size.high", int | None)', "")),
+]
+
+
+@pytest.fixture
+def library(folder, db):
+    folder.write(1, TABLES, code=CODE).apply(db)
+    return folder
+
+
+@pytest.mark.parametrize(("first", "second"), INDEPENDENT)
+def test_independent_steps_share_a_deployment(library, db, first, second):
+    library.write(2, *first, CODE).write(3, *second, CODE).deploy(db)
+    assert (library.states(db), rows(db, "book")) == (["finished"] * 3, [])
+
+
+@pytest.mark.parametrize(("first", "second"), DEPENDENT)
+def test_a_step_waits_for_the_finish_that_it_needs(library, db, first, second):
+    with pytest.raises(SchemaError, match="First deploy the release with 0002_step"):
+        library.write(2, *first, CODE).write(3, *second, CODE).apply(db)
+
+
+def test_a_parent_cannot_expire_before_the_same_file_drops_its_reference(library, db):
+    with pytest.raises(SchemaError, match="rows that expire"):
+        library.write(2, EXPIRY, 'DropReference("book", "shelf")', CODE).apply(db)
