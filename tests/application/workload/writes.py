@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from tests.application.truth.answers import AnyOrder, Call, Refused
 from tests.application.truth.database import Database, empty, ts_at
-from tests.application.truth.query import Query
+from tests.application.truth.query import PERMISSIONS, Query
 from tests.application.truth.schema import Key, Row, Table, values_of
 from tests.application.workload import reads
 from tests.application.workload.draw import Draw, fields_of
@@ -167,17 +167,19 @@ def delete_by_query(draw: Draw, table: Table) -> Call:
 
 
 def _change(draw: Draw, query: Query, ending: str, change: Callable[[Database, list[Row]], list[Row]]) -> Call:
-    # Without allow_sort, a limit may take any rows.
+    # Without allow_sort, a limit may take any rows, so only one that no table reaches has a known result.
     query = query.but(lacks=())
+    if query.limit is None and not (query.order or query.offset) and draw.chance(0.3):
+        query = query.but(limit=10_000, lacks=PERMISSIONS)
     if draw.chance(0.5):
-        return Call(f"{query}.{ending}", lambda db: len(change(db, query.rows(db))))
+        return Call(f"{query}.{ending}", lambda db: len(change(db, query.rows(db))), lacks=query.lacks)
     query = query.but(form=draw_projection(draw, query.table))
 
     def expect(db):
         results = query.formed(db, change(db, query.rows(db)))
         return results if query.order else AnyOrder(results)
 
-    return Call(f"{query}.returning().{ending}", expect)
+    return Call(f"{query}.returning().{ending}", expect, lacks=query.lacks)
 
 
 # --- only in a transaction --------------------------------------------------------------------------------------------
