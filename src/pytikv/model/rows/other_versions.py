@@ -12,7 +12,6 @@ import weakref
 from typing import Any, Final
 
 from pytikv.client.txn.for_tables.access import is_strict
-from pytikv.client.txn.for_tables.lending import user_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError
@@ -72,7 +71,7 @@ class OtherVersions(Participant):
             )
         if isinstance(txn, AsyncTransaction):
             self.is_used = True
-            keys = self._read.setdefault(user_of(txn), set())
+            keys = self._read.setdefault(txn, set())
             if len(keys) < _MAX_KEYS:
                 keys.add(row_key)
 
@@ -86,7 +85,7 @@ class OtherVersions(Participant):
         for row in write.rows if self._has_revisions and write.source == PROGRAM else ():
             if row.old is not None and not row.is_expired:
                 self.note(pending.txn, row.row_key, row.old.values[0])
-        if self.is_used and (keys := self._read.get(user_of(pending.txn))):
+        if self.is_used and (keys := self._read.get(pending.txn)):
             places = []
             for row in write.rows:
                 row.was_read = row.row_key in keys or len(keys) >= _MAX_KEYS

@@ -32,11 +32,6 @@ TxnT = TypeVar("TxnT", bound=AsyncTransaction)
 _OPTIONS: Final = TxnOptions(isolation="serializable")
 
 
-def user_of(txn: AsyncTransaction) -> object:
-    """Return the key for what a table remembers about the earlier calls of a function in a transaction."""
-    return txn
-
-
 class Borrower:
     """One call of `fn(txn, *args)`, with what it remembers between its attempts."""
 
