@@ -150,7 +150,8 @@ class Operator:
         return True
 
     def _is_right_refusal(self, error: SchemaError, target: int) -> bool:
-        return "--stopped" in str(error) and _may_refuse(self._releases[self.finished + 1 : target + 1])
+        done, pending = self._releases[: self.finished + 1], self._releases[self.finished + 1 : target + 1]
+        return "--stopped" in str(error) and (_may_refuse(pending) or _may_skip_a_reader(done, pending))
 
     def _rules_until_finish(self, target: int) -> Rules:
         """Of the rules of unfinished releases, only the unique indexes hold."""
@@ -297,3 +298,10 @@ def _may_refuse(pending: list[Release]) -> bool:
     if any(one.backfills or one.touched & later.touched for one, later in itertools.combinations(pending, 2)):
         return True
     return bool(pending[-1].backfills) and any("drop_field" in one.changes for one in pending)
+
+
+def _may_skip_a_reader(done: list[Release], pending: list[Release]) -> bool:
+    """Tell whether a drop comes with a release that may be the first to read the result of a finished backfill."""
+    filled = [earlier.touched | one.touched for earlier, one in itertools.pairwise(done) if one.backfills]
+    readers = [one for one, later in itertools.combinations(pending, 2) if "drop_field" in later.changes]
+    return any(reader.touched & fields for reader in readers for fields in filled)

@@ -139,7 +139,8 @@ def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
             continue
         if task.file > function.file:
             tables = {Subject(name, "table", name) for name in task.step.tables}
-            if not targets.isdisjoint(task.step.touches | tables):
+            is_drop = isinstance(task.step, (DropField, DropTable))
+            if not is_drop and not targets.isdisjoint(task.step.touches | tables):
                 yield task.file
         # A function may have a file of its own, behind the one that `make` has written.
         elif task.file >= max(function.file - 1, 1) and isinstance(task.step, (AddField, CreateTable)):
