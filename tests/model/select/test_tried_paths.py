@@ -3,12 +3,13 @@
 import dataclasses
 import itertools
 import random
+from typing import Any
 
 import pytest
 
 from pytikv import ReadConflict
 from pytikv.client.txn.serializable import read_log
-from pytikv.model import Desc, Has, Max, Min, Ref, RowError, SchemaError, Table
+from pytikv.model import Desc, Has, Index, Max, Min, Ref, RowError, SchemaError, Table
 from tests.model.select.chains import all_pages
 
 
@@ -292,3 +293,16 @@ def test_an_unbuilt_index_that_would_order_a_union_does_not_stop_max(db):
     parcels = Table("parcel", cls, key="id", index=[("a", "size"), ("b", "size")])
     query = parcels.select((parcels.c.a == 0) | (parcels.c.b == 0)).allow_scan()
     assert query.aggregate(db, top=Max("size")) == {"top": 4}
+
+
+@pytest.mark.parametrize("part", ["weight", Desc("weight")])
+@pytest.mark.parametrize("order", ["id", Desc("id")])
+def test_pages_repeat_no_row_whose_number_may_have_several_classes(db, new_prefix, part, order):
+    Parcel = dataclasses.make_dataclass("Parcel", [("id", int), ("weight", Any), ("zone", int)])
+    parcels = Table("parcel", Parcel, key="id", index=[Index(part), "zone"], prefix=new_prefix())
+    weights = [1, 1.0, True, 1, 1.0, True, *[7.5] * 150]
+    random.Random(1).shuffle(weights)
+    parcels.put_many(db, [Parcel(id, weight, 3) for id, weight in enumerate(weights)])
+    found = all_pages(parcels.select(weight=1, zone=3).order_by(order).allow_sort().limit(2), db)
+    wanted = [id for id, weight in enumerate(weights) if weight == 1]
+    assert [parcel.id for parcel in found] == sorted(wanted, reverse=order != "id")
