@@ -7,6 +7,7 @@ import pytest
 import pytikv
 from pytikv.tools.doctor import examine
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, Folder, column, fill, pairs, users
+from tests.model.migrations.runner.test_failures import interrupt
 
 
 @pytest.fixture
@@ -37,6 +38,16 @@ def test_a_deployment(run, folder, db):
     assert pairs(db) == before
     assert "backfill user with add_one (5 seen, 5 written)" in run("schema", "finish", "--yes").out
     assert [one["state"] for one in run("schema", "status", "--json").json_lines()] == ["finished"] * 3
+    assert column(db) == [1, 2, 3, 4, 5]
+
+
+def test_jobs_cancel_does_not_take_the_positions_of_a_backfill(run, folder, db):
+    folder.apply(db)
+    fill(db)
+    interrupt(folder.write(2, "", BACKFILL, RAISE).deploy, db)
+    refused = run("jobs", "cancel", "0002_step.user.add_one", "--yes")
+    assert (refused.code, "Backfill of a migration" in refused.err) == (1, True)
+    folder.finish(db)
     assert column(db) == [1, 2, 3, 4, 5]
 
 

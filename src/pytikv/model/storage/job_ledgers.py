@@ -41,6 +41,13 @@ def directory_of(place: Place) -> Directory:
     return Directory(place.jobs_head, place.head, table_label(place))
 
 
+def place_of(directory: Directory) -> Place | None:
+    """The reverse of `directory_of`. Return None for a directory that belongs to no table."""
+    prefix, _, name = directory.table.rpartition("/")
+    places = [Place(name, bytes.fromhex(prefix), is_text) for is_text in (False, True)]
+    return next((place for place in places if directory_of(place) == directory), None)
+
+
 async def fence_of(
     db: AsyncTransactionClient, place: Place, ts: int | None = None, related: Iterable[Place] = ()
 ) -> Fence:

@@ -85,8 +85,16 @@ class _StoreJobs:
 
     def cancel(self, name: str) -> None:
         from pytikv.jobs.stored import cancel_job
+        from pytikv.model.migrations.runner.backfills import is_of_migration
 
-        self._call(cancel_job, name, self._directories[name, False])
+        directory = self._directories[name, False]
+        if self._call(is_of_migration, name, directory):
+            raise Failure(
+                f"job {name!r} is the Backfill of a migration, which would change rows twice without its positions",
+                advice="stop the program that runs it, or slow it down with `pytikv jobs limit`. To give it up, "
+                "list a Cancel step in a new migration",
+            )
+        self._call(cancel_job, name, directory)
 
     def forget(self, name: str) -> None:
         from pytikv.jobs.stored import free_name

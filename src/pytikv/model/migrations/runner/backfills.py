@@ -17,17 +17,18 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.parts import totals
-from pytikv.jobs.slots import Slot
+from pytikv.jobs.slots import Directory, Slot
 from pytikv.jobs.stored import cancel_job, free_name
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import checksum
+from pytikv.model.migrations.runner import records
 from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.runner.tasks import Task
 from pytikv.model.schemas.fields import Record, definitions_in
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record, kind_of
 from pytikv.model.schemas.values import typed
-from pytikv.model.storage.job_ledgers import directory_of
+from pytikv.model.storage.job_ledgers import directory_of, place_of
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, repeatable
 
@@ -99,15 +100,31 @@ class _OnDicts:
         return own | {name: _with_fills(type_, own[name]) for name, type_ in self._filled.items() if name in own}
 
 
+def _job_name(job: str) -> str:
+    """Return the name that `pytikv jobs ls` shows for the `Task.job` of a step."""
+    name = job.replace("/", ".")
+    if _PLAIN_NAME.fullmatch(name):
+        return name
+    return _PLAIN_NAME.findall(name)[0] + checksum(name.encode())
+
+
+async def is_of_migration(db: AsyncTransactionClient, name: str, directory: Directory) -> bool:
+    """Tell whether a job is an unfinished `Backfill`, which needs its positions to change each row once."""
+    place = place_of(directory)
+    value = None if place is None else await db.snapshot().get(place.migrations_key)
+    if value is None:
+        return False
+    record = records.decode(value, records.TableRecord.from_json, directory.table)
+    return name in map(_job_name, record.backfills)
+
+
 class BackfillJob:
     """The job of one step."""
 
     def __init__(self, db: AsyncTransactionClient, task: Task) -> None:
         self._db = db
         self._directory = directory_of(task.place)
-        self._name = task.job.replace("/", ".")
-        if not _PLAIN_NAME.fullmatch(self._name):
-            self._name = _PLAIN_NAME.findall(self._name)[0] + checksum(self._name.encode())
+        self._name = _job_name(task.job)
 
     async def run(self, schema: Schema, function: Function, pace: Pace, on_progress: OnProgress | None) -> Progress:
         """Start or continue the job. Raises what the function raises, the errors of writes, and JobCancelled."""
