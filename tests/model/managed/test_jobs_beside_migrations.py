@@ -6,8 +6,9 @@ import functools
 import pytest
 
 from pytikv.model import Migrations, Ref, Table
+from pytikv.model.migrations import RenameField
 from pytikv.model.references.cascade import Cascade
-from tests.model.managed.stores import PAST, dataclass
+from tests.model.managed.stores import PAST, change, dataclass, managed, users
 
 ROWS = 4
 FIELDS = {"until": datetime.datetime | None, "owner": int, "rank": int, "size": int}
@@ -102,3 +103,17 @@ def test_a_cascade_is_retried_if_the_children_lose_a_field(clients, tmp_path, mo
     monkeypatch.setattr(Cascade, "_search", search_and_migrate)
     assert db.run(owners.delete, 1)
     assert not keys_of_items(db)
+
+
+@pytest.mark.parametrize("condition", [lambda n: n == 1, lambda n: n.in_([1, 2]), lambda n: n > 0])
+def test_a_named_job_knows_its_condition_after_a_rename(db, condition):
+    def add_one(table, column):
+        query = table.select(condition(column)).allow_scan()
+        return query.backfill(db, lambda user: {"credit": user.credit + 1}, name="bonus", once=True)
+
+    old = managed(db, users(level=int, credit=int), {"level": 1, "credit": 0})
+    add_one(old, old.c.level)
+    change(db, old, RenameField("user", "level", "rank"))
+    new = users(rank=int, credit=int)
+    assert add_one(new, new.c.rank).was_finished
+    assert new.get(db, 1).credit == 1

@@ -126,6 +126,8 @@ class Declaration:
 
     digest = ""
     """The digest of the stored schema that it is bound to; see `rows.bindings`."""
+    first_names: Mapping[str, str] = {}
+    """The name under which each field is still stored, if a migration has renamed it."""
 
     def __init__(self, layout: Layout, records: Records[Any], codec: RowCodec[Any], upgrades_to: int) -> None:
         self.layout = layout

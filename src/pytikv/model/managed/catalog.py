@@ -37,6 +37,11 @@ class BoundDeclaration(Declaration):
         self._encoder = encoder
         self._index_names = fit.indexes
         self._fields = {own: schema.fields[name] for own, name in fit.names.items()}
+        self.first_names = {
+            own.name: stored.stored_name
+            for own, stored, _ in fit.record.fields
+            if own.stored_name != stored.stored_name
+        }
         self.all_names = {name for field in self._fields.values() for name in field.stored_names}
         self.rows = self._with_stored_names(self.rows)
         self.forms = {name: self._with_stored_names(form) for name, form in self.forms.items()}

@@ -15,6 +15,7 @@ import functools
 import hashlib
 import inspect
 import itertools
+import re
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
@@ -28,6 +29,7 @@ from pytikv.errors import WrongType
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Label
 from pytikv.model.errors import shown
+from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.queries.language.query import Query
@@ -51,6 +53,7 @@ from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, 
 R = TypeVar("R")
 
 _CONSTANTS: Final = frozenset({type(None), bool, int, float, bytes, datetime.datetime, datetime.date})
+_COLUMN: Final = re.compile(r"\bc\.(\w+)")
 
 
 def _choices(plan: Plan | None) -> Iterator[Plan]:
@@ -136,9 +139,7 @@ class StepwiseChange(Generic[R]):
         await self._rows.catalog.require_table(await db.snapshot())
         place, kind = self._rows.schema.place, "delete" if self._function is None else "backfill"
         label = Label(name, kind, f"table {place.name}", table=table_label(place))
-        conditions = sorted(
-            repr(([one.field for one in each.subjects()], each.identity())) for each in self._query.conditions
-        )
+        conditions = sorted(map(self._identity_of, self._query.conditions))
 
         def identity(spans: Spans) -> tuple[str, str]:
             return kind, hashlib.sha256(repr((conditions, self._query.named, spans)).encode()).hexdigest()
@@ -146,6 +147,13 @@ class StepwiseChange(Generic[R]):
         relative = [(start.removeprefix(place.head), end.removeprefix(place.head)) for start, end in self._spans()]
         ledger = await named_ledger(db, place, label, identity(self._spans()), identity(relative), once=once)
         return await walk.run_passes(ledger, self._passes())
+
+    def _identity_of(self, condition: Condition) -> str:
+        """Return the text by which a later call recognizes a condition, also after the rename of its field."""
+        first_names = self._rows.catalog.declaration.first_names
+        fields = [first_names.get(one.field, one.field) for one in condition.subjects()]
+        text = repr((fields, condition.identity()))
+        return _COLUMN.sub(lambda found: f"c.{first_names.get(found[1], found[1])}", text)
 
     def _spans(self) -> Spans:
         return sorted((head + start, head + end) for group in self._walked.spans for head, start, end in group)
