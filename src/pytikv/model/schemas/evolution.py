@@ -13,7 +13,7 @@ from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.type_text import type_text
-from pytikv.model.schemas.types import ANY, Type, arms_of, arms_within, is_nullable, kind_of, record_name
+from pytikv.model.schemas.types import ANY, Type, arms_of, arms_within, is_nullable, kind_of
 
 NEW_FIELD: Final = """Convert it in three releases:
   1. Add a new field, write both, and add a Backfill of the new one to `after`.
@@ -50,12 +50,6 @@ def conversion_reason(schema: Schema, path: Path, old: Type, new: Type) -> str:
     if new == ANY:
         recipe = f"If a pydantic serializer is the cause, give it when_used='json', and no file is needed. {recipe}"
     return f"the field {'.'.join(path)!r} cannot change from {type_text(old)} to {type_text(new)}: {reason}. {recipe}"
-
-
-def has_same_kinds(old: Type, new: Type) -> bool:
-    """Tell whether two types differ at most in None, limits and the members of enumerations."""
-    records = [{record_name(arm) for arm in arms_within(one)} - {""} for one in (old, new)]
-    return _kinds_within(old) == _kinds_within(new) and records[0] == records[1]
 
 
 def check_unions(old: Schema, new: Schema) -> None:

@@ -31,16 +31,16 @@ DROP, RENAME = 'DropField("book", "size.high", fill=0)', 'RenameField("book", "s
 EXPIRY = 'AddField("shelf", "end", datetime | None), AddIndex("shelf", "end"), AlterTable("shelf", expires="end")'
 
 INDEPENDENT = [
-    (("", WIDEN), ("", 'AlterField("book", "state", Literal["a", "b", "c", "d"])')),
-    (("", WIDEN), ("", 'AlterField("book", "state", Literal["a", "b"])')),
-    (("", WIDEN), ('AddIndex("book", "state")', CHECK)),
-    (("", CHECK), ('AddIndex("book", "state")', WIDEN)),
-    (("", 'AddReference("book", "shelf", "shelf")'), ('AddIndex("book", "shelf", "code")', "")),
     (("", DROP), ('AddField("book", "size.thick", int | None), AddIndex("book", c.size["wide"], name="wide")', "")),
     ((RENAME, ""), ('RenameField("book", "size.wide", "broad")', 'DropField("book", "size.deep")')),
     (("", 'DropIndex("book", "note")'), ("", 'DropField("book", "note")')),
 ]
 DEPENDENT = [
+    (("", WIDEN), ("", 'AlterField("book", "state", Literal["a", "b", "c", "d"])')),
+    (("", WIDEN), ("", 'AlterField("book", "state", Literal["a", "b"])')),
+    (("", WIDEN), ('AddIndex("book", "state")', CHECK)),
+    (("", CHECK), ('AddIndex("book", "state")', WIDEN)),
+    (("", 'AddReference("book", "shelf", "shelf")'), ('AddIndex("book", "shelf", "code")', "")),
     (("", 'DropIndex("book", "code")'), ("", 'DropField("book", "code", fill="")')),
     (("", 'DropCheck("book", "titled")'), ("", 'DropField("book", "title", fill="")')),
     (("", 'DropReference("book", "shelf")'), (EXPIRY, "")),

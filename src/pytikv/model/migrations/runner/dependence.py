@@ -1,25 +1,21 @@
 """Decide whether the release with a step needs the `finish` of a step in an earlier file. No I/O.
 
-Steps on the same field, index, check or option depend on each other, unless one file could safely have both.
+Steps on the same field, index, check or option depend on each other. The fields of a nested record count separately.
 """
 
 from __future__ import annotations
 
 import itertools
-from typing import Final
 
 from pytikv.model.migrations.runner.tasks import Task
 from pytikv.model.migrations.steps.base import MigrationStep
-from pytikv.model.migrations.steps.fields import AlterField, DropField, FieldStep, SetMissing
-from pytikv.model.migrations.steps.references import AddReference, DropReference
+from pytikv.model.migrations.steps.fields import DropField, FieldStep
+from pytikv.model.migrations.steps.references import DropReference
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.rules import Path
-
-_RULES_FOR_VALUES: Final = (AlterField, SetMissing, AddCheck, AddReference, DropReference, AlterTable)
-"""The steps after which a field has the same name and the same values."""
 
 
 def depends_on(later: Task, earlier: Task) -> bool:
@@ -38,7 +34,7 @@ def depends_on(later: Task, earlier: Task) -> bool:
     shared = step.touches & other.touches
     if any(subject.kind != "field" for subject in shared):
         return True
-    return bool(shared) and not _only_adds_a_rule(later, other) and not _are_apart(step, other)
+    return bool(shared) and not _are_apart(step, other)
 
 
 def _needs_removal(later: Task, removal: MigrationStep) -> bool:
@@ -55,14 +51,6 @@ def _needs_removal(later: Task, removal: MigrationStep) -> bool:
     has_value = step.fill not in (None, ...) or step.dropped.missing not in ((), (None,))
     is_unique = isinstance(removal, DropIndex) and removal.dropped is not None and removal.dropped.is_unique
     return isinstance(removal, DropCheck) or (is_unique and has_value)
-
-
-def _only_adds_a_rule(later: Task, earlier: MigrationStep) -> bool:
-    """Tell whether a step is an index or a further rule for values, and the earlier one leaves these as they are."""
-    if not isinstance(earlier, _RULES_FOR_VALUES) or (isinstance(earlier, AlterField) and not earlier.keeps_kinds):
-        return False
-    # The steps of `after` keep their order.
-    return isinstance(later.step, AddIndex) or (later.is_after and isinstance(later.step, _RULES_FOR_VALUES))
 
 
 def _are_apart(step: MigrationStep, other: MigrationStep) -> bool:

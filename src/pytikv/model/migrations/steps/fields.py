@@ -11,7 +11,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
 from pytikv.model.schemas import paths
-from pytikv.model.schemas.evolution import conversion_reason, has_same_kinds
+from pytikv.model.schemas.evolution import conversion_reason
 from pytikv.model.schemas.fields import Dropped, Field, Record, records_in
 from pytikv.model.schemas.hints import with_implied_missing
 from pytikv.model.schemas.schema import Schema
@@ -150,8 +150,6 @@ class AlterField(FieldStep):
     scans = True
     narrows = False
     """Whether it allows no new value, once it is `placed`. Only then can the later steps do without it."""
-    keeps_kinds = False
-    """Whether rules read the stored values as before, once it is `placed`."""
 
     def __init__(self, table: str, name: str, type: object, *, may_be_absent: bool = False) -> None:
         super().__init__(table, name)
@@ -161,7 +159,7 @@ class AlterField(FieldStep):
     def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
         step = super().placed(migration, schemas)
         old = self.field_in(schemas[self.table]).type
-        step.narrows, step.keeps_kinds = includes(old, self.type), has_same_kinds(old, self.type)
+        step.narrows = includes(old, self.type)
         return step
 
     def _type_in(self, schema: Schema) -> Type:
