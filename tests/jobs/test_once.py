@@ -49,7 +49,7 @@ def test_a_finished_job_changes_nothing_until_it_is_forgotten(run, db, caplog):
     for result in (job(), job(once=False), pickle.loads(pickle.dumps(job()))):
         assert (result, result.was_finished) == (Progress(0, 0, None), True)
     assert "job 'raise' has already finished" in caplog.text
-    with pytest.raises(InvalidArgument, match="is finished, and it had other arguments"):
+    with pytest.raises(InvalidArgument, match=r"is finished, and it had other arguments.*remove its call"):
         table.select(id=1).delete_in_steps(db, name="raise", once=True)
     assert (raised(db, table), stored_jobs(db)) == ({1}, [])
     assert "30 rows (finished)" in run("jobs", "ls").out

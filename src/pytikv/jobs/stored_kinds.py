@@ -25,8 +25,7 @@ _SAME_CALL: Final = (
     "are done"
 )
 _NO_CALL: Final = (
-    "if this is the same job, as after a field was renamed, remove its call. Give a new job another name, and use "
-    "fixed values in its conditions"
+    "if this is the same job, remove its call. Give a new job another name, and use fixed values in its conditions"
 )
 
 

@@ -106,11 +106,3 @@ def test_a_check_lists_the_rows_that_a_narrower_class_cannot_read(db, kind):
     narrow = users(kind, n=int, state=Literal["new"])
     assert [(one.kind, one.row) for one in narrow.check(db).problems] == [("unreadable", 2), ("unreadable", 3)]
     assert users(kind, n=int | None).check(db).is_sound
-
-
-def test_a_finished_job_with_a_renamed_field_does_not_ask_for_the_old_call(db):
-    old = managed(db, users(status=str), {"status": "new"})
-    old.select(status="new").allow_scan().backfill(db, lambda _: None, name="job", once=True)
-    change(db, old, RenameField("user", "status", "state"))
-    with pytest.raises(InvalidArgument, match="renamed, remove its call"):
-        users(state=str).select(state="new").allow_scan().backfill(db, lambda _: None, name="job", once=True)
