@@ -105,7 +105,8 @@ def _job_name(job: str) -> str:
     name = job.replace("/", ".")
     if _PLAIN_NAME.fullmatch(name):
         return name
-    return _PLAIN_NAME.findall(name)[0] + checksum(name.encode())
+    start: str = _PLAIN_NAME.findall(name)[0]
+    return start + checksum(name.encode())
 
 
 async def is_of_migration(db: AsyncTransactionClient, name: str, directory: Directory) -> bool:
