@@ -205,7 +205,7 @@ def write_in_loop(draw: Draw, table: Table) -> Call:
     """A loop gets the rows as they were when it began."""
     query, write = draw_query(draw, table).but(lacks=()), draw_write(draw, table)
     source = f"write_in_loop({query}.iter(txn), lambda: {write.source})"
-    return Call(source, lambda db: (query.answer(db, query.rows(db)), write.expect(db)))
+    return Call(source, lambda db: (query.answer(db, query.rows(db)), write.expect(db)), lacks=write.lacks)
 
 
 WRITES = {
