@@ -54,7 +54,6 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     "model.inferred.catalog": {"_PAGE": _COUNT, "FIRST_ROWS": _COUNT},
     "model.loading": {
         **dict.fromkeys(["PLAIN_WAVE_ROWS", "_RUN_ROWS", "_LOOK_AHEAD", "_SAMPLE"], _COUNT),
-        "_SMALL_BYTES": _BYTES,
     },
     "model.migrations": {"_LIFE_IN_LEASES": (1, 2), "_ROWS_SHOWN": _COUNT, "_ERROR_LENGTH": (1, 40)},
     "model.queries": {
@@ -130,6 +129,9 @@ FIXED: dict[str, dict[str, str]] = {
         "model.schemas": "FORMAT MAX_RECORDS",
         "model.expressions": "FORMAT",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
+    },
+    "beyond it, a load writes the rows of a cycle twice, and the truth cannot see which write is the first": {
+        "model.loading.cycles": "_SMALL_BYTES",
     },
     "it measures time or patience, which the faults vary": {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
