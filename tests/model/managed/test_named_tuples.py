@@ -1,4 +1,4 @@
-"""A row stores only the positions of a named tuple, but rules read its members by name."""
+"""A row stores only the positions of a named tuple, but the rules of a migration read its members by name."""
 
 import datetime
 from typing import Literal, NamedTuple
@@ -6,7 +6,7 @@ from typing import Literal, NamedTuple
 import msgspec
 import pytest
 
-from pytikv.model import CheckViolation, Index, SchemaError, Table, columns
+from pytikv.model import CheckViolation, SchemaError, Table, UniqueViolation
 from tests.model.managed.stores import model, struct
 from tests.model.migrations.runner.shop import Folder
 
@@ -28,34 +28,38 @@ class Packed(msgspec.Struct, array_like=True):
 Hotel = model("Hotel", kind=(Literal["hotel"], "hotel"), stay=Stay)
 Tent = model("Tent", kind=(Literal["tent"], "tent"))
 SHAPES = {
-    "tuple": (model("Trip", id=int, at=Stay), lambda day: Stay([1], day), lambda c: c.at.day),
-    "struct": (struct("Trip", id=int, at=Packed | None), lambda day: Packed([1], day), lambda c: c.at.day),
-    "union": (model("Trip", id=int, at=Hotel | Tent), lambda day: Hotel(stay=Stay([1], day)), lambda c: c.at.stay.day),
+    "tuple": (model("Trip", id=int, at=Stay), lambda day: Stay([1], day), 'c.at["day"]'),
+    "struct": (struct("Trip", id=int, at=Packed | None), lambda day: Packed([1], day), 'c.at["day"]'),
+    "union": (model("Trip", id=int, at=Hotel | Tent), lambda day: Hotel(stay=Stay([1], day)), 'c.at["stay"]["day"]'),
 }
+
+
+def deployed(db, folder, cls, day):
+    trips = Table("trip", cls, key="id")
+    folder.make([trips], "initial")
+    steps = f'AddIndex("trip", {day}, unique=True, name="day"), AddCheck("trip", "late", {day} > {EARLY!r})'
+    folder.write(2, steps, "", "import datetime").deploy(db)
+    return trips
 
 
 @pytest.mark.parametrize("shape", SHAPES)
 def test_checks_and_indexes_read_the_members(db, tmp_path, shape):
-    cls, value, column = SHAPES[shape]
-    day, folder = column(columns(cls)), Folder(tmp_path)
-    trips = Table("trip", cls, key="id", index=[Index(day, name="day")], checks={"late": day > EARLY})
-    folder.make([trips], "initial")
-    folder.apply(db)
+    cls, value, day = SHAPES[shape]
+    trips = deployed(db, Folder(tmp_path), cls, day)
     trips.put(db, cls(id=1, at=value(LATE)))
     with pytest.raises(CheckViolation):
         trips.put(db, cls(id=2, at=value(EARLY)))
-    assert trips.select(day == LATE).using("day").values("id").all(db) == [1]
+    with pytest.raises(UniqueViolation):
+        trips.put(db, cls(id=2, at=value(LATE)))
 
 
 @pytest.mark.parametrize("result", ["row['at']", "tuple(row['at'])"])
 def test_a_backfill_may_change_a_list_within_one(db, tmp_path, result):
-    cls, folder = SHAPES["tuple"][0], Folder(tmp_path)
-    trips = Table("trip", cls, key="id", checks={"late": columns(cls).at.day > EARLY})
-    folder.make([trips], "initial")
-    folder.apply(db)
+    (cls, _, day), folder = SHAPES["tuple"], Folder(tmp_path)
+    trips = deployed(db, folder, cls, day)
     trips.put(db, trips.cls(id=1, at=Stay([1], LATE)))
     code = f"def extend(row):\n    row['at'][0].append(2)\n    return {{'at': {result}}}"
-    folder.write(2, "", 'Backfill("trip", extend)', code).deploy(db)
+    folder.write(3, "", 'Backfill("trip", extend)', code).deploy(db)
     assert trips.get(db, 1).at == Stay([1, 2], LATE)
 
 
