@@ -87,7 +87,8 @@ def _by_present_names(type_: Type) -> Type:
             return arm
         record = Record.of(arm)
         fields = [
-            Field(name, name, _by_present_names(one.type), may_be_absent=True) for name, one in record.fields.items()
+            Field(name, name, _by_present_names(one.type), may_be_absent=True, is_closed=one.is_closed)
+            for name, one in record.fields.items()
         ]
         return Record(record.name, by_name(fields)).type
 

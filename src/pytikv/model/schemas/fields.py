@@ -18,6 +18,7 @@ _KEYWORDS: Final = {
     "may_be_absent": "x-absent",
     "group": "x-group",
     "is_dropping": "x-dropping",
+    "is_closed": "x-closed",
 }
 _VALUE_KEYWORDS: Final = {"missing": "default", "fill": "x-fill"}
 _OF_FIELD: Final = frozenset(("x-name", *_KEYWORDS.values(), *_VALUE_KEYWORDS.values()))
@@ -53,6 +54,8 @@ class Field:
     """The kind of default that a table's own class declares, for the notes of `make`. It is not stored."""
     is_dropping: bool = False
     """Whether `finish` will drop the field."""
+    is_closed: bool = False
+    """Whether its drop has begun. No class may declare it, but writers keep its values for those with older leases."""
 
     @property
     def is_required(self) -> bool:

@@ -23,6 +23,7 @@ from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, record_n
 from pytikv.model.schemas.values import Scope
 
 _MIGRATE: Final = "run pytikv schema make and pytikv schema apply"
+_DROPPED: Final = "was dropped: remove it from the class"
 
 
 class FieldFit(NamedTuple):
@@ -160,6 +161,9 @@ class _Matcher:
         field = field_for(own, record.stored)
         if field is None:
             raise self._schema.error(f"the field {path!r} {_why_unknown(own.name, record.stored)}")
+        # Only a struct that was generated from this schema has a closed field.
+        if field.is_closed and not own.is_closed:
+            raise self._schema.error(f"the field {path!r} {_DROPPED}")
         for other in record.fields:
             if other.stored.name == field.name:
                 raise self._schema.error(f"{other.declared.name!r} and {own.name!r} are one field: declare only one")
@@ -195,5 +199,5 @@ def _why_unknown(name: str, record: Record) -> str:
         if name in field.retired_names:
             return f"was renamed to {field.name!r}: use that name in the class"
     if any(one.name == name for one in record.dropped):
-        return "was dropped: remove it from the class"
+        return _DROPPED
     return f"is not in its schema: {_MIGRATE}"

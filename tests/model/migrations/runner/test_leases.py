@@ -1,5 +1,7 @@
 """The runner waits until no other client trusts an older schema. These tests run in virtual time."""
 
+import contextlib
+
 import pytest
 
 from pytikv import AsyncTransactionClient
@@ -46,5 +48,22 @@ def test_the_scan_for_a_check_sees_what_was_written_under_the_older_schema(folde
         folder.write(2, 'AddCheck("user", "no_debt", c.credit >= 0)')
         with pytest.raises(SchemaError, match="failed to add the check"):
             await rt.gather(folder.apply(db), write_late(other, rt))
+
+    beside_old_client(work)
+
+
+def test_a_client_with_an_older_lease_reads_no_default_for_a_dropped_field(folder, beside_old_client):
+    new = Table("user", dataclass("User", id=int, email=str), key="id")
+
+    async def read_beside_new_release(db, other, rt):
+        await rt.sleep(5)
+        await new.put(db, new.cls(id=1, email="bob"))
+        with contextlib.suppress(SchemaError):
+            assert (await users().get(other, 1)).credit == 7
+
+    async def work(db, other, rt):
+        await users().update(other, 1, credit=7)
+        folder.write(2, 'DropField("user", "credit")')
+        await rt.gather(folder.apply(db), read_beside_new_release(db, other, rt))
 
     beside_old_client(work)

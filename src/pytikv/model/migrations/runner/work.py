@@ -27,7 +27,7 @@ from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.steps.data import Backfill
-from pytikv.model.migrations.steps.fields import AddField
+from pytikv.model.migrations.steps.fields import AddField, DropField
 from pytikv.model.migrations.steps.references import AddReference
 from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.migrations.steps.tables import AlterTable
@@ -89,6 +89,9 @@ class Work:
         if isinstance(step, Backfill):
             job = BackfillJob(self._db, self._task)
             return await job.run(self._schema, step.function, self._pace, self._on_progress)
+        if isinstance(step, DropField):
+            # It has only waited for the leases. The purge deletes the values.
+            return NO_ROWS
         if isinstance(step, AlterTable):
             return await Sweep(self._db, self.rows, Pace(self._pace.batch), self._on_progress).run(full=True)
         if step.scans or isinstance(step, AddField):

@@ -272,6 +272,10 @@ class DropField(FieldStep):
         fill = definitions.checked_value(field, "fill", self.fill)
         return self._with_field(schema, field, fill=fill, is_dropping=True)
 
+    def enforce(self, schema: Schema) -> Schema:
+        # Until its lease ends, a program with the field would read a default in a row that has lost the value.
+        return self._with_field(schema, self.field_in(schema), is_closed=True)
+
     def apply(self, schema: Schema) -> Schema:
         field = self.field_in(schema)
         dropped = [Dropped(field.name, one, field.group) for one in (field.stored_name, *field.older_stored_names)]
