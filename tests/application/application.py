@@ -16,7 +16,7 @@ from pytikv.model import Migrations
 from pytikv.model.storage.tuples import encode
 from tests.application import limits
 from tests.application.client import CONFLICTS, Client, Runtime
-from tests.application.program import RECORD_CLASSES, Program
+from tests.application.program import RECORD_CLASSES, Program, running_tables
 from tests.application.repository import Repository
 from tests.application.truth.database import time_at
 from tests.application.truth.query import Query
@@ -35,9 +35,15 @@ _RELEASES = (3, 4, 4, 5)
 
 
 @contextlib.contextmanager
+def _as_separate_processes() -> Iterator[None]:
+    """Each program sees only its own tables, although it shares the process with all releases and earlier runs."""
+    with mock.patch("pytikv.model.managed.ending_references.declared_tables", running_tables):
+        yield
+
+
+@contextlib.contextmanager
 def _without_advice() -> Iterator[None]:
-    # The operator shares its process with all releases, and with the uncollected tables of earlier runs.
-    with mock.patch("pytikv.model.managed.ending_references.declared_tables", list), warnings.catch_warnings():
+    with warnings.catch_warnings():
         # A generated upsert means each value of its record, also one that equals the field's default.
         warnings.filterwarnings("ignore", ".* may lose data: upsert replaces", UserWarning)
         yield
@@ -86,7 +92,7 @@ class Application:
             if self._builds:
                 self._program = Program(self._declarations(with_new_indexes=True), self._prefix)
             self.witness = Witness(self.schema, [self._program.names[name] for name in self.schema.tables])
-            with self.witness.installed(), _without_advice():
+            with self.witness.installed(), _as_separate_processes(), _without_advice():
                 yield
 
     def client(self, name: str, db: AsyncTransactionClient, rt: Runtime, view: View | None = None) -> Client:

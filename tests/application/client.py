@@ -23,8 +23,8 @@ from tests.application.workload.aiming import fruitful_read, read_and_rival, wri
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, draw_job
 from tests.application.workload.pairs import scan_pairs, write_pairs
-from tests.application.workload.reads import draw_read, overlapping_reads
-from tests.application.workload.writes import draw_write, draw_write_in_transaction, put, update
+from tests.application.workload.reads import draw_read, overlapping_reads, without_class
+from tests.application.workload.writes import delete, draw_write, draw_write_in_transaction, put, update
 
 CONFLICTS = (errors.WriteConflict, errors.Deadlock, errors.KeyLocked, errors.LockTimeout, errors.TransactionAborted)
 """The errors that other clients can cause."""
@@ -88,10 +88,15 @@ class Client:
             kinds[self.lone_transaction] = 12
         if self.draw.has("GroupCommit", 0.4):
             kinds[self.grouped_calls] = 3
+        # With several releases, the store may have other names for the fields than the program.
+        if self.rules is None and self.draw.has("reflection", 0.4):
+            kinds[self.reflected_read] = 3
         if self.rules is not None:
             # It is mostly writes that can break a migration.
             kinds = {self.short_write: 16, self.slow_transaction: 4} | kinds
             kinds |= {self.overtaken_transaction: 3, self.any_job: 4}
+            if self.rules.ending():
+                kinds[self.delete_of_parent] = 12
         with self.surviving():
             await self.draw.kind(kinds)(self.draw.table())
 
@@ -159,11 +164,18 @@ class Client:
             if self.draw.chance(0.3):
                 await self.single_write(table)
 
+    async def reflected_read(self, table: Table) -> None:
+        await self.single(without_class(self.draw, table))
+
     async def single_write(self, table: Table) -> None:
         await self.single(draw_write(self.draw, table))
 
     async def short_write(self, table: Table) -> None:
         await self.single(self.draw.choice([put, put, update])(self.draw, table))
+
+    async def delete_of_parent(self, _: Table) -> None:
+        parent = self.draw.choice(self.rules.ending()).reference.parent
+        await self.single(delete(self.draw, self.draw.schema.tables[parent]))
 
     async def single(self, call: Call) -> Call | None:
         """Make a call with the client in place of a transaction."""
@@ -206,7 +218,8 @@ class Client:
         if self.rules is None:
             return
         yield from (rule.error for rule in self.rules.uncertain() if not isinstance(rule, Excluded))
-        if "delete_in_steps" in job.source and not set(self.rules.references()) <= set(rules_of(self.draw.schema)):
+        references = {*self.rules.references(), *self.rules.ending()}
+        if "delete_in_steps" in job.source and not references <= set(rules_of(self.draw.schema)):
             yield from ("ReferenceViolation", "InvalidArgument")
 
     # --- transactions -------------------------------------------------------------------------------------------------

@@ -161,8 +161,9 @@ class Operator:
     async def _finish(self) -> None:
         fleet, pending = self._fleet, self._releases[self.finished + 1 : self.applied + 1]
         await self._roll_out(self.applied)
-        # Nobody remembers the script, unless it would meet values that it cannot read.
-        if not all(map(fleet.views[_SCRIPT].can_read, pending)):
+        # Nobody remembers the script, unless it would meet values that it cannot read, or relies on a cascade.
+        script, given_up_by = fleet.views[_SCRIPT], self._releases.given_up_by
+        if not all(map(script.can_read, pending)) or given_up_by(script.release) != given_up_by(self.applied):
             await self._replace(_SCRIPT, self.applied)
         script = fleet.views[_SCRIPT]
         if any(script.is_outdated_by(release) for release in pending if release.number > script.release):

@@ -54,7 +54,9 @@ class Fleet:
 
     def _rules_for(self, view: View) -> Rules:
         """A class may keep the checks and references that it declares, also while the store does not."""
-        return Rules(self.rules.certain(), [*self.rules.is_certain, *rules_of(view.schema)])
+        rules = Rules(self.rules.certain(), [*self.rules.is_certain, *rules_of(view.schema)])
+        rules.given_up = self.app.releases.given_up_by(view.release)
+        return rules
 
     async def _work(self, client: Client, view: View) -> None:
         with self._following_rules(view) as client.rules:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextvars
 import dataclasses
 import datetime
 import math
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from decimal import Decimal
 from typing import Any
@@ -16,6 +18,8 @@ from pytikv.model import bulk
 from tests.application.truth.answers import Record
 from tests.application.workload.draw import FIELDS
 from tests.application.workload.releases import with_names
+
+_running: contextvars.ContextVar[Program | None] = contextvars.ContextVar("program", default=None)
 
 
 class Properties:
@@ -96,6 +100,12 @@ async def write_in_loop(rows: AsyncIterator[Any], write: Callable[[], Awaitable[
     return first + await take(rows, None), answer
 
 
+async def reflected(db: Any, table: model.Table[Any], read: Callable[..., Awaitable[Any]]) -> Any:
+    """Call a function with the table that the store describes, and with its columns."""
+    dicts = await model.Table.reflect(db, table.name, prefix=table.schema.prefix)
+    return await read(dicts, dicts.c)
+
+
 async def explain(query: Any, txn: Any) -> list[str]:
     return [str(query.explain()), str(await query.explain(txn))]
 
@@ -116,6 +126,12 @@ async def check(table: model.Table[Any], db: Any, **options: Any) -> None:
     assert not report.problems, report
 
 
+def running_tables() -> list[model.Table[Any]]:
+    """Return the tables of the program that has made the present call. The operator's commands have none."""
+    program = _running.get()
+    return [value for value in program.names.values() if isinstance(value, model.Table)] if program else []
+
+
 class Program:
     """One program of one release. `field_names` has the names that it gives to fields, by their ids."""
 
@@ -129,7 +145,13 @@ class Program:
 
     async def run(self, source: str, txn: Any) -> Any:
         """Await an expression, and return its result in the terms of the truth."""
-        return self._plain(await eval(with_names(source, self._field_names), self.names | {"txn": txn}))
+        _running.set(self)
+        try:
+            return self._plain(await eval(with_names(source, self._field_names), self.names | {"txn": txn}))
+        finally:
+            # The task of a killed client ends in the context of another, which must keep its program.
+            if not isinstance(sys.exception(), GeneratorExit):
+                _running.set(None)
 
     def _plain(self, value: Any) -> Any:
         if isinstance(value, self.names["Row"]):

@@ -6,7 +6,7 @@ import pytest
 
 from pytikv.model.managed.participants import OmittedFields, Validation
 from tests.application.restores import run_with_restores
-from tests.application.runs import run_migrations, seed_with_releases
+from tests.application.runs import run_app, run_migrations, seed_with_releases
 from tests.application.truth.replay import Disagreement
 from tests.support.seed_order import starting_at
 
@@ -16,6 +16,11 @@ pytestmark = pytest.mark.long
 @pytest.mark.parametrize("number", [28, 57, 228])
 def test_releases_agree_with_the_truth(number):
     outcome = run_migrations(number)
+    assert outcome.ok, outcome.describe()
+
+
+def test_a_release_that_gives_up_a_cascade_agrees_with_the_truth():
+    outcome = run_app(1218)
     assert outcome.ok, outcome.describe()
 
 

@@ -90,7 +90,7 @@ def test_the_command_stops_at_an_unexpected_error_and_says_how_to_repeat_it(monk
     assert simulate.main(["--kind", "app", "--jobs", "1", "--fail-fast", "--json"], kinds=KINDS, command="sim") == 1
     out, err = capsys.readouterr()
     assert json.loads(out)["seeds"] == 1
-    assert re.search(r"(?s)ZeroDivisionError.*\.all\(txn\)  # raised this.*replay: sim --kind app --seed 0", err)
+    assert re.search(r"(?s)ZeroDivisionError.*\.all\(txn\)+  # raised this.*replay: sim --kind app --seed 0", err)
 
 
 @pytest.mark.long

@@ -91,7 +91,9 @@ class Database:
         return self._store(table, [row | changes(row) for row in rows], [])
 
     def delete(self, table: Table, rows: list[Row]) -> list[Row]:
+        before = self.stored
         self._cascade(table, rows)
+        self.tolerated.update(rule.error for rule in self._rules.ending() if self._lost_parents(rule, before))
         for rule in self._rules.references():
             child = self.schema.tables[rule.table]
             if not (orphans := rule.broken_by(self.rows(child), self.stored)):
@@ -124,6 +126,12 @@ class Database:
             cascades = rule.reference.parent == table.name and rule.reference.on_delete == "cascade"
             if cascades and (orphans := rule.broken_by(self.rows(child), self.stored)):
                 self._cascade(child, orphans)
+
+    def _lost_parents(self, rule: HasParent, before: Stored) -> bool:
+        """Tell whether a delete has removed the parent of a row, which it may have removed too."""
+        child = self.schema.tables[rule.table]
+        rows = [row for row in before[child.name].values() if self.is_live(child, row)]
+        return len(rule.broken_by(rows, self.stored)) > len(rule.broken_by(rows, before))
 
     def _is_stale(self, table: Table, row: Row) -> bool:
         old = self.get(table, table.key_of(row)) or {"revision": 0}

@@ -79,6 +79,8 @@ class Rules:
     def __init__(self, first: list[Rule], *others: list[Rule]) -> None:
         """Each list has the rules of one moment."""
         self.is_certain = dict.fromkeys(first, True)
+        self.given_up: list[HasParent] = []
+        """The cascades and `set_null` rules that only other releases declare."""
         for rules in others:
             self.extend(Rules(rules))
 
@@ -93,5 +95,10 @@ class Rules:
     def uncertain(self) -> list[Rule]:
         return [rule for rule, is_certain in self.is_certain.items() if not is_certain]
 
+    def ending(self) -> list[HasParent]:
+        """Return the given-up rules that the store may still have. A delete that would need one may be refused."""
+        return [rule for rule in self.given_up if rule in self.is_certain]
+
     def references(self) -> list[HasParent]:
-        return [rule for rule in self.is_certain if isinstance(rule, HasParent)]
+        """Return the references that a delete follows."""
+        return [rule for rule in self.is_certain if isinstance(rule, HasParent) and rule not in self.given_up]

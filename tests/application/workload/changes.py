@@ -100,6 +100,7 @@ class _Changes:
             self.change_check: 1.5,
             self.change_reference: 1.5,
             self.add_field_with_reference: 1,
+            self.end_cascade: 3,
         }
         self._make(self._draw.kind(kinds))
 
@@ -227,6 +228,17 @@ class _Changes:
             self._alter(table, references=others)
             return self._touch("tenant", "owner")
         return self._has_parents() and self._refer(table, "owner", "restrict")
+
+    def end_cascade(self) -> bool:
+        """Drop a reference that deletes or changes children, or give it another rule."""
+        table = self._table()
+        old = next((one for one in table.references if "owner" in one.fields and one.on_delete != "restrict"), None)
+        if old is None or "owner" in self._release.touched:
+            return False
+        rules = {"restrict", "cascade", "cascade" if "owner" in table.key_fields else "set_null"} - {old.on_delete}
+        new = [dataclasses.replace(old, on_delete=rule) for rule in self._draw.some(sorted(rules), 0, 1)]
+        self._alter(table, references=(*(one for one in table.references if one != old), *new))
+        return self._touch("tenant", "owner")
 
     def add_field_with_reference(self) -> bool:
         if not self._has_parents() or not (name := self._free_name()):

@@ -136,12 +136,13 @@ def bulk_write(draw: Draw, table: Table) -> Job:
         return [row for row in rows.values() if Record(row) not in stored]
 
     options = f"max_bytes={draw.choice([1024, 100_000])}, concurrency={draw.choice([1, 8])}"
-    arguments = f"txn, {table.name}, [{', '.join(map(record, rows.values()))}], {options}"
+    records = f"[{', '.join(map(record, rows.values()))}]"
     # A load has its own rule for revisions.
     if "revision" in table.options or draw.chance(0.5):
-        source = f"write_batch({arguments})"
+        source = f"write_batch(txn, {table.name}, {records}, {options})"
     else:
-        source = f"bulk.load({arguments}, split={draw.choice([0, 0, 2])})"
+        given = list(rows.values()) if draw.has("loads of dicts") else records
+        source = f"bulk.load(txn, {table.name}, {given}, {options}, split={draw.choice([0, 0, 2])})"
     return Job(table, source, step, missed, ("IncompleteWrite",))
 
 

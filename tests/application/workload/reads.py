@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from tests.application.truth.answers import AnyText, Call, Refused
 from tests.application.truth.query import Query, RowFunction
 from tests.application.truth.schema import Key, Row, Table, in_order
@@ -154,6 +156,15 @@ def earlier_query(draw: Draw, table: Table) -> Call:
     most = draw.choice([None, 1, 4])
     source = f"take({table.name}.query({arguments}, limit={most}, reverse={draw.chance(0.3)}), None)"
     return Call(source, lambda db: query.answer(db, query.rows(db), most))
+
+
+def without_class(draw: Draw, table: Table) -> Call:
+    """Draw a query of the reflected table, which needs a client. It has no properties, and no related tables."""
+    query = draw_query(draw, table).but(lacks=(), using=None)
+    while re.search(r"is_open|bucket|share|lambda|select\(.*select\(", str(query)):
+        query = Query(table, Conditions(draw, table, with_subqueries=False).some(1, 2))
+    call = all_of(query.but(form=draw_projection(draw, table)))
+    return Call(f"reflected(txn, {table.name}, lambda {table.name}, c: {call.source})", call.expect)
 
 
 def pages(draw: Draw, table: Table) -> Call:

@@ -177,6 +177,13 @@ class Releases(list[Release]):
         """Return the rules of a store that is somewhere between some finished releases."""
         return Rules(*(self.rules_at(number) for number in numbers))
 
+    def given_up_by(self, number: int) -> list[HasParent]:
+        """Return the rules that change children through `owner` in other releases, but not in this one."""
+        others = {
+            rule: None for release in self for rule in rules_of(Schema(release.tables)) if _changes_children(rule)
+        }
+        return [rule for rule in others if rule not in rules_of(Schema(self[number].tables))]
+
     def rules_at(self, number: int) -> list[Rule]:
         release, unborn = self[number], self._unborn(number)
         rules = list(rules_of(Schema(release.tables)))
@@ -186,6 +193,10 @@ class Releases(list[Release]):
         # The rules of a new field hold before any program can write it.
         last = rules_of(Schema(self[-1].tables))
         return rules + [rule for rule in last if isinstance(rule, HasParent) and rule.reference.fields[-1] in unborn]
+
+
+def _changes_children(rule: Rule) -> bool:
+    return isinstance(rule, HasParent) and "owner" in rule.reference.fields and rule.reference.on_delete != "restrict"
 
 
 def _without_rules(table: Table) -> Table:
