@@ -5,6 +5,7 @@ import gc
 import pytest
 
 from pytikv.model import Ref, ReferenceViolation, Table
+from pytikv.model.upkeep.orphans import LinkCheck
 from tests.model.managed.stores import dataclass
 from tests.model.migrations.runner.shop import Folder, rows
 
@@ -63,6 +64,21 @@ def test_the_new_release_does_not_follow_the_old_rule(db, tmp_path, old, new, le
     folder.finish(db)
     writers.delete(db, 1)
     assert essays.select().values("author").all(db) == left
+
+
+@pytest.mark.parametrize(("old", "new"), [("cascade", "set_null"), ("set_null", "cascade")])
+def test_a_begun_step_does_not_bring_the_old_rule_back(db, tmp_path, monkeypatch, old, new):
+    folder, (writers, essays) = filled(db, tmp_path, old), release(new)
+    folder.make([writers, essays], "next")
+    folder.apply(db)
+
+    # The command dies after it has changed the schema, and before it has changed the catalog row.
+    monkeypatch.setattr(LinkCheck, "run", lambda *_: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        folder.finish(db)
+    with pytest.raises(ReferenceViolation, match=f"on_delete='{old}'.*pytikv schema finish"):
+        writers.delete(db, 1)
+    assert essays.select().values("author").all(db) == [1, 3]
 
 
 def test_a_new_restrict_holds_for_a_renamed_field(db, tmp_path):

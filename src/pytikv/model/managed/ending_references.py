@@ -49,8 +49,8 @@ class EndingReferences(Participant):
         views = [schema_of(table) for table in program_tables() if table.schema.place == stored.place]
         declared = {ref for view in views for ref in in_names_of(view.replace(indexes={}), stored).refs}
         # A program without the table has no rule of its own.
-        ending = {ref.fields for ref in stored.announced.ending_refs if views and ref not in declared}
-        return [link for link in write.duty.links if link.fields in ending]
+        ending = {(ref.fields, ref.on_delete) for ref in stored.announced.ending_refs if views and ref not in declared}
+        return [link for link in write.duty.links if (link.fields, link.on_delete) in ending]
 
 
 def _parents(write: Write[Any], link: Link) -> Iterator[Parent]:

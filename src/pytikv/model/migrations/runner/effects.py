@@ -56,7 +56,7 @@ def has_work(state: State, task: Task) -> bool:
 def _enforced(step: MigrationStep, schema: Schema) -> Schema:
     """Return the schema while a step works on the rows."""
     # Rows may already have a new field as an extra one, with any type.
-    if isinstance(step, (AddIndex, AddReference)) or (isinstance(step, AddField) and schema.has_extras):
+    if isinstance(step, AddIndex) or (isinstance(step, AddField) and schema.has_extras):
         return step.apply(schema)
     return step.enforce(schema)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping
 from typing import Any, Self
 
@@ -45,6 +46,10 @@ class AddReference(SchemaStep):
             if ref != self.reference and ref._replace(on_delete=self.reference.on_delete) == self.reference:
                 schema = _with_ending(schema, ref)
         return schema.with_announced("refs", self.reference)
+
+    def enforce(self, schema: Schema) -> Schema:
+        # Deletes follow the replaced rule until the catalog row has the new one, so it is still ending.
+        return functools.reduce(_with_ending, schema.announced.ending_refs, self.apply(schema))
 
     def apply(self, schema: Schema) -> Schema:
         schema = _without_reference(schema, self.fields).without_announced("refs", self.reference)
