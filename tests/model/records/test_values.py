@@ -1,5 +1,6 @@
 """The one conversion of values for keys, conditions and updates, and what it knows about a type."""
 
+import dataclasses
 import datetime
 import enum
 from decimal import Decimal
@@ -8,7 +9,7 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 import pytest
 
-from pytikv.model import RowError
+from pytikv.model import RowError, Table
 from pytikv.model.records.fields import classes_of
 from pytikv.model.records.values import Subject, ValueType, comparable, fits
 
@@ -99,3 +100,32 @@ def test_the_classes_that_elements_have_in_keys():
 def test_only_literals_have_choices():
     hints = [Literal[Month.B, "a"] | None, Literal["a"] | int, None]
     assert [type_of(hint).choices for hint in hints] == [(2, "a"), None, None]
+
+
+Limit = enum.IntEnum("Limit", {"HOT": 30})
+
+
+@pytest.mark.parametrize("whole", [Limit.HOT, enum.IntFlag("Bits", {"ALL": 30}).ALL, type("Id", (int,), {})(30)])
+def test_a_subclass_of_int_has_the_key_of_its_int(whole):
+    for hint in (float, float | None, int | float, float | Decimal):
+        for is_held in (False, True):
+            assert repr(type_of(hint).in_keys(whole, is_held=is_held)) == "30.0", hint
+    assert repr(type_of(tuple[float, int]).in_keys((whole, 1))) == "(30.0, 1)"
+    assert repr(type_of(list[float]).element(is_computed=False).convert(whole)) == "30.0"
+
+
+def test_a_declared_subclass_of_int_stays_beside_floats():
+    for hint in (Limit | float, Limit | int | float):
+        assert type_of(hint).in_keys(Limit.HOT) is Limit.HOT
+
+
+@dataclasses.dataclass
+class Reading:
+    degrees: float
+
+
+def test_a_member_of_an_int_enum_is_searched_among_floats(db):
+    readings = Table("reading", Reading, key="degrees")
+    readings.put_many(db, map(Reading, [10.0, 30.0, 40.0]))
+    assert readings.select(readings.c.degrees > Limit.HOT).all(db) == [Reading(40.0)]
+    assert readings.get(db, Limit.HOT) == Reading(30.0)

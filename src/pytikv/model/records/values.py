@@ -195,15 +195,15 @@ class ValueType:
             value = self._of_other_class(value, classes, is_held=is_held)
         if isinstance(value, tuple):
             return self._tuple(value, is_held=is_held)
-        if type(value) is int and self._is_float and not self.is_rounded and not (is_held and self._keeps_ints):
-            return self._float(value)
+        if isinstance(value, int) and not self.is_rounded and not (is_held and self._keeps_ints):
+            return self._float_if_declared(value)
         return value
 
     def in_keys(self, value: object, *, is_held: bool = False) -> object:
         """Like `typed`, for a value that goes into a key or an index entry."""
         value = self.typed(value, is_held=is_held)
-        if self.is_rounded and type(value) is int:
-            return self._float(value)
+        if self.is_rounded and isinstance(value, int):
+            return self._float_if_declared(value)
         return value
 
     def convert(self, value: object) -> object:
@@ -249,7 +249,10 @@ class ValueType:
             text += f"; the values are {', '.join(members[:10])}"
         return self.subject.error(text)
 
-    def _float(self, value: int) -> float:
+    def _float_if_declared(self, value: int) -> float:
+        """Convert an int, also one of a subclass such as an `IntEnum`: keys sort all ints before all floats."""
+        if not self._is_float or type(value) in self.exact:
+            return value
         try:
             return float(value)
         except OverflowError:
