@@ -3,9 +3,10 @@
 import dataclasses
 import datetime
 
+import pydantic
 import pytest
 
-from pytikv.model import Index, SchemaError, Table, Upgrade
+from pytikv.model import Desc, Index, SchemaError, Table, Upgrade
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("a", int), ("b", int), ("until", datetime.datetime)])
 
@@ -75,3 +76,15 @@ def test_a_property_can_be_indexed_but_cannot_be_the_key():
     assert list(Table("row", cls, key="id", index=["sum"]).schema.indexes) == ["sum"]
     with pytest.raises(SchemaError, match="the key contains 'sum'"):
         Table("other", cls, key="sum")
+
+
+@pytest.mark.parametrize("name", ["x.lower()", 'x["k"]'])
+def test_a_field_whose_name_reads_like_an_expression_is_indexed_as_a_field(db, name):
+    cls = pydantic.create_model("Odd", id=(int, ...), x=(str, "other"), **{name: (int, ...)})
+    indexed = Table("odd", cls, key="id", index=[Index(Desc(name), name="odd")])
+    indexed.put(db, cls(id=1, **{name: 5}))
+    # A declaration without the index maintains it by its stored form.
+    Table("odd", cls, key="id").put(db, cls(id=2, **{name: 7}))
+    for table in (indexed, Table.reflect(db, "odd")):
+        assert table.select(table.c[name] > 0).order_by(name).values("id").all(db) == [1, 2]
+    assert not indexed.schema.indexes["odd"].has_expressions

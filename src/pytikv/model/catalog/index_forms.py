@@ -26,7 +26,7 @@ from pytikv.model.records.fields import classes_of, is_flat
 from pytikv.model.records.hints import arms_but_none, class_of
 from pytikv.model.records.renames import names_for
 from pytikv.model.records.scalars import SCALARS
-from pytikv.model.records.terms import Term
+from pytikv.model.records.terms import Term, as_field
 from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
 from pytikv.model.storage.text_layout import check_text
 
@@ -156,7 +156,7 @@ def _definition(
         if form.get("partial") or form.get("computed"):
             return "it has a condition or a property"
         parts = parts_of(form["fields"])
-        return tuple(Part(renamed.get(field, field), is_descending) for field, is_descending in parts), None
+        return tuple(part._replace(field=as_field(renamed.get(part.field, part.field))) for part in parts), None
 
     stored = expression_forms.translated(form, {name: names_of(name, records, renamed) for name in records.fields}, {})
     if isinstance(stored, str):

@@ -45,6 +45,17 @@ _JSON_TEXT: Final = r'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*"'
 _TERM: Final = rf"([^.\[]+)((?:\[{_JSON_TEXT}\])*)((?:\.(?:{'|'.join(FUNCTIONS)})\(\))*)"
 
 
+class _FieldName(str):
+    """The name of a field that reads like the text of a term. pydantic allows any name."""
+
+    __slots__ = ()
+
+
+def as_field(name: str) -> str:
+    """Return an equal name that `Term.parse` takes for a field, even if it reads like `email.lower()`."""
+    return name if Term.parse(name).is_field else _FieldName(name)
+
+
 @dataclasses.dataclass(frozen=True, slots=True, repr=False)
 class Term:
     """A field, the nested fields or dict keys that lead into it, and the functions that are applied to that value."""
@@ -57,7 +68,7 @@ class Term:
     def parse(text: str) -> Term:
         """Return the term with this `text`. Any other text is taken for the name of a field."""
         match = text.endswith(("]", ")")) and re.fullmatch(_TERM, text)
-        if not match:
+        if not match or isinstance(text, _FieldName):
             return Term(text)
         field, members, calls = match.groups()
         names = map(json.loads, re.findall(_JSON_TEXT, members))

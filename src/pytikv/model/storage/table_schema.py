@@ -31,7 +31,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import ClassView, has_records, view_of
 from pytikv.model.records.hints import arms
 from pytikv.model.records.scalars import SCALARS
-from pytikv.model.records.terms import Term
+from pytikv.model.records.terms import Term, as_field
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import Desc
 
@@ -340,7 +340,7 @@ class _Checker:
         listed = self._listed(spec, what)
         if not listed:
             raise self.error(f"{what} needs at least one field")
-        found = tuple(map(_part, listed))
+        found = tuple(map(self._own_part, listed))
         for part in found:
             if not is_key and isinstance(part.field, str) and not (term := Term.parse(part.field)).is_field:
                 self._check_term(term, what)
@@ -350,6 +350,13 @@ class _Checker:
         if len({part.field for part in found}) < len(found):
             raise self.error(f"{what} contains a field twice")
         return found
+
+    def _own_part(self, spec: Any) -> Part:
+        """Return a part. A field of the class goes before a term with the same text."""
+        part = _part(spec)
+        if isinstance(part.field, str) and part.field in self._records.fields:
+            return part._replace(field=as_field(part.field))
+        return part
 
     def _listed(self, spec: Any, what: str) -> tuple[Any, ...]:
         """Return the fields of a key or an index that is given as one field or as a tuple."""
