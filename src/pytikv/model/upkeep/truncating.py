@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.links import CASCADE, Link
-from pytikv.model.errors import RowError
+from pytikv.model.errors import RowError, UniqueViolation
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.storage.job_ledgers import emptying
 from pytikv.model.storage.walk import Found, Progress
@@ -56,7 +56,10 @@ class Truncation(TableJob):
                 with contextlib.suppress(RowError):
                     if None not in pick(self._stored.record_of(row)):
                         keys.append(row.encoded_key)
-            return len(await self._rows.writer.update_rows(txn, keys, changes)) if keys else 0
+            # A rule may allow None only for some rows, such as roots. The deletes then follow `on_delete`.
+            with contextlib.suppress(RowError, UniqueViolation):
+                return len(await self._rows.writer.update_rows(txn, keys, changes))
+            return 0
 
         await self._walker().run(self._layout.ranges(None), step)
 

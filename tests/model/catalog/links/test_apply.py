@@ -5,7 +5,7 @@ import datetime
 
 import pytest
 
-from pytikv.model import Desc, Index, Ref, SchemaError, Table, apply, plan
+from pytikv.model import Desc, Index, Ref, SchemaError, Table, apply, columns, plan
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.description.value import RefDescription
 from pytikv.model.inferred.description.changes import Change
@@ -243,6 +243,38 @@ def test_a_table_that_refers_to_itself_can_be_truncated(db, on_delete):
     tree = Table("tree", Post, key="id", index=["author"], refs={"author": Ref("tree", on_delete)})
     tree.put_many(db, [Post(id, (id + 6) % 7) for id in range(7)])
     assert (tree.truncate(db, batch=2).rows, tree.count(db), tree.check(db).entries) == (7, 0, 0)
+
+
+@dataclasses.dataclass
+class Branch:
+    id: int
+    up: int | None
+    tree: int = 1
+
+
+class RootedBranch(Branch):
+    def __post_init__(self):
+        if self.up is None and self.id != 0:
+            raise ValueError("only the root has no parent")
+
+
+_c = columns(Branch)
+ONE_ROOT = {
+    "check": (Branch, {"checks": {"root": (_c.up != None) | (_c.id == 0)}}),  # noqa: E711
+    "unique": (Branch, {"unique": [Index("tree", where=_c.up == None)]}),  # noqa: E711
+    "validator": (dataclasses.dataclass(RootedBranch), {}),
+}
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("rule", ONE_ROOT)
+@pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
+def test_a_tree_can_be_truncated_although_only_its_root_may_lack_a_parent(db, rule, on_delete):
+    cls, options = ONE_ROOT[rule]
+    tree = Table("tree", cls, key="id", index=["up"], refs={"up": Ref("tree", on_delete)}, **options)
+    tree.put_many(db, [cls(id, id // 2 if id else None) for id in range(7)])
+    tree.truncate(db, batch=2 if on_delete == "cascade" else 7)
+    assert (tree.count(db), tree.check(db).entries) == (0, 0)
 
 
 @pytest.mark.long(after=1, on_tikv=True)
