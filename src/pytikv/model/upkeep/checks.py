@@ -21,6 +21,7 @@ import contextlib
 import dataclasses
 import functools
 import hashlib
+import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import Any, Final
@@ -55,6 +56,8 @@ KEPT_PROBLEMS: Final = 100
 _KNOWN_ENTRIES: Final = 10_000
 _ATTEMPTS: Final = 20
 _BUCKETS: Final = 1 << 14
+
+logger: Final = logging.getLogger("pytikv")
 
 
 @pickled_in("pytikv.model.schema.checks")
@@ -164,11 +167,14 @@ def _require_stored_entries(rows: Rows[Any], row: StoredRow, stored: Sequence[En
             )
 
 
-async def under_one_schema(run: Callable[[], Awaitable[CheckReport]]) -> CheckReport:
+async def under_one_schema(table: str, run: Callable[[], Awaitable[CheckReport]]) -> CheckReport:
     """Run a new check whenever a migration has made the findings of the last one doubtful, up to a limit."""
     for _ in range(_ATTEMPTS):
         with contextlib.suppress(SchemaChanged):
             return await run()
+        logger.warning(
+            "the check of table %r starts again after a migration, so its report leaves out earlier repairs", table
+        )
     return await run()
 
 

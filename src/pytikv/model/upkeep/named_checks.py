@@ -19,6 +19,7 @@ from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.parts import Part, totals
 from pytikv.jobs.slots import Slot
+from pytikv.model.description.digests import fields_digest
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.passes import Inspection
 from pytikv.model.storage.walk import Progress
@@ -67,7 +68,9 @@ class NamedCheck(Check):
         label = label_of(place, "check", f".{name}", f"table {place.name}")
         # If any of this has changed, the earlier findings answer another question, so the check starts again.
         links = [(link.fields, link.target.place) for link in self._links]
-        identity = (self._repairs, indexes, links, self._catalog.rules.digest())
+        # Many classes fit one schema, and each may refuse other rows.
+        shape = "" if self._of_class is None else fields_digest(self._of_class.records.cls)
+        identity = (self._repairs, indexes, links, self._catalog.rules.digest() + shape)
         ledger = await stored_ledger(self._db, place, label, identity)
         await self._walker(related=self._parents).inspect(ledger, passes, self._keep, self._tell_tally, self._finish)
         if not self._has_finished:

@@ -163,8 +163,8 @@ class TableUpkeep(Generic[R]):
                 return Check(core, self.rows, pace, on_progress, repair).run(after)
             return NamedCheck(core, self.rows, pace, on_progress, repair).run_named(name)
 
-        writes = repair or name is not None
-        return self._run_job("check", db, lambda core: under_one_schema(lambda: run(core)), writes=writes)
+        table, writes = self.rows.schema.name, repair or name is not None
+        return self._run_job("check", db, lambda core: under_one_schema(table, lambda: run(core)), writes=writes)
 
     @overload  # generated
     def migrate(
@@ -242,7 +242,8 @@ class TableUpkeep(Generic[R]):
         """Delete all rows with their index entries, in transactions of `batch` rows.
 
         Rows that are written meanwhile may remain. Raises SchemaError if rows of another table refer to this one. A
-        reference within the table is first set to None in all rows. If it cannot be, it needs `on_delete="cascade"`.
+        reference within the table is first set to None in all rows. If its type or a rule refuses that, it needs
+        `on_delete="cascade"`.
         """
         from pytikv.model.upkeep.truncating import Truncation
 
