@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from pytikv._pickles import loads_older_pickles, state_with_new_fields
+from pytikv.model.loading.latest_schema import latest_schema
 from pytikv.model.table import Table
 from pytikv.transfer.csv_writer import formulas_note
 
@@ -65,10 +66,9 @@ def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -
 
 def _omitted_fields(table: Table[Any]) -> list[str]:
     """Return the fields of a stored schema that the class does not show, except those that wait to be dropped."""
-    latest: Any = table.rows.bindings.latest
     records = table.rows.records
-    if not latest or records.has_extras or records.kind == "reflected":
+    if records.has_extras or records.kind == "reflected" or (schema := latest_schema(table.rows)) is None:
         return []
-    stored = latest[0].stored_schema.record
+    stored = schema.record
     shown = list(map(stored.find, records.fields))
     return [name for name, field in stored.fields.items() if field not in shown and not field.is_dropping]

@@ -12,6 +12,7 @@ from pytikv.jobs.fence import Scope
 from pytikv.model.catalog.links import Link
 from pytikv.model.files.releases import Allowed, Release
 from pytikv.model.loading.deferred_fields import DeferredFields
+from pytikv.model.loading.latest_schema import latest_schema
 from pytikv.model.loading.load_report import Ending, LoadReport
 from pytikv.model.loading.losses import Losses
 from pytikv.model.storage.job_ledgers import scope_of
@@ -53,12 +54,9 @@ class Load:
     @property
     def links(self) -> list[Link]:
         """The references that the rows must keep. Those of a stored schema are known once the table has been used."""
-        links: list[Link | None] = list(self.table.rows.catalog.declaration.parents)
-        latest: Any = self.table.rows.bindings.latest
-        if latest:
-            rows, view = latest
-            links += map(rows.catalog.declaration.link_in_class, rows.catalog.duty_of(view).links)
-        return [link for link in links if link is not None and set(link.fields).isdisjoint(self.deferred.names)]
+        rows = self.table.rows
+        links = [*rows.catalog.declaration.parents, *rows.writer.schema_links.values()]
+        return [link for link in links if set(link.fields).isdisjoint(self.deferred.names)]
 
     @property
     def scope(self) -> Scope:
@@ -68,10 +66,10 @@ class Load:
 
     def note_omitted_ids(self) -> None:
         """Report a sequence that only the stored schema has. It does not say where that is stored."""
-        latest: Any = self.table.rows.bindings.latest
-        if not self.report.rows or not latest or self.table.rows.writer.ids is not None:
+        if not self.report.rows or self.table.rows.writer.ids is not None:
             return
-        if name := latest[0].stored_schema.ids:
+        schema = latest_schema(self.table.rows)
+        if schema is not None and (name := schema.ids):
             self.note(
                 f"the sequence {name!r} was not moved past the loaded ids, because the table is declared without it: "
                 "add ids=..., or call advance on the sequence"

@@ -49,6 +49,7 @@ class Writer(Generic[R]):
         self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)
         self.home = (encoder.schema.prefix, encoder.schema.name)
         """Identifies the stored table, whichever object declares it."""
+        self.cls: type = encoder.records.cls
         self.put_needs_old_row = any(one.judges_puts for one in participants)
         self._declaration = catalog.declaration
         self._layout = encoder.layout
@@ -291,15 +292,18 @@ class Writer(Generic[R]):
         return error._orphans if isinstance(error, ReferenceViolation) else {}  # noqa: SLF001 (not for programs)
 
     @property
+    def schema_links(self) -> dict[str, Link]:
+        """The references of the latest call's stored schema whose fields the class has, by their names in errors."""
+        if (latest := self._bindings.latest) is None:
+            return {}
+        rows, view = latest
+        in_class = rows.catalog.declaration.link_in_class
+        return {stored.name: link for stored in rows.catalog.duty_of(view).links if (link := in_class(stored))}
+
+    @property
     def own_links(self) -> dict[str, Link]:
         """The references from the table to itself that its latest write had to keep, by their names in errors."""
-        links = {link.name: link for link in self.way.steps.duty.links}
-        if latest := self._bindings.latest:
-            # A stored schema may have references that the class does not declare.
-            rows, view = latest
-            for stored in rows.catalog.duty_of(view).links:
-                if link := rows.catalog.declaration.link_in_class(stored):
-                    links[stored.name] = link
+        links = {link.name: link for link in self.way.steps.duty.links} | self.schema_links
         return {name: link for name, link in links.items() if link.target.place == link.child}
 
     def own_parents(self, new: NewRow[R]) -> list[bytes]:
