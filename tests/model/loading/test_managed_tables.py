@@ -14,6 +14,9 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.migrations import DropField, RenameField
 from tests.model.managed.stores import KINDS, change, create, dataclass, managed, users
+from tests.model.managed.test_jobs_beside_migrations import clients, deploy, script
+
+__all__ = ["clients"]
 
 Staff = dataclass("Staff", id=int, boss=int | None)
 
@@ -64,8 +67,8 @@ def test_a_half_restored_parent_that_the_class_omits_makes_no_row_bad(db, tmp_pa
 def test_a_load_names_the_sequence_that_it_cannot_advance(db):
     whole = managed(db, users(dataclass, {"ids": Sequence("numbers")}))
     assert load(db, whole, [whole.cls(id=1)]).notes == []
-    script = users()
-    (note,) = load(db, script, [script.cls(id=2)]).notes
+    bare = users()
+    (note,) = load(db, bare, [bare.cls(id=2)]).notes
     assert "the sequence 'numbers' was not moved" in note
 
 
@@ -82,9 +85,9 @@ def test_an_export_starts_again_with_another_class_for_the_same_schema(db, tmp_p
     monkeypatch.setattr("pytikv.model.loading.export_steps.PIECE_ROWS", 1)
     Home = dataclass("Home", city=str, zip=str)
     whole = managed(db, users(dataclass, {"shards": 2}, home=Home), *[{"home": Home(city="a", zip="1")}] * 6)
-    script, target = users(dataclass, {"shards": 2}, home=dataclass("Home", city=str)), tmp_path / "users.jsonl"
+    narrow, target = users(dataclass, {"shards": 2}, home=dataclass("Home", city=str)), tmp_path / "users.jsonl"
     with pytest.raises(Interrupted):
-        export(db, script, target, concurrency=1, on_progress=interrupt)
+        export(db, narrow, target, concurrency=1, on_progress=interrupt)
 
     assert "the class has changed" in export(db, whole, target).notes[0]
     assert [json.loads(line)["home"] for line in target.read_text().splitlines()] == [{"city": "a", "zip": "1"}] * 6
@@ -97,6 +100,28 @@ def test_a_batch_keeps_the_puts_of_two_classes_for_one_row(db):
         writer.put(names, names.cls(id=1, name="new"))
         writer.put(balances, balances.cls(id=1, cents=5))
     assert whole.get(db, 1) == whole.cls(id=1, name="new", cents=5)
+
+
+def test_a_batch_writes_only_the_last_put_of_one_class_for_a_row(db):
+    with db.batch() as writer:
+        for boss in (7, None):
+            writer.put(staff(), Staff(id=1, boss=boss))
+    assert (writer.result.written, writer.result.errors) == (1, {})
+
+
+@pytest.mark.long
+def test_a_check_says_that_a_migration_has_made_it_start_again(clients, tmp_path, caplog):
+    db, operator = clients
+    migrate = deploy(operator, tmp_path, "drop of an index")
+    script().check(db, repair=True, batch=1, on_progress=lambda _: migrate())
+    assert "its report leaves out earlier repairs" in caplog.text
+
+
+def test_a_named_check_starts_again_with_another_class_for_the_same_schema(db):
+    whole = managed(db, users(n=int | None), {"n": None}, {"n": 1}, {"n": 1})
+    with pytest.raises(Interrupted):
+        whole.check(db, name="nightly", batch=1, on_progress=interrupt)
+    assert [one.row for one in users(n=int).check(db, name="nightly").problems] == [1]
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -102,6 +102,11 @@ class RowWriter(Protocol):
         ...
 
     @property
+    def cls(self) -> type:
+        """The class of the records."""
+        ...
+
+    @property
     def put_needs_old_row(self) -> bool:
         """Whether a put depends on the row that it replaces."""
         ...
@@ -263,7 +268,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         if earlier is None or self._is_closed:
             return False
         # A revision is compared with the result of the earlier write. Another class may have more fields.
-        return put.writer.put_needs_old_row or (earlier.row is not None and earlier.writer is not put.writer)
+        return put.writer.put_needs_old_row or (earlier.row is not None and earlier.writer.cls is not put.writer.cls)
 
     def _add_if_independent(self, table: TableLike[R], record: R) -> Item | None:
         """Like `add`, but return None if the record needs `put`."""
