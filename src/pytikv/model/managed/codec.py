@@ -77,7 +77,7 @@ class TranslatedBody(Body[R]):
         if renames is not None and own.typed is not None and not needs.has_wrong_defaults(records, fit.record):
             self.typed = json_keys.reader(renames, own.typed, self._typed)
 
-        is_deep = needs.translates_reads(records, needs.nested_in(fit))
+        is_deep = needs.translates_nested_reads(records, fit)
         with contextlib.suppress(NoFastPathError):
             self._shown_quickly = self._translation.quick_shown(() if is_deep else None).function(self._shown_slowly)
             # The fast path never has to choose among the records of a union.

@@ -70,7 +70,14 @@ def translates_reads(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
     """Tell whether the class itself could decode other values from some stored records than the schema says."""
     if (records.runs_code or may_have_extras(records.cls)) and _hides_fields(fits):
         return True
-    return any(map(_has_other_name, _fields_within(fits))) or any(_with_other_missing(records, fits))
+    if any(field.lacks_records or _has_other_name(field) for field in _fields_within(fits)):
+        return True
+    return any(_with_other_missing(records, fits))
+
+
+def translates_nested_reads(records: Records[Any], fit: Fit) -> bool:
+    """Like `translates_reads`, for the records within the fields of a class."""
+    return any(field.lacks_records for field in fit.record.fields) or translates_reads(records, nested_in(fit))
 
 
 def has_wrong_defaults(records: Records[Any], fit: RecordFit) -> bool:

@@ -242,6 +242,7 @@ class _Nested:
         self._context = context
         self._records = [context.of(fit) for fit in field.records if fit.stored.name in names]
         self._is_ambiguous = len(maps) > 1
+        self._lacks_records = field.lacks_records
         self._tuples = {
             len(arm["prefixItems"]): list(map(inner, arm["prefixItems"])) for arm in arms if "prefixItems" in arm
         }
@@ -274,6 +275,9 @@ class _Nested:
     def shown(self, value: Any) -> Any:
         if record := self._record(value, "stored"):
             return record.shown(value)
+        if type(value) is dict and self._lacks_records and not self._values:
+            # The class might accept the members for one of its own records. It fails only when it reads this field.
+            return ["a record of the union that the class does not have"]
         return self._each(value, _Nested.shown)
 
     def written(self, value: Any) -> Any:

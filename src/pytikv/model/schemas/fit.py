@@ -19,7 +19,7 @@ from pytikv.model.schemas.schema import FIELD_OPTIONS, Reference, Schema
 from pytikv.model.schemas.source import one_line
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.type_text import type_text
-from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, record_name
+from pytikv.model.schemas.types import ANY, Type, arms_of, arms_within, inner_types, kind_of, record_name
 from pytikv.model.schemas.values import Scope
 
 _MIGRATE: Final = "run pytikv schema make and pytikv schema apply"
@@ -34,6 +34,12 @@ class FieldFit(NamedTuple):
     stored: Field
     records: tuple[RecordFit, ...]
     """The records that both types have, also within containers."""
+
+    @property
+    def lacks_records(self) -> bool:
+        """Whether the class has only some records of a union."""
+        stored = {record_name(arm) for arm in arms_within(self.stored.type) if kind_of(arm) == "record"}
+        return bool(self.records) and not stored.issubset(record.stored.name for record in self.records)
 
 
 @dataclasses.dataclass(eq=False)

@@ -99,7 +99,7 @@ def _renamed(arm: Type, value: Any, reverse: bool, scope: Scope) -> Any:
 
 def _typed(type_: Type, value: Any, scope: Scope, *, is_key: bool = False) -> Any:
     faults = []
-    for arm in arms_of(type_):
+    for arm in _likeliest_first(arms_of(type_), value, scope):
         try:
             found = _of_arm(arm, value, scope, is_key=is_key)
         except _MismatchError as error:
@@ -110,6 +110,22 @@ def _typed(type_: Type, value: Any, scope: Scope, *, is_key: bool = False) -> An
         faults.append(Fault((), f"breaks the limit {limit}"))
     closest = max(faults, key=lambda fault: (len(fault.path), bool(fault.reason)))
     raise _MismatchError(closest.reason, closest.path)
+
+
+def _likeliest_first(arms: list[Type], value: Any, scope: Scope) -> list[Type]:
+    """Order the alternatives of a union as classes choose among them, since a value may fit several."""
+    if len(arms) > 1 and isinstance(value, str):
+        return sorted(arms, key=lambda arm: kind_of(arm) != "str")
+    if len(arms) > 1 and isinstance(value, dict):
+        return sorted(arms, key=lambda arm: _distance(scope.get(arm.get("$ref", ""), arm), value))
+    return arms
+
+
+def _distance(arm: Type, members: dict[str, Any]) -> tuple[int, int]:
+    """Return how many members are no fields of a record, and how many fields it has. A dict takes all members."""
+    if not is_record(arm):
+        return 0, 0
+    return len(members.keys() - arm["properties"].keys()), len(arm["properties"])
 
 
 def _of_arm(arm: Type, value: Any, scope: Scope, *, is_key: bool) -> Any:
