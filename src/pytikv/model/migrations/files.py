@@ -18,7 +18,7 @@ from pytikv.model.migrations.steps.data import Backfill, Cancel, DataStep
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.renames import DropName, RenameField
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
-from pytikv.model.schemas.evolution import check_parents, check_schema, check_unions
+from pytikv.model.schemas.evolution import check_parents, check_reads, check_schema, check_unions
 from pytikv.model.schemas.schema import Schema
 
 FILE_NAME: Final = re.compile(r"[0-9]+(_[\w-]+)?")
@@ -143,6 +143,22 @@ def _check_pair(migration: Migration, earlier: MigrationStep, step: MigrationSte
         raise SchemaError("stores keep the progress of a backfill by the name of its function: give each its own name")
 
 
+def _with_nested_steps(steps: Iterable[MigrationStep], old: Iterable[str], new: Iterable[str]) -> list[str]:
+    """Return the tables, among both the old and the new ones, in which the steps change a nested field."""
+    changed = {step.table for step in steps if isinstance(step, FieldStep) and len(step.path) > 1}
+    return sorted(changed.intersection(old, new))
+
+
+def _check_kept_rules(steps: Sequence[MigrationStep], old: Mapping[str, Schema], new: Mapping[str, Schema]) -> None:
+    """Raise SchemaError if the steps change what an index or a check reads, and do not replace that rule."""
+    touched = {subject for step in steps for subject in step.touches}
+    for table in _with_nested_steps(steps, old, new):
+        schema = old[table]
+        indexes = {name: one for name, one in schema.indexes.items() if (table, "index", name) not in touched}
+        checks = {name: one for name, one in schema.checks.items() if (table, "check", name) not in touched}
+        check_reads(schema.replace(indexes=indexes, checks=checks), new[table])
+
+
 class History:
     """Follows the schemas of a folder's tables from file to file."""
 
@@ -160,6 +176,8 @@ class History:
             check_parents(applied)
             self._check_references(migration)
             self._check_unions(migration, start)
+            _check_kept_rules(before, start, applied)
+            _check_kept_rules(after, applied, self.schemas)
         except SchemaError as error:
             raise SchemaError(f"{migration.name}: {error}") from None
         return dataclasses.replace(migration, before=before, after=after)
@@ -203,8 +221,7 @@ class History:
             check_schema(self.schemas[table])
 
     def _check_unions(self, migration: Migration, start: Mapping[str, Schema]) -> None:
-        changed = {step.table for step in migration.steps if isinstance(step, FieldStep) and len(step.path) > 1}
-        for table in sorted(changed.intersection(start, self.schemas)):
+        for table in _with_nested_steps(migration.steps, start, self.schemas):
             check_unions(start[table], self.schemas[table])
 
     def _check_references(self, migration: Migration) -> None:

@@ -7,8 +7,8 @@ from typing import Final
 
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.ambiguity import lookalikes, misreadings, new_lookalikes
-from pytikv.model.schemas.fields import Field
-from pytikv.model.schemas.paths import resolved
+from pytikv.model.schemas.fields import Field, Record
+from pytikv.model.schemas.paths import resolved, visits
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.schemas.subtypes import conflict
@@ -59,6 +59,39 @@ def check_unions(old: Schema, new: Schema) -> None:
             f"with these fields, a {one} would pass for a {other} in their union. {_tag_advice(other)}. Change the "
             "fields in a later release"
         )
+
+
+def check_reads(old: Schema, new: Schema) -> None:
+    """Raise SchemaError if a rule of both schemas would read other values in the stored rows.
+
+    A rule names a field for all records of a union, but a step changes only one of them.
+    """
+    before, after = _read_fields(old), _read_fields(new)
+    for rule, name in sorted(before.keys() & after.keys()):
+        (earlier, was_read), (record, is_read) = before[rule, name], after[rule, name]
+        if not was_read <= is_read or not is_read <= was_read | _without_values(earlier, record):
+            raise new.error(
+                f"{rule} would read other values in each stored {name}, because it reads all records of the union. "
+                "Remove it one release earlier. Or give a new field the default None and backfill it, or rename the "
+                "field in all records"
+            )
+
+
+def _read_fields(schema: Schema) -> dict[tuple[str, str], tuple[Record, set[str]]]:
+    """Return the stored names that each rule reads in each nested record, by the rule and the record's name."""
+    found: dict[tuple[str, str], tuple[Record, set[str]]] = {}
+    for rule, path in schema.uses():
+        for names, record in visits(schema.record, path) if len(path) > 1 else ():
+            _, read = found.setdefault((rule, record.name), (record, set()))
+            if field := record.fields.get(names[-1]):
+                read.add(field.stored_name)
+    return found
+
+
+def _without_values(old: Record, new: Record) -> set[str]:
+    """Return the stored names of the new fields that give the stored records no value other than None."""
+    empty = {field.stored_name for field in new.fields.values() if field.missing in ((), (None,))}
+    return empty - {field.stored_name for field in old.fields.values()}
 
 
 def _tag_advice(record: str) -> str:

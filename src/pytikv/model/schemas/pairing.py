@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pytikv.model.schemas.fields import Field, Record, tag_in
+from pytikv.model.schemas.fields import Field, Record, records_in, tag_in
 from pytikv.model.schemas.types import Type, arms_of, inner_types, kind_of, record_name
 from pytikv.model.schemas.values import Scope
 
@@ -39,6 +39,16 @@ def paired_records(declared: Type, stored: Type, scopes: tuple[Scope, Scope]) ->
             if kind_of(own) == kind_of(other):
                 for own_inner, other_inner in zip(inner_types(own), inner_types(other), strict=True):
                     yield from paired_records(own_inner, other_inner, scopes)
+
+
+def rivals(declared: Type, stored: Type) -> Iterator[tuple[str, str, str]]:
+    """If a union gains records, yield the name of each stored one with those of two classes that fit it alike."""
+    mine, theirs = records_in(declared), records_in(stored)
+    for other in theirs if len(mine) > len(theirs) else ():
+        scores = {own.name: _likeness((own.type, other.type)) for own in mine}
+        best = sorted(name for name, score in scores.items() if score == max(scores.values()) > (0, False, 0))
+        if len(best) > 1:
+            yield other.name, best[0], best[1]
 
 
 def _definitions(type_: Type, scope: Scope) -> list[Type]:

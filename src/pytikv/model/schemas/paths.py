@@ -7,6 +7,8 @@ a field may hold several kinds of record, the name of one comes next, as in `pet
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from pytikv.model.schemas.fields import Field, Record, records_in
 from pytikv.model.schemas.rules import Path
@@ -47,6 +49,13 @@ def _descend(field: Field, rest: Path) -> tuple[Record, Path]:
     raise NoSuchFieldError(f"the field {field.name!r} has several records: write {choices}")
 
 
+def field_names(record: Record, path: Path) -> Path:
+    """Return the path of a step without the names of records. Raises NoSuchFieldError."""
+    if len(path) == 1:
+        return path
+    return path[0], *field_names(*_descend(field_in(record, path[0]), path[1:]))
+
+
 def with_record_at(record: Record, path: Path, changed: Record) -> Record:
     """Replace the nested record that a path leads to."""
     if not path:
@@ -62,6 +71,30 @@ def retyped(field: Field, type_: Type) -> Field:
     """Return a field with another type. If that excludes its missing value, the field becomes required."""
     missing = tuple(value for value in field.missing if fault_of(type_, value) is None)
     return dataclasses.replace(field, type=type_, missing=missing)
+
+
+class Visit(NamedTuple):
+    """A column reads the last of some `names` in a record, which may lack it. The others are the fields around it."""
+
+    names: Path
+    record: Record
+
+
+def visits(record: Record, path: Path) -> Iterator[Visit]:
+    """Yield all that a column reads on its way. In a union, it reads each record."""
+    return _visits(record.type, path, (), {})
+
+
+def _visits(type_: Type, path: Path, around: Path, scope: Scope) -> Iterator[Visit]:
+    for arm in arms_of(type_) if path else ():
+        if kind_of(arm) == "dict":
+            yield from _visits(inner_types(arm)[-1], path[1:], around, scope)
+        elif kind_of(arm) == "record":
+            definition = scope[arm["$ref"]] if "$ref" in arm else arm
+            record, names = Record.of(definition), (*around, path[0])
+            yield Visit(names, record)
+            if field := record.fields.get(path[0]):
+                yield from _visits(field.type, path[1:], names, {**scope, record.name: definition})
 
 
 def resolved(record: Record, path: Path) -> Path | None:

@@ -16,7 +16,7 @@ from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.schemas.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
 from pytikv.model.schemas.fields import Field, Record, records_in, tag_in
 from pytikv.model.schemas.fit import in_names_of, layout_difference
-from pytikv.model.schemas.pairing import field_for
+from pytikv.model.schemas.pairing import field_for, rivals
 from pytikv.model.schemas.paths import records_along, retyped
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Schema
@@ -173,6 +173,8 @@ class FieldChanges:
             return "It does not get the values of the dropped field. To keep these, add cancels= with its file."
         if self.schema.has_extras and len(path) == 1:
             return "It gets the values of any extra member of this name."
+        if tag_in(field) and path[-2:-1] == (self._stored(path[:-1]).name,):
+            return f"Each stored {path[-2]} becomes a record with this tag."
         if field.default == "factory":
             return "Stored rows get `missing`, and not the result of the default factory."
         return ""
@@ -188,10 +190,7 @@ class FieldChanges:
         name = ".".join(path)
         if own.group != field.group:
             raise self.schema.error(f"the field {name!r} cannot move into or out of a group. {NEW_FIELD}")
-        scope = {record.name: record.type for record in records_along(self.schema.record, path[:-1])}
-        type_ = aligned(own.type, field.type, scope)
-        if type_ is None:
-            raise self.schema.error(f"the classes in the field {name!r} cannot be split or merged. {NEW_FIELD}")
+        type_ = self._aligned(field, own, path)
         if reason := conversion_reason(self.schema, path, field.type, type_):
             raise self.schema.error(reason)
 
@@ -204,6 +203,19 @@ class FieldChanges:
         # A step defines only the records that are new.
         type_ = map_records(type_, lambda arm: outline(arm) if record_name(arm) in known else arm)
         self._alter(field, own, type_, path)
+
+    def _aligned(self, field: Field, own: Field, path: Path) -> Type:
+        name = ".".join(path)
+        for stored, one, other in rivals(own.type, field.type):
+            raise self.schema.error(
+                f"in the field {name!r}, each stored {stored} could be a {one} or a {other}. To choose, call that "
+                f"class {stored} while you make this file"
+            )
+        scope = {record.name: record.type for record in records_along(self.schema.record, path[:-1])}
+        type_ = aligned(own.type, field.type, scope)
+        if type_ is None:
+            raise self.schema.error(f"the classes in the field {name!r} cannot be split or merged. {NEW_FIELD}")
+        return type_
 
     def _keep_optional(self, field: Field, own: Field, path: Path) -> None:
         """Make a field's default its missing value, if other classes could not add rows without one."""

@@ -15,6 +15,7 @@ from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.schemas import rules
+from pytikv.model.schemas.paths import field_names, visits
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import OPTIONS, Schema
 from pytikv.model.storage.table_schema import IndexSchema
@@ -65,25 +66,25 @@ class RuleChanges:
             named = with_free_name(index, indexes)
             indexes[named.name] = named
             notes = []
-            if index.is_unique and not _read_by(rules.part_paths(index), self._added_empty):
+            if index.is_unique and not self._read_by(rules.part_paths(index), self._added_empty):
                 notes.append("From apply on, this also binds the old release.")
             if named != index:
                 notes.append(f'The name "{index.name}" is taken in the store, but classes can go on using it.')
             self._draft.add(Stage.EXPAND, AddIndex(table, named), " ".join(notes))
 
     def _check_buildable(self, index: IndexSchema) -> None:
-        constants = [_read_by([path], self._added_constants) for path in rules.part_paths(index)]
+        constants = [self._read_by([path], self._added_constants) for path in rules.part_paths(index)]
         if not index.is_unique or index.each or not all(constants):
             return
         # Such a condition may leave the old rows out.
-        if index.condition is None or not _read_by(rules.paths(index.condition), self._added_constants):
+        if index.condition is None or not self._read_by(rules.paths(index.condition), self._added_constants):
             raise self._schema.error(
                 f"the new field {constants[0]!r} cannot be unique, because all stored rows get the same value. Give it "
                 "the default None, backfill it, and require it in a later release"
             )
 
     def _check_droppable(self, rule: str, paths: Iterable[Path]) -> None:
-        if name := _read_by(paths, self._dropped_constants):
+        if name := self._read_by(paths, self._dropped_constants):
             raise self._schema.error(
                 f"the field {name!r} cannot be dropped together with {rule}, which would refuse the value that the new "
                 "release's rows get until finish. Remove only that rule now, and drop the field in a later release"
@@ -92,7 +93,7 @@ class RuleChanges:
     def _checks(self, declared: Schema) -> None:
         table, stored = self._schema.name, self._schema.checks
         for name, check in stored.items():
-            if _read_by(rules.paths(check), self._dropped):
+            if declared.checks.get(name) != check and self._read_by(rules.paths(check), self._dropped):
                 self._draft.add(Stage.EXPAND, DropCheck(table, name), "It reads a field that the new release lacks.")
             elif name not in declared.checks:
                 self._draft.add(Stage.LOOSEN, DropCheck(table, name))
@@ -134,11 +135,12 @@ class RuleChanges:
             else:
                 self._draft.add(Stage.TIGHTEN, step, _WAITS)
 
+    def _read_by(self, paths: Iterable[Path], steps: Sequence[FieldStep]) -> str:
+        """Return the name of a step's field that one of the paths leads to or through, or an empty text."""
+        record = self._schema.record
+        read = {names for path in paths for names, inner in visits(record, path) if names[-1] in inner.fields}
+        return next((step.name for step in steps if field_names(record, step.path) in read), "")
+
 
 def _is_value(held: tuple[Any, ...]) -> bool:
     return held not in ((), (None,))
-
-
-def _read_by(paths: Iterable[Path], steps: Sequence[FieldStep]) -> str:
-    """Return the name of a step's field that one of the paths leads to or through, or an empty text."""
-    return next((step.name for path in paths for step in steps if path[: len(step.path)] == step.path), "")
