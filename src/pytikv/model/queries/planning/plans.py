@@ -22,7 +22,7 @@ from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.subqueries import Results, Use
 from pytikv.model.queries.planning.access_paths import Shape, Ties
 from pytikv.model.queries.planning.density import Density
-from pytikv.model.queries.planning.searches import Search
+from pytikv.model.queries.planning.searches import FILTER, SINGLE, Search
 from pytikv.model.storage.key_encoding import Range, path_name
 from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part
@@ -127,6 +127,14 @@ class Plan:
             return self
         spans = [[span._replace(head=new + span.head[len(old) :]) for span in group] for group in self.spans]
         return dataclasses.replace(self, layout=layout, spans=spans, _ranges=None)
+
+    def gives_ranks(self, order: Sequence[Part]) -> bool:
+        """Tell whether the rows of a plan in a tree come in the order of the tree, so that ranks can be taken."""
+        # A plan for a single row has no order at all.
+        if self.sort is not None or self.has_one_row():
+            return False
+        # A path takes 1 and 1.0 for one value, whereas ranks sort them by their classes.
+        return all(self.searches.get(part.field, FILTER).kind != "number" for part in order)
 
     def has_one_row(self) -> bool:
         """Tell whether the plan names its row by a whole key or a unique value, in one class or in several."""
@@ -246,14 +254,26 @@ class Plan:
             return group[0].start < position if self.reverse else group[0].end > position
 
         at = 0 if self.ignored else bisect.bisect_left(self.spans, True, key=is_left)
-        rank = self.rank(position)
+        used, ignored = self.rank(position)
+        is_one_row = bool(self.ignored) and self._order_has_key()
         reached = []
         for span in self.spans[at] if at < len(self.spans) else ():
-            rest = self._following(span, self.ignored.get(span.start, 0), *rank)
+            cut = self.ignored.get(span.start, 0)
+            # The row at the position may have moved to another range since, and must not come again there.
+            rest = self._following(span, cut, used, span.start[:cut] if is_one_row else ignored)
             if rest.start < rest.end and (rest.start == span.start or span.start not in self.points):
                 reached.append(rest)
         later = self.spans[at + 1 :]
         return [reached, *later] if reached else later
+
+    def _order_has_key(self) -> bool:
+        """Tell whether entries of different ranges belong to one row if the bytes that the order uses are equal."""
+        if self.index is None:
+            return False
+        if not self.index.is_unique:
+            return True
+        others = set(self.layout.schema.key_fields).difference(self.index.fields[self.merged :])
+        return all(self.searches.get(field, FILTER).kind in SINGLE for field in others)
 
     def _following(self, span: Span, cut: int, used: bytes, ignored: bytes) -> Span:
         own = span.start[:cut]

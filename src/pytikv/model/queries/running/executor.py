@@ -371,8 +371,7 @@ class _StepBuilder(Generic[R]):
         if order is None:
             # Only a query with `using` has a position without an order, and all its plans read the same index.
             return self._run(plan, reads, self._query, self._demand, self._after)
-        # A plan for a single row has no order from which a rank could be taken.
-        if plan.sort is None and not plan.has_one_row():
+        if plan.gives_ranks(order):
             after = None if mark is None else position_of(plan, mark, order)
             if mark is None or after is not None:
                 return self._run(plan, reads, self._query, self._demand, after)
