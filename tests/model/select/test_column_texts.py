@@ -10,7 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 import pytest
 
-from pytikv.model import Desc, RowError, Table
+from pytikv.errors import WrongType
+from pytikv.model import Desc, QueryWarning, RowError, Table
 
 
 class State(enum.Enum):
@@ -169,3 +170,23 @@ def test_a_column_of_an_inherited_field_serves_for_all_tables_of_the_family(db, 
             assert query.order_by(Desc(c.id)).values(c.text).all(db) == ["b", "a"]
             assert query.only(c.id).all(db) == [{"id": 1}, {"id": 2}]
             assert query.count_by(db, c.size) == {1: 2}
+
+
+def test_the_lower_case_of_a_column_name_is_not_compared_in_silence(new_prefix):
+    c = Table("lowered", Post, key="id", prefix=new_prefix()).c
+    assert repr(c.text.lower() == "author") == "c.text.lower() == 'author'"
+    for compare in [
+        lambda: c.text.lower() == c.author.name.lower(),
+        lambda: c.author.name.casefold() != c.text.casefold(),
+        lambda: c.text.lower().contains(c.author.name.lower()),
+    ]:
+        with pytest.warns(QueryWarning, match=r"c.author\['name'\]") as caught:
+            compare()
+        assert caught[0].filename == __file__
+    assert repr((c.text == "author") & (c.text.lower() == c.author["name"].lower()))
+
+
+def test_a_comparison_that_python_has_answered_says_what_to_write(posts):
+    for condition in posts.c.author.name.lower() == "ada", posts.c.text is not None:
+        with pytest.raises(WrongType, match=r"== None.*\['name'\]"):
+            posts.select(condition)

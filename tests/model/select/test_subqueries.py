@@ -1,11 +1,13 @@
 """None in the result of a subquery, and how deeply queries can be nested."""
 
+import dataclasses
 import functools
 import operator
 
 import pytest
 
 from pytikv import InvalidArgument
+from pytikv.model import RowError, Table
 from pytikv.model.queries.language.conditions import MAX_DEPTH
 from pytikv.model.queries.language.subqueries import MAX_LEVELS
 from tests.model.rows.test_round_trips import simulate
@@ -104,3 +106,20 @@ def test_a_subquery_that_several_levels_use_is_read_once():
         return await query.count(db)
 
     assert (simulate(work), read) == (1, [1])
+
+
+def test_none_in_a_result_excludes_the_rows_that_lack_a_computed_or_nested_value(db, new_prefix):
+    Note = dataclasses.make_dataclass("Note", [("id", int), ("text", str | None), ("words", dict[str, str])])
+    notes = Table("note", Note, key="id", prefix=new_prefix())
+    notes.put_many(db, [Note(0, None, {}), Note(1, "a", {"first": "a"}), Note(2, "b", {"first": "b"})])
+    c, texts = notes.c, notes.select(notes.c.id < 2).values("text")
+    for column in c.text, c.text.lower(), c.words["first"]:
+        assert notes.select(column.in_(texts)).allow_scan().values("id").all(db) == [1]
+        assert notes.select(~column.in_(texts)).allow_scan().values("id").all(db) == [2]
+
+
+def test_a_subquery_that_compares_a_field_with_itself_is_refused(items):
+    c = items.c
+    for condition in c.stock == c.stock, ~(c.note.lower() < c.note.lower()):
+        with pytest.raises(RowError, match="cannot see the outer row"):
+            c.id.in_(items.select(condition).allow_scan().values("place"))

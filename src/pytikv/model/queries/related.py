@@ -21,6 +21,7 @@ from pytikv.model.queries.running.executor import Finish, RowPages
 from pytikv.model.queries.running.lockstep import in_lockstep
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import CorrelatedQuery
+from pytikv.model.records.values import comparable
 from pytikv.model.references.choosing import reference_between
 from pytikv.model.references.relations import Relations
 from pytikv.model.storage.layout import given_key
@@ -122,7 +123,7 @@ async def with_relatives(
     get = dict.__getitem__ if isinstance(rows[0], Mapping) else queries.rows.records.get
     readers = []
     for relative in relatives:
-        keys = [tuple([get(row, field) for field in relative.fields]) for row in rows]
+        keys = [tuple([comparable(get(row, field)) for field in relative.fields]) for row in rows]
         readers.append(functools.partial(relative.read, keys))
     return list(zip(rows, *await in_lockstep(reads, readers), strict=True))
 

@@ -28,6 +28,8 @@ R = TypeVar("R")
 
 _METHODS: Final = {"where": "where", "order_by": "order_by", "limit": "limit", "offset": "offset", "fields": "only"}
 """The methods of `Select` for the options that other calls take as keywords."""
+_FOR_BOOL: Final = "Write == None instead of `is None`, and c.author['name'] for a nested field called name"
+_FOR_OTHERS: Final = "A client or transaction goes to the ending, as in select(...).all(db)"
 
 
 class KeywordForm:
@@ -62,8 +64,8 @@ def with_conditions(
             raise WrongType(f"a condition must compare a field of table.c, but this is {advice}")
         else:
             raise WrongType(
-                f"a condition must compare a field of table.c, as in table.c.age >= 18, but this is {shown(given)}."
-                " A client or transaction goes to the ending, as in select(...).all(db)"
+                f"a condition must compare a field of table.c, as in table.c.age >= 18, but this is {shown(given)}. "
+                + (_FOR_BOOL if isinstance(given, bool) else _FOR_OTHERS)
             )
     for field, value in fields.items():
         found.append(equality(types, field, value))

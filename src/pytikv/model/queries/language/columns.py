@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import copy
+import warnings
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from enum import Enum
 from types import GenericAlias, MethodType
-from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Optional, TypeAlias, TypeVar, cast
 
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
+from pytikv.introspection.frames import level_of_program
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.field_comparisons import FieldComparison, check_comparable
 from pytikv.model.queries.language.formulas import Formula, Operand, refuse_hidden, refuse_method
-from pytikv.model.queries.language.hidden_names import marked
+from pytikv.model.queries.language.hidden_names import lowered_name, marked
 from pytikv.model.queries.language.leaves import (
     SIMPLE,
     Contains,
@@ -22,11 +24,14 @@ from pytikv.model.queries.language.leaves import (
     FoldedContains,
     FoldedStartsWith,
     HasElement,
+    Leaf,
     StartsWith,
     between,
     one_of,
+    operands_of,
 )
 from pytikv.model.queries.language.nested import Nested
+from pytikv.model.queries.language.query import QueryWarning
 from pytikv.model.queries.language.subqueries import Subquery, in_query
 from pytikv.model.records.classes import Records
 from pytikv.model.records.paths import Path, hint_of
@@ -53,6 +58,7 @@ else:
     A_co = TypeVar("A_co", covariant=True)
 
 
+_CASE_FUNCTIONS: Final = (FUNCTIONS["lower"], FUNCTIONS["casefold"])
 _INSTEAD: Final = {
     name: advice
     for names, advice in {
@@ -230,10 +236,17 @@ class Column(Operand, Generic[V_co, A_contra]):
         A None in its result selects no row. Under `~`, it excludes the rows that have None.
         """
         if isinstance(values, Subquery):
-            return self._on_row(in_query((self._type,), values, is_nested=bool(self._path.members)))
+            return self._on_row(in_query((self._type_with_none(),), values, is_nested=bool(self._path.members)))
         if isinstance(values, (str, bytes)) or not isinstance(values, Iterable):
             raise WrongType(f"{self!r}.in_ takes a list of values, not {shown(values)}")
         return self._on_row(one_of(self._type.subject, self._members(self._type, take_all(values))))
+
+    def _type_with_none(self) -> ValueType:
+        """Return the type of the values, which includes None if a row may lack a nested or computed one."""
+        if not self._path.members:
+            return self._type
+        optional = self._path._replace(hint=Optional[self._path.hint])  # noqa: UP045 (`|` refuses some hints)
+        return optional.value_type(self._type.subject.field)
 
     def startswith(self: _TextColumn, text: str | bytes) -> Condition:
         """Return the condition that a str or bytes field begins with `text`."""
@@ -310,9 +323,17 @@ class Column(Operand, Generic[V_co, A_contra]):
 
     def _on_row(self, of_value: Condition) -> Condition:
         """Turn a condition on the value of this column into one on a row."""
-        if self._path.members:
-            return Nested(self._path, of_value)
-        return of_value
+        if not self._path.members:
+            return of_value
+        if self._path.members[-1] in _CASE_FUNCTIONS and isinstance(of_value, Leaf):
+            self._warn_of_lowered_name(of_value)
+        return Nested(self._path, of_value)
+
+    def _warn_of_lowered_name(self, leaf: Leaf) -> None:
+        """Notice `c.title.lower() == c.author.name.lower()`. A right program may have the same text, so it warns."""
+        if name := lowered_name(leaf.subject.table, operands_of(leaf)):
+            text = f"is compared with the text {name.text.lower()!r}, which may come from a column. {name.advice}"
+            warnings.warn(str(leaf.subject.error(text)), QueryWarning, stacklevel=level_of_program())
 
     def __getattr__(self, name: str) -> Column:
         if name.startswith("_"):

@@ -6,13 +6,13 @@ client, so it cannot decide what follows. The query that gets it asks here.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.hidden_names import has_hidden_names, hidden_name
-from pytikv.model.queries.language.leaves import Between, Contains, EndsWith, HasElement, Leaf, OneOf, StartsWith
+from pytikv.model.queries.language.leaves import HasElement, Leaf, OneOf, operands_of
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.records.values import NO_TABLE, ValueType
 
@@ -88,22 +88,10 @@ def _uses(condition: Condition, *, is_negated: bool, is_on_element: bool) -> Ite
 
 
 def _about_names(leaf: Leaf) -> str:
-    for value in _operands(leaf):
+    for value in operands_of(leaf):
         if text := about_name(leaf.subject.table, value):
             return text
     return ""
-
-
-def _operands(leaf: Leaf) -> Collection[object]:
-    if isinstance(leaf, OneOf):
-        return leaf.values
-    if isinstance(leaf, Between):
-        return leaf.low, leaf.high
-    if isinstance(leaf, (StartsWith, EndsWith)):
-        return (leaf.text,)
-    if isinstance(leaf, Contains):
-        return (leaf.part,)
-    return ()
 
 
 def _about_values(types: FieldTypes[Any], use: _Use) -> str:

@@ -2,13 +2,14 @@
 
 `c.author.name` is the text "author", although a program may mean the author's name. Programs also use it as a label,
 and libraries such as msgspec take no subclass of str. So it is a plain str, and is known by its identity. The answer
-depends on nothing but that object.
+depends on nothing but that object. Only `lowered_name` has to go by the text.
 """
 
 from __future__ import annotations
 
 import functools
 import sys
+from collections.abc import Container
 from typing import Final, NamedTuple
 
 from pytikv.model.records.values import NO_TABLE
@@ -49,3 +50,12 @@ def has_hidden_names(table: str) -> bool:
 def hidden_name(value: object) -> HiddenName | None:
     """Return what is known about a result of `marked`, and None for any other value."""
     return _BY_ID.get(id(value))
+
+
+def lowered_name(table: str, values: Container[object]) -> HiddenName | None:
+    """Return a name of a table that the program has asked for, and whose lower case is one of some values."""
+    if not has_hidden_names(table):
+        return None
+    # The list is a copy, because other threads may ask for a name meanwhile.
+    names = [name for name in list(_BY_ID.values()) if name.table == table]
+    return next((name for name in names if name.text.lower() in values), None)

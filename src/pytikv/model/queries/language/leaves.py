@@ -350,3 +350,16 @@ class HasElement(Leaf):
         if not isinstance(self.inner, OneOf) or not self.inner.values:
             return f"any({self.inner!r})"
         return " | ".join(f"{name}.contains({value})" for value in sorted(map(_text, self.inner.values)))
+
+
+def operands_of(leaf: Leaf) -> Collection[object]:
+    """Return the constants with which a leaf compares its value."""
+    if isinstance(leaf, OneOf):
+        return leaf.values
+    if isinstance(leaf, Between):
+        return leaf.low, leaf.high
+    if isinstance(leaf, (StartsWith, EndsWith)):
+        return (leaf.text,)
+    if isinstance(leaf, Contains):
+        return (leaf.part,)
+    return ()

@@ -20,6 +20,7 @@ from pytikv._pickles import loads_older_pickles
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read, spelled
+from pytikv.model.queries.language.field_comparisons import FieldComparison
 from pytikv.model.queries.language.leaves import Leaf, one_of
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
@@ -97,6 +98,12 @@ class InQuery(Leaf):
         """See `Condition`."""
         return [kind.subject for kind in self.kinds]
 
+    def converted(self, rows: Sequence[Row]) -> list[Row]:
+        """Return rows of the subquery as values of the outer fields. Raises RowError."""
+        # The two sides of a reference have the same keys, even if only one is an enum, or lacks some members.
+        converters = [comparable if self.is_relation else kind.convert for kind in self.kinds]
+        return list(zip(*map(map, converters, zip(*rows, strict=True)), strict=True))
+
     def accepts(self, value: object) -> bool:
         """See `Leaf`."""
         raise WrongType(f"the condition on {self.subject.field!r} has a subquery, which works only in a query")
@@ -151,6 +158,7 @@ def in_query(
     Raises an error if that query cannot run by itself, unless `may_only_ask` is set and it can be asked.
     """
     query = source._as_subquery()
+    _refuse_correlation(query)
     levels = 1 + max([use.condition.levels for use in subqueries_of(query.conditions)], default=0)
     if levels > MAX_LEVELS:
         raise InvalidArgument(
@@ -166,6 +174,16 @@ def in_query(
             raise
         return dataclasses.replace(condition, can_read=False, can_ask=True)
     return dataclasses.replace(condition, can_ask=can_ask)
+
+
+def _refuse_correlation(query: Query) -> None:
+    """Raise RowError if a subquery compares a value with itself, as a self-join of SQL would be written."""
+    for comparison, _ in leaves_of(query.conditions, FieldComparison):
+        if comparison.left.term == comparison.right.term:
+            raise comparison.left.root.error(
+                f"is compared with itself in {comparison!r}, because a subquery cannot see the outer row: read both "
+                "rows with with_related or with_children, and compare them in Python"
+            )
 
 
 def _can_ask(condition: InQuery) -> bool:
@@ -226,8 +244,7 @@ class Use(NamedTuple):
         rows = await self.condition.source._read_rows(reads, query)
         if not (self.is_negated and kinds[0].allows_none and len(kinds) == 1):
             rows = [row for row in rows if None not in row]
-        columns = [map(kind.convert, column) for kind, column in zip(kinds, zip(*rows, strict=True), strict=False)]
-        return list(zip(*columns, strict=True))
+        return self.condition.converted(rows)
 
     def check(self, query: Query) -> None:
         """Raise an error unless a variant of the subquery can run."""

@@ -33,11 +33,21 @@ def _number_classes(kind: ValueType) -> list[type[_Number]]:
     return [cls for cls in NUMBERS if any(issubclass(one, cls) and (one is bool) == (cls is bool) for one in known)]
 
 
+def _fits_int(number: float | decimal.Decimal) -> bool:
+    # The floats of NumPy cannot be compared with such a large int.
+    if isinstance(number, float):
+        return math.isfinite(number)
+    return -_HUGE < number < _HUGE
+
+
 def _as_class(number: object, cls: type[_Number], rounded: Callable[[_Number], int] = math.floor) -> _Number | None:
     """Return a number of a class that is next to another number. None if that is too large, or no number."""
     if not isinstance(number, NUMBERS):
         return None
-    if cls is int and not isinstance(number, int) and not -_HUGE < number < _HUGE:
+    if isinstance(number, float) and cls is decimal.Decimal:
+        # The constructor would signal FloatOperation, which a program may trap.
+        return decimal.Decimal.from_float(number)
+    if cls is int and not isinstance(number, int) and not _fits_int(number):
         return None
     try:
         if cls is int:

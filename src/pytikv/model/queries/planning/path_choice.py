@@ -56,7 +56,8 @@ _SELECT_WORDS: Final = _Words(
     sort="To sort the matching rows in memory, call allow_sort()",
     with_index="call using({!r})",
     without_index="leave out using(), or call allow_sort()",
-    filters="functions, parts of texts, nested or computed values without an index, | with a term that has no index",
+    filters="functions, parts of texts, nested or computed values without an index, | with too many terms or with one "
+    "that has no index",
 )
 _EARLIER_WORDS: Final = _Words(
     scan="pass scan=True",

@@ -179,12 +179,13 @@ class SemiJoin:
 
 def _values_of(use: Use, rows: Sequence[Any], read: Callable[[Any, str], object]) -> list[Row]:
     """Return the distinct values of some rows that a subquery may contain."""
-    fields = [subject.field for subject in use.condition.subjects()]
+    kinds = use.condition.kinds
     values: dict[Row, None] = {}
     for row in rows:
-        # If a property fails here, it fails again when the condition is evaluated for its row.
+        # A property that fails here fails again in the condition. A value without the declared type is in no result.
         with contextlib.suppress(RowError):
-            values[tuple([comparable(read(row, field)) for field in fields])] = None
+            typed = [kind.in_keys(read(row, kind.subject.field), is_held=True) for kind in kinds]
+            values[tuple(map(comparable, typed))] = None
     return [one for one in values if None not in one or use.may_have_none()]
 
 

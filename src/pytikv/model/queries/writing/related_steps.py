@@ -102,7 +102,7 @@ async def fewer_candidates(reader: Reader, query: Query) -> Query:
             # Its index may not be built yet. The steps only ask about their own rows, and raise if that fails too.
             continue
         if len(rows) <= MAX_LISTED:
-            for at, kind in enumerate(condition.kinds):
-                lists.append(one_of(kind.subject, [kind.convert(row[at]) for row in rows if None not in row]))
+            rows = condition.converted([row for row in rows if None not in row])
+            lists += [one_of(subject, [row[at] for row in rows]) for at, subject in enumerate(condition.subjects())]
     wider = candidates(query)
     return wider._replace(conditions=(*wider.conditions, *lists))
