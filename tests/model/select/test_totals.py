@@ -13,12 +13,14 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.struct_pb2 import Struct
 
 import pytikv
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model import Avg, Count, Desc, Index, Max, Min, RowError, Sum, Table
+from pytikv.model import Avg, Count, Desc, Index, Max, Min, RowError, Sum, Table, columns
 from pytikv.model.queries.language.aggregates import checked_aggregates, checked_groups
-from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals
+from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals, elements_or_values
 from tests.model.rows.test_round_trips import simulate, trips_of
 from tests.model.select.test_cost import peak_bytes_of
 
@@ -317,3 +319,18 @@ def test_a_serializable_transaction_conflicts_if_its_result_has_changed(db, orde
         assert refused == set()
     if change == "a new price between":
         assert refused.isdisjoint({"min", "both ends"})
+
+
+def test_a_condition_on_one_element_of_a_nested_list_hides_no_other_element(db, new_prefix):
+    Page = dataclasses.make_dataclass("Page", [("id", int), ("links", dict[str, list[int]])])
+    links = columns(Page).links["out"]
+    pages = Table("page", Page, key="id", index=[Index(links, each=links)], prefix=new_prefix())
+    pages.put_many(db, [Page(1, {"out": [1, 2]}), Page(2, {"out": [2]})])
+    assert pages.select(links.contains(1)).count_by(db, links) == {1: 1, 2: 1}
+
+
+def test_count_by_counts_the_elements_of_a_repeated_field_and_the_keys_of_a_map(db, new_prefix):
+    files = Table("file", FileDescriptorProto, key="name", prefix=new_prefix())
+    files.put_many(db, [FileDescriptorProto(name=name, dependency=[name, "base"]) for name in "ab"])
+    assert files.select().count_by(db, "dependency") == {"a": 1, "b": 1, "base": 2}
+    assert list(elements_or_values([Struct(fields={"key": {}}).fields, "text", (1, 2)])) == ["key", "text", (1, 2)]

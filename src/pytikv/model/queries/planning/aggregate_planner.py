@@ -20,6 +20,7 @@ from pytikv.model.queries.planning.key_ranges import KEPT_BY_KEYS
 from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.projection import projection_of
+from pytikv.model.records.terms import Term
 from pytikv.model.records.values import ValueType
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.table_schema import IndexSchema, Part
@@ -126,7 +127,8 @@ class AggregatePlanner(Generic[R]):
         if self._rows.schema.is_text:
             return index.each is None and not any(self._types.of(field).allows_none for field in index.fields)
         # A condition on one element would hide the other elements of its rows.
-        return self._each not in {subject.field for condition in query.conditions for subject in condition.subjects()}
+        read = {subject.field for condition in query.conditions for subject in condition.subjects()}
+        return self._each is None or read.isdisjoint([self._each, Term.parse(self._each).field])
 
     def _is_covered(self, plan: Plan) -> bool:
         return projection_of(self._rows, plan, self.query).from_entries

@@ -10,7 +10,7 @@ import collections
 import decimal
 import math
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence, Sequence, Set
 from typing import Any, NamedTuple, cast
 
 from pytikv.model.errors import RowError, shown
@@ -48,7 +48,7 @@ def elements_of(values: Sequence[object]) -> Iterator[object]:
 
 def elements_or_values(values: Sequence[object]) -> Iterator[object]:
     """Like `elements_of`, for a field without a type. Each row's value decides whether it has elements."""
-    return elements_of([one if isinstance(one, (list, set, frozenset, dict)) else [one] for one in values])
+    return elements_of([one if isinstance(one, (MutableSequence, Set, Mapping)) else [one] for one in values])
 
 
 class Totals(NamedTuple):
