@@ -225,3 +225,22 @@ def test_what_cannot_be_stored_is_refused(index, text):
 def test_a_wrong_column_is_refused_at_once(build, text):
     with pytest.raises(RowError, match=text):
         build(Table("user", User, key="id"))
+
+
+def test_by_does_not_choose_between_partial_indexes(db):
+    users = filled(db, unique=[Index("email", where=c.role == role, name=role.name) for role in Role])
+    with pytest.raises(RowError, match="several partial indexes over email"):
+        users.by(db, email=BOB.email)
+    assert users.select(email=BOB.email, role=Role.ADMIN).one(db) == BOB
+
+
+def test_the_children_of_a_row_are_in_an_index_of_the_rows_that_have_a_parent(db):
+    linked = Index("deleted", "spent", where=c.deleted != None, name="linked")  # noqa: E711
+    users = Table("user", User, key="id", index=["deleted", linked], refs={"deleted": Ref("user")})
+    children = [User(id, "", deleted=1, spent=-id) for id in (2, 3)]
+    users.put_many(db, [ANN, *children])
+    for query in users.select(), users.select(c.deleted != None):  # noqa: E711
+        assert users.select(id=1).with_children(query.order_by("spent")).all(db) == [(ANN, children[::-1])]
+    # This question is also about None, which the index lacks.
+    others = users.select(c.spent <= 0).allow_scan().values("deleted")
+    assert users.select(~c.deleted.in_(others), id=1).all(db) == []

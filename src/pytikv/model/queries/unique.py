@@ -89,7 +89,14 @@ def _keys(kind: ValueType, value: object, *, is_text: bool) -> Sequence[object]:
 
 
 async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]) -> IndexSchema:
-    return await built_index(txn, rows, unique_indexes(rows, fields))
+    indexes = unique_indexes(rows, fields)
+    index = await built_index(txn, rows, indexes)
+    if index.condition is not None and any(one.condition not in (None, index.condition) for one in indexes):
+        raise rows.records.error(
+            f"has several partial indexes over {', '.join(fields)}, and each may have a row with these values: use "
+            f"select with the condition of one, such as {index.condition!r}"
+        )
+    return index
 
 
 def unique_indexes(rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:

@@ -41,7 +41,10 @@ class Query(NamedTuple):
     takes_any_rows: bool = False
     """Whether it does not matter which rows `limit` and `offset` leave, as in a count."""
     anchor: tuple[str, ...] = ()
-    """Fields that the key or index must search, because the query runs once for each of many values of them."""
+    """Fields that the key or index must search, because the query runs once for each of many values of them.
+
+    The first conditions are the lists of these values.
+    """
     is_strict: bool = False
     """Whether one of the earlier calls was given a strict client."""
     changes_rows: bool = False

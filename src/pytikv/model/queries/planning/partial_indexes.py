@@ -6,7 +6,7 @@ not be in the index with that condition, and a row of the index with `a == None`
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Set
+from collections.abc import Iterable, Sequence, Set
 from typing import Any
 
 from pytikv.model.errors import SchemaError
@@ -14,6 +14,7 @@ from pytikv.model.expressions.evaluation import is_unset_class
 from pytikv.model.expressions.implication import finds_none, implies
 from pytikv.model.expressions.nodes import Expression, all_of
 from pytikv.model.queries.language.conditions import Condition
+from pytikv.model.queries.language.leaves import OneOf, one_of
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.rules import expression_of
 from pytikv.model.records.classes import Records
@@ -33,8 +34,7 @@ class PartialIndexes:
 
     def implied_by(self, query: Query) -> frozenset[str]:
         """Return the indexes whose condition each row of a query meets."""
-        # A query with an anchor is accepted before the values of these fields are known.
-        stated = self._expressions(query.conditions, self.fields.difference(query.anchor), is_given=True)
+        stated = self._expressions(_whatever_the_anchor(query, self.fields), self.fields, is_given=True)
         if not stated:
             return frozenset()
         given = all_of(stated.values())
@@ -67,3 +67,14 @@ class PartialIndexes:
             if not (self._may_be_unset and finds_none(expression, self._may_be_unset, is_negated=is_given)):
                 found[condition] = expression
         return found
+
+
+def _whatever_the_anchor(query: Query, fields: Set[str]) -> Sequence[Condition]:
+    """Return the conditions of a query without the values of its anchor, because it is accepted before these are known.
+
+    It is known by then whether None is among them. That is kept for those anchors that are in `fields`.
+    """
+    count = len(query.anchor)
+    lists = [one for one in query.conditions[:count] if isinstance(one, OneOf) and one.subject.field in fields]
+    not_none = [~one_of(one.subject, [None]) for one in lists if None not in one.values]
+    return [*not_none, *query.conditions[count:]]
