@@ -3,7 +3,7 @@ r"""Decide how the text files of a load write quotes, backslashes and null, from
 A dump does not always differ from CSV with backslashes in its texts. Files are taken for dumps only in these cases:
 
 * They have tabs and a bare `\N`. If they also have quoted cells, the user must decide.
-* They fit `INTO OUTFILE` with quotes, and either are no valid CSV, or have `\N` and no header.
+* They fit `INTO OUTFILE` with quotes, and either are no valid CSV, or have `\N`, an escaped line break and no header.
 
 Other files keep their backslashes. If these could be escapes, a note names the options.
 """
@@ -157,7 +157,7 @@ def _detected(files: Sequence[Signs], given: Given, note: Note) -> Dialect | Non
         return _outfile(files, given)
     # `INTO OUTFILE` with quotes encloses every text.
     is_enclosed = not any(file.bare_escape for file in files)
-    if has_null and is_enclosed and not given.has_header and any(file.escape for file in files):
+    if has_null and is_enclosed and not given.has_header and any("\n" in file.escaped for file in files):
         note(f"backslashes are read as escapes, as INTO OUTFILE writes them: {_AS_IT_IS}")
         return _outfile(files, given)
     return None

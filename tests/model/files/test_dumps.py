@@ -95,6 +95,14 @@ def test_the_advice_for_mysql_batch_names_its_null(format):
     assert "pass null='NULL'" in read(DUMPS / "maria-batch.txt", format=format)[1]
 
 
+@pytest.mark.parametrize("text", [r"\\temp\\a", r"dir\, x", r"C:\0"])
+def test_valid_csv_without_a_header_keeps_its_backslashes(tmp_path, text):
+    (tmp_path / "a.csv").write_text(f'1,"{text}",\\N\n')
+    rows, said = read(tmp_path / "a.csv", **COLUMNS)
+    assert rows == [Note(1, text)]
+    assert "pass escapes='backslash'" in said
+
+
 TEXTS = st.lists(st.none() | st.text('aN0\\\t\n\r\0",; ', max_size=5) | st.just("NULL"), min_size=1, max_size=4)
 
 
