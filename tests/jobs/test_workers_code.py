@@ -210,6 +210,27 @@ def test_a_file_with_a_date_in_the_future_has_a_known_source(tmp_path):
     assert log.get("early", str(path)).source == b"X = 1"
 
 
+@pytest.mark.parametrize(
+    ("written_at", "touched_at", "is_known"),
+    [
+        ("before the process", "before the log", True),
+        ("before the log", "before the log", False),
+        ("before the process", "later", False),
+    ],
+)
+def test_an_entrypoint_that_changes_only_the_mode_of_a_file_leaves_its_source_known(
+    tmp_path, written_at, touched_at, is_known
+):
+    path, log = tmp_path / "main.py", ImportLog()
+    path.write_text("X = 1")
+    if written_at == "before the process":
+        os.utime(path, (0, 0))
+    changed_at = path.stat().st_ctime
+    log._process_began_at = changed_at - 2
+    log._began_at = changed_at + (1 if touched_at == "before the log" else -1)
+    assert (log.get("main", str(path)) is not None) == is_known
+
+
 def test_an_import_does_not_call_the_mocks_of_the_program(release):
     with mock.patch("builtins.open") as opened:
         release(CHANGES["function"], "1")

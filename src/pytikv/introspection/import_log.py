@@ -54,7 +54,8 @@ class ImportLog:
         self._imported: dict[str, Imported] = {}
         self._package_imported_at: dict[str, float] = {}
         self._serials = itertools.count(1)
-        self._process_began_at = time.time() - (_age_of_process_s() or 0)
+        self._began_at = time.time()
+        self._process_began_at = self._began_at - (_age_of_process_s() or 0)
 
     def start(self) -> None:
         """Log all later imports."""
@@ -89,13 +90,22 @@ class ImportLog:
         with contextlib.suppress(OSError), open(path, "rb") as file:
             source, status = file.read(), os.fstat(file.fileno())
             earliest = self._package_imported_at.get(name.partition(".")[0], self._process_began_at)
-            # An archive can give a file any mtime, but on Windows the ctime is that of its creation.
-            changed_at = status.st_ctime if os.name == "posix" else max(status.st_mtime, status.st_ctime)
             # The file has not changed since the earliest moment at which it can have been imported.
-            if changed_at < earliest:
+            if self._changed_at(status) < earliest:
                 known = self._imported[name] = Imported(path, source)
                 return known
         return None
+
+    def _changed_at(self, status: os.stat_result) -> float:
+        """Return when the contents of a file have last changed."""
+        if os.name != "posix":
+            # On Windows, the ctime is that of the file's creation.
+            return max(status.st_mtime, status.st_ctime)
+        # An entrypoint that runs `chown` and then `exec` changes the ctime within the life of this process.
+        if status.st_ctime < self._began_at:
+            return min(status.st_mtime, status.st_ctime)
+        # An archive can give a file any mtime.
+        return status.st_ctime
 
 
 IMPORT_LOG: Final = ImportLog()
