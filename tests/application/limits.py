@@ -133,6 +133,7 @@ FIXED: dict[str, dict[str, str]] = {
     "beyond it, a load writes the rows of a cycle twice, and the truth cannot see which write is the first": {
         "model.loading.cycles": "_SMALL_BYTES",
     },
+    "it follows from the size of the keys that a store takes": {"model.storage": "_LOCKABLE_BYTES"},
     "it measures time or patience, which the faults vary": {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
         "client.txn.retries": "_SPREAD _MORE_EVIDENCE BUSY_PATIENCE _HEAD_START _LAST_LOOK _PAUSE_FACTOR _POLLS",

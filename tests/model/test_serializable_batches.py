@@ -36,3 +36,17 @@ def test_a_row_that_is_copied_to_a_missing_key_meanwhile_is_written_too(method):
         return await items.select().values("price").all(db)
 
     assert simulate(work, strict=True, interceptors=(before_commit,)) == ([6, 6] if method == "update_many" else [])
+
+
+@dataclasses.dataclass
+class Page:
+    path: str
+    views: int = 0
+
+
+@pytest.mark.parametrize("length", [6900, 7500, 10_000])
+def test_a_missing_key_that_is_too_long_for_the_store_is_skipped(db, length):
+    pages, strict, missing = Table("page", Page, key="path"), db.with_options(strict=True), "x" * length
+    pages.put(strict, Page("/"))
+    assert pages.update_many(strict, {"/": {"views": 1}, missing: {"views": 1}}) == [Page("/", 1), None]
+    assert pages.delete_many(strict, ["/", missing]) == 1

@@ -68,6 +68,8 @@ _BLOCKING: Final = (Transaction, Snapshot)
 _ASYNC: Final = (AsyncTransaction, AsyncSnapshot)
 _SNAPSHOTS: Final = (Snapshot, AsyncSnapshot)
 _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
+_LOCKABLE_BYTES: Final = 7000
+"""A store may refuse the lock of a longer key, as it would refuse the row."""
 
 
 def reader_of(txn: object) -> BlockingReader | AsyncReader:
@@ -248,7 +250,8 @@ def locking_missing_rows(txn: object, work: Work[T], row_key_of: Callable[[Any],
     async def write(own: AsyncTransaction, items: Iterable[object]) -> T:
         result = await work(own, items)
         if has_writes(own):
-            await own.lock_keys([key for key in map(row_key_of, items) if not has_written(own, key)])
+            missing = [key for key in map(row_key_of, items) if not has_written(own, key)]
+            await own.lock_keys([key for key in missing if len(key) <= _LOCKABLE_BYTES])
         return result
 
     return write
