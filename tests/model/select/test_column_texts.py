@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from pytikv.errors import WrongType
-from pytikv.model import Desc, QueryWarning, RowError, Table
+from pytikv.model import Desc, RowError, Table
 
 
 class State(enum.Enum):
@@ -180,7 +180,7 @@ def test_the_lower_case_of_a_column_name_is_not_compared_in_silence(new_prefix):
         lambda: c.author.name.casefold() != c.text.casefold(),
         lambda: c.text.lower().contains(c.author.name.lower()),
     ]:
-        with pytest.warns(QueryWarning, match=r"c.author\['name'\]") as caught:
+        with pytest.warns(UserWarning, match=r"c.author\['name'\]") as caught:
             compare()
         assert caught[0].filename == __file__
     assert repr((c.text == "author") & (c.text.lower() == c.author["name"].lower()))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import warnings
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from enum import Enum
 from types import GenericAlias, MethodType
@@ -11,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Optional, TypeA
 
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
-from pytikv.introspection.frames import level_of_program
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.field_comparisons import FieldComparison, check_comparable
@@ -31,7 +29,6 @@ from pytikv.model.queries.language.leaves import (
     operands_of,
 )
 from pytikv.model.queries.language.nested import Nested
-from pytikv.model.queries.language.query import QueryWarning
 from pytikv.model.queries.language.subqueries import Subquery, in_query
 from pytikv.model.records.classes import Records
 from pytikv.model.records.paths import Path, hint_of
@@ -39,6 +36,7 @@ from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import FUNCTIONS, Term
 from pytikv.model.records.values import Subject, ValueType, names_of, owner_of
 from pytikv.model.storage.table_schema import TableSchema
+from pytikv.settings.strictness import warn_caller
 
 R = TypeVar("R")
 
@@ -333,7 +331,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         """Notice `c.title.lower() == c.author.name.lower()`. A right program may have the same text, so it warns."""
         if name := lowered_name(leaf.subject.table, operands_of(leaf)):
             text = f"is compared with the text {name.text.lower()!r}, which may come from a column. {name.advice}"
-            warnings.warn(str(leaf.subject.error(text)), QueryWarning, stacklevel=level_of_program())
+            warn_caller(str(leaf.subject.error(text)))
 
     def __getattr__(self, name: str) -> Column:
         if name.startswith("_"):
