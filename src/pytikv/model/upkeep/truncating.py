@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.links import CASCADE, Link
-from pytikv.model.errors import RowError, UniqueViolation
+from pytikv.model.errors import ReferenceViolation, RowError, UniqueViolation
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.storage.job_ledgers import emptying
 from pytikv.model.storage.walk import Found, Progress
@@ -47,7 +47,7 @@ class Truncation(TableJob):
 
     async def _clear(self, link: Link) -> None:
         """Set a reference within the table to None in all rows, since a parent may come before its children."""
-        pick, changes = self._rows.records.key_picker(link.fields), dict.fromkeys(self._nullable(link))
+        pick = self._rows.records.key_picker(link.fields)
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             keys = []
@@ -56,12 +56,24 @@ class Truncation(TableJob):
                 with contextlib.suppress(RowError):
                     if None not in pick(self._stored.record_of(row)):
                         keys.append(row.encoded_key)
-            # A rule may allow None only for some rows, such as roots. The deletes then follow `on_delete`.
-            with contextlib.suppress(RowError, UniqueViolation):
-                return len(await self._rows.writer.update_rows(txn, keys, changes))
-            return 0
+            return await self._detach(txn, link, keys)
 
         await self._walker().run(self._layout.ranges(None), step)
+
+    async def _detach(self, txn: AsyncTransaction, link: Link, keys: Sequence[bytes]) -> int:
+        """Let some rows refer to no row, or else to themselves. If rules refuse both, `on_delete` decides later."""
+        writer, records, key_fields = self._rows.writer, self._rows.records, self._schema.key_fields
+        with contextlib.suppress(RowError, UniqueViolation):
+            return len(await writer.update_rows(txn, keys, dict.fromkeys(self._nullable(link))))
+
+        def own_key(record: object) -> dict[str, object]:
+            pairs = zip(link.fields, key_fields, strict=True)
+            return {field: records.get(record, part) for field, part in pairs if field not in key_fields}
+
+        # A rule may allow None only for roots.
+        with contextlib.suppress(RowError, UniqueViolation, ReferenceViolation):
+            return len(await writer.update_rows(txn, keys, {}, compute=own_key))
+        return 0
 
 
 def _cascades(link: Link, is_declared: bool) -> bool:

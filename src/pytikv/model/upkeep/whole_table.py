@@ -242,8 +242,8 @@ class TableUpkeep(Generic[R]):
         """Delete all rows with their index entries, in transactions of `batch` rows.
 
         Rows that are written meanwhile may remain. Raises SchemaError if rows of another table refer to this one. A
-        reference within the table is first set to None in all rows. If its type or a rule refuses that, it needs
-        `on_delete="cascade"`.
+        reference within the table is first set to None in all rows, or to the row's own key if a rule refuses None. If
+        its type does not allow None, or rules refuse both, it needs `on_delete="cascade"`.
         """
         from pytikv.model.upkeep.truncating import Truncation
 

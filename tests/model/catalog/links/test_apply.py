@@ -13,6 +13,7 @@ from pytikv.model.inferred.description.differences import differences
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.upkeep.dropping import drop_table
 from tests.model.catalog.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps
+from tests.model.managed.stores import managed
 
 OF_REFERENCES = {Change.REFERENCE_ADDED, Change.REFERENCE_REMOVED, Change.ON_DELETE_CHANGED, Change.PARENT_CHANGED}
 
@@ -273,8 +274,17 @@ def test_a_tree_can_be_truncated_although_only_its_root_may_lack_a_parent(db, ru
     cls, options = ONE_ROOT[rule]
     tree = Table("tree", cls, key="id", index=["up"], refs={"up": Ref("tree", on_delete)}, **options)
     tree.put_many(db, [cls(id, id // 2 if id else None) for id in range(7)])
-    tree.truncate(db, batch=2 if on_delete == "cascade" else 7)
+    tree.truncate(db, batch=2)
     assert (tree.count(db), tree.check(db).entries) == (0, 0)
+
+
+@pytest.mark.long
+def test_a_managed_tree_cascades_if_a_row_may_neither_lack_a_parent_nor_be_its_own(db):
+    checks = {"root": (_c.up != None) | (_c.id == 0), "other": _c.up != _c.id}  # noqa: E711
+    tree = Table("tree", Branch, key="id", index=["up"], refs={"up": Ref("tree", "cascade")}, checks=checks)
+    managed(db, tree).put_many(db, [Branch(id, id // 2 if id else None) for id in range(7)])
+    tree.truncate(db, batch=2)
+    assert tree.count(db) == 0
 
 
 @pytest.mark.long(after=1, on_tikv=True)
