@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextvars
 import dataclasses
 import datetime
+import enum
 import math
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -20,6 +21,10 @@ from tests.application.workload.draw import FIELDS
 from tests.application.workload.releases import with_names
 
 _running: contextvars.ContextVar[Program | None] = contextvars.ContextVar("program", default=None)
+
+
+class Bound(enum.IntEnum):
+    TWO = 2
 
 
 class Properties:

@@ -22,6 +22,11 @@ _TEXT_SEARCHES = {
 _INTS = ("id", "parent", "owner", "size", "tenant")
 
 
+def _spelled(field: str, value: object) -> str:
+    """Return the source of a constant. Programs also compare floats with the members of an `IntEnum`."""
+    return "Bound.TWO" if field == "score" and value == 2 else repr(value)
+
+
 @dataclasses.dataclass(frozen=True)
 class Conditions:
     """Draws the conditions for one place in a query."""
@@ -75,7 +80,7 @@ class Conditions:
             tag = self.draw.value(self.table, "tag")
             return self._test(field, f".contains({tag!r})", lambda tags: tag in tags)
         given = self.draw.value(self.table, field)
-        return self._test(field, f" == {given!r}", lambda value: value == given)
+        return self._test(field, f" == {_spelled(field, given)}", lambda value: value == given)
 
     def unequal(self, field: str) -> RowFunction:
         given = self.draw.value(self.table, field)
@@ -90,7 +95,8 @@ class Conditions:
     def comparison(self, field: str) -> RowFunction:
         sign, compare = self.draw.choice(list(_COMPARISONS.items()))
         given = self.draw.present(self.table, field)
-        return self._test(field, f" {sign} {given!r}", lambda value: value is not None and compare(value, given))
+        source = f" {sign} {_spelled(field, given)}"
+        return self._test(field, source, lambda value: value is not None and compare(value, given))
 
     def between(self, field: str) -> RowFunction:
         low, high = sorted(self.draw.present(self.table, field) for _ in range(2))
