@@ -11,7 +11,7 @@ import functools
 import operator
 import types
 import typing
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 import msgspec
@@ -20,7 +20,6 @@ from pytikv.model.description.field_types import scalar_in
 from pytikv.model.records.classes import Records
 from pytikv.model.records.kinds import records_of
 from pytikv.model.schemas.fields import Field, Record, by_name, records_in
-from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, is_record, kind_of, map_records
 from pytikv.model.schemas.values import typed
@@ -102,11 +101,14 @@ def struct_of(schema: Schema, names: Collection[str], *, is_lenient: bool = Fals
     """
     declared = declaration_of(schema, names)
     fields = declared.fields
-    members, untyped = [], {}
+    members, untyped, used = [], {}, {path[0] for _, path in schema.uses()}
     for name, field in fields.items():
         try:
-            hint = _field_hint(field, [path for _, path in schema.uses() if path[0] == name], is_lenient)
+            hint = hint_of(field.type)
         except TypeError:
+            hint, untyped[name] = Any, field.type
+        # A typed dict would drop extra members, and a changed element of a list could not get them back.
+        if not is_lenient and name not in used and _has_listed_records(field.type):
             hint, untyped[name] = Any, field.type
         members.append(_member(field, hint, is_lenient))
     cls = msgspec.defstruct(
@@ -119,22 +121,12 @@ def struct_of(schema: Schema, names: Collection[str], *, is_lenient: bool = Fals
     return records_of(cls, schema.name, schema.codec), declared
 
 
-def _field_hint(field: Field, read: Sequence[Path], is_lenient: bool) -> Any:
-    """Return the hint of a field whose rules `read` some paths. Raises TypeError if msgspec cannot give it its type."""
-    arms = list(_arms_at_any_depth(field.type))
-    if not is_lenient and not read and any(kind_of(arm) == "list" and records_in(arm) for arm in arms):
-        raise TypeError("a typed dict would drop extra members, and a changed element could not get them back")
-    if any(len(path) > 1 for path in read) and any("prefixItems" in arm for arm in arms):
-        raise TypeError("a plain tuple lacks the names by which a rule may read its members")
-    return hint_of(field.type)
-
-
-def _arms_at_any_depth(type_: Type) -> Iterator[Type]:
+def _has_listed_records(type_: Type) -> bool:
     for arm in arms_of(type_):
-        yield arm
         inner = [field.type for field in Record.of(arm).fields.values()] if is_record(arm) else inner_types(arm)
-        for one in inner:
-            yield from _arms_at_any_depth(one)
+        if (kind_of(arm) == "list" and records_in(arm)) or any(map(_has_listed_records, inner)):
+            return True
+    return False
 
 
 def declaration_of(schema: Schema, names: Collection[str]) -> Schema:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from pytikv.model.schemas.fields import Field, Record, records_in
 from pytikv.model.schemas.rules import Path
-from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, kind_of, map_records, member_names, record_name
+from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, kind_of, map_records, record_name
 from pytikv.model.schemas.values import Scope, fault_of
 
 
@@ -120,7 +120,8 @@ def _resolved(type_: Type, path: Path, scope: Scope) -> Path | None:
                 continue
             name, inner = field.name, [field.type]
         elif "prefixItems" in arm:
-            inner = [one for member, one in zip(member_names(arm), inner_types(arm), strict=False) if member == name]
+            # Rows do not store the names of a named tuple.
+            continue
         else:
             # The name is a key of a dict.
             inner = inner_types(arm)

@@ -13,7 +13,7 @@ import json
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
-from pytikv.model.description.field_types import MEMBERS, NULL, scalar_in
+from pytikv.model.description.field_types import NULL, scalar_in
 
 Type = Mapping[str, Any]
 
@@ -89,12 +89,6 @@ def inner_types(arm: Type) -> list[Type]:
     if "additionalProperties" in arm:
         return [arm.get("x-keys", TEXT), arm["additionalProperties"]]
     return []
-
-
-def member_names(arm: Type) -> tuple[str, ...]:
-    """Return the names of the members of a named tuple, in their order. Other containers have none."""
-    positions: Mapping[str, int] = arm.get(MEMBERS, {})
-    return tuple(sorted(positions, key=positions.__getitem__))
 
 
 def arms_within(type_: Type) -> list[Type]:

@@ -5,7 +5,6 @@ These functions walk the type for each value, so they are too slow for each row 
 
 from __future__ import annotations
 
-import collections
 import functools
 import itertools
 from collections.abc import Mapping
@@ -13,11 +12,11 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from pytikv.model.description.field_types import MEMBERS, scalar_in
+from pytikv.model.description.field_types import scalar_in
 from pytikv.model.records.plain import to_plain
 from pytikv.model.schemas.fields import Record
 from pytikv.model.schemas.limits import broken_limit, typed_limits
-from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record, kind_of, member_names, record_name
+from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record, kind_of, record_name
 
 Scope = Mapping[str, Type]
 """The records that enclose a type, by their names."""
@@ -146,16 +145,8 @@ def _of_arm(arm: Type, value: Any, scope: Scope, *, is_key: bool) -> Any:
         return {_typed(keys, key, scope, is_key=True): _typed(values, one, scope) for key, one in value.items()}
     if arm.get("type") == "array" and isinstance(value, (list, tuple)):
         elements = _elements(arm, value, scope)
-        if MEMBERS in arm:
-            return _named_tuple(member_names(arm))(*elements)
         return elements if isinstance(value, list) else tuple(elements)
     raise _MismatchError
-
-
-@functools.lru_cache(256)
-def _named_tuple(names: tuple[str, ...]) -> Any:
-    make: Any = collections.namedtuple
-    return make("Members", names)
 
 
 def _scalar(cls: type, value: Any, *, is_key: bool) -> Any:

@@ -42,10 +42,7 @@ def _copied(value: Any) -> Any:
     kind = type(value)
     if kind is dict:
         return {key: _copied(one) for key, one in value.items()}
-    if kind in (list, tuple, set):
-        return kind(map(_copied, value))
-    # Any other tuple is a named one.
-    return kind(*map(_copied, value)) if isinstance(value, tuple) else value
+    return kind(map(_copied, value)) if kind in (list, tuple, set) else value
 
 
 def _has_fills(type_: Type) -> bool:
