@@ -21,6 +21,8 @@ from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record, ki
 Scope = Mapping[str, Type]
 """The records that enclose a type, by their names."""
 _OUTERMOST: Final[Scope] = {}
+REQUIRED: Final = "is required"
+"""The reason of a fault for a record that lacks a field."""
 
 
 class Fault(NamedTuple):
@@ -177,7 +179,7 @@ def _record(arm: Type, members: dict[str, Any], scope: Scope) -> dict[str, Any]:
             if field.stored_name in members:
                 found[field.stored_name] = _typed(field.type, members[field.stored_name], scope)
             elif field.is_required:
-                raise _MismatchError("is required")
+                raise _MismatchError(REQUIRED)
         except _MismatchError as error:
             raise _MismatchError(error.fault.reason, (field.name, *error.fault.path)) from None
     return found

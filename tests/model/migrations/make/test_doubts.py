@@ -39,3 +39,11 @@ def test_a_new_name_of_a_number_is_noted_beside_a_new_member(folder, names, is_n
     folder.make(table({"level": enum.IntEnum("Level", "LOW HIGH")}))
     folder.make(table({"level": enum.IntEnum("Level", names)}))
     assert ("Stored values stay" in folder.text) == is_noted
+
+
+@pytest.mark.parametrize("default", [float("inf"), float("nan")])
+def test_a_new_field_needs_a_missing_value_that_json_can_store(folder, default):
+    folder.make(table({}))
+    with pytest.raises(SchemaError, match=r"JSON cannot store.*--value made\.limit="):
+        folder.make(table({"limit": (float, default)}))
+    folder.make(table({"limit": (float, default)}), values={"made.limit": 1e9})

@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 import uuid
+from typing import Literal
 
 import pytest
 
@@ -15,6 +16,7 @@ from pytikv.model.catalog import leases
 from tests.jobs import test_released_jobs as jobs_0_4
 from tests.jobs.counting import stored_jobs
 from tests.model.description import test_earlier_descriptions
+from tests.model.managed import stores
 from tests.model.migrations.runner.shop import ORDER, USER, User, fill, pairs, users
 from tests.strict import test_released_facts as facts_0_4
 from tests.strict import test_released_sample as sample_0_3
@@ -179,6 +181,20 @@ def test_a_nested_field_keeps_its_default_too(folder, db):
     folder.make([carts(("count", int, 2))[0]], "initial")
     with pytest.raises(SchemaError, match=r"the key 0 .*'lines.count', so that field needs missing=1"):
         folder.apply(db)
+
+
+def test_apply_notices_a_record_of_a_union_that_lacks_its_tag(folder, db):
+    old = stores.users(stores.model, pays=stores.model("Card", number=int))
+    old.put(db, old.cls(id=1, pays={"number": 1}))
+    card, cash = (stores.model(name, kind=(Literal[name], name), number=int) for name in ("Card", "Cash"))
+    new = stores.users(stores.model, pays=card | cash)
+    model.apply(db, [new])
+    path = folder.make([new], "initial")
+    with pytest.raises(SchemaError, match=r"the key 1 .*'pays.kind', so that field needs its earlier default"):
+        folder.apply(db)
+    path.write_text(path.read_text().replace('Literal["Card"]', 'Literal["Card"], missing="Card"'))
+    folder.deploy(db)
+    assert new.get(db, 1).pays == card(number=1)
 
 
 def test_an_adoption_whose_rows_do_not_fit_can_be_corrected(folder, db):

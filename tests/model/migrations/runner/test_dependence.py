@@ -74,3 +74,17 @@ def test_a_step_waits_for_the_finish_that_it_needs(library, db, first, second):
 def test_a_parent_cannot_expire_before_the_same_file_drops_its_reference(library, db):
     with pytest.raises(SchemaError, match="rows that expire"):
         library.write(2, EXPIRY, 'DropReference("book", "shelf")', CODE).apply(db)
+
+
+@pytest.mark.parametrize(
+    "child",
+    [
+        'AddField("book", "loan", int | None), AddIndex("book", "loan"), AddReference("book", "loan", "loan")',
+        'CreateTable("fee", [Field("id", int)], key="id", refs=[Reference("id", "loan")])',
+    ],
+)
+def test_a_reference_waits_until_its_parent_no_longer_expires(library, db, child):
+    loans = 'CreateTable("loan", [Field("id", int), Field("end", datetime)], key="id", index=["end"], expires="end")'
+    library.write(2, loans, "", CODE).deploy(db)
+    with pytest.raises(SchemaError, match="First deploy the release with 0003_step"):
+        library.write(3, "", 'AlterTable("loan", expires=None)').write(4, child).apply(db)

@@ -10,7 +10,7 @@ import itertools
 from pytikv.model.migrations.runner.tasks import Task
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.fields import DropField, FieldStep
-from pytikv.model.migrations.steps.references import DropReference
+from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
@@ -23,7 +23,7 @@ def depends_on(later: Task, earlier: Task) -> bool:
     step, other = later.step, earlier.step
     if step is None or other is None:
         return False
-    if _needs_removal(later, other):
+    if _needs_removal(later, other) or (not later.is_after and _refers_to_expiring(step, other)):
         return True
     if set(step.tables).isdisjoint(other.tables):
         return False
@@ -51,6 +51,15 @@ def _needs_removal(later: Task, removal: MigrationStep) -> bool:
     has_value = step.fill not in (None, ...) or step.dropped.missing not in ((), (None,))
     is_unique = isinstance(removal, DropIndex) and removal.dropped is not None and removal.dropped.is_unique
     return isinstance(removal, DropCheck) or (is_unique and has_value)
+
+
+def _refers_to_expiring(step: MigrationStep, earlier: MigrationStep) -> bool:
+    """Tell whether a step brings a reference to a table whose rows expire until an earlier step is finished."""
+    if not isinstance(earlier, AlterTable) or not earlier.replaced.get("expires"):
+        return False
+    if isinstance(step, CreateTable):
+        return any(ref.parent == earlier.table for ref in step.schema.refs)
+    return isinstance(step, AddReference) and step.reference.parent == earlier.table
 
 
 def _are_apart(step: MigrationStep, other: MigrationStep) -> bool:

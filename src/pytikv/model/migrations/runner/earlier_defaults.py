@@ -5,17 +5,19 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, Final
 
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.matching import TOP
 from pytikv.model.description.stored_form import decode, fields_in
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError
-from pytikv.model.schemas.fields import Field, Record, by_name
+from pytikv.model.schemas.fields import Field, Record, by_name, records_in
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.types import Type, is_record, map_records
-from pytikv.model.schemas.values import fault_of
+from pytikv.model.schemas.values import REQUIRED, fault_of
+
+_EARLIER_DEFAULT: Final = "that field needs its earlier default as missing="
 
 
 class EarlierDefaults:
@@ -29,7 +31,8 @@ class EarlierDefaults:
         self._nested_remedies: dict[str, str] = {}
         fields = schema.fields.values()
         self._remedies = [(field, remedy) for field in fields if (remedy := self._remedy(TOP, field))]
-        self._nested = [(one, strict) for one in fields if (strict := map_records(one.type, self._strict)) != one.type]
+        nested = [(one, map_records(one.type, self._strict)) for one in fields if records_in(one.type)]
+        self._nested = nested if self._nested_remedies else []
 
     def _remedy(self, record: str, field: Field) -> str:
         """Return what a field needs if its missing value is not its earlier default. Otherwise an empty text."""
@@ -48,8 +51,10 @@ class EarlierDefaults:
             return arm
         record, fields = Record.of(arm), []
         for field in record.fields.values():
-            if remedy := self._remedy(record.name, field):
-                self._nested_remedies[field.name] = remedy
+            remedy = self._remedy(record.name, field)
+            # Several records may have a field of this name, each with its own default.
+            if remedy and self._nested_remedies.setdefault(field.name, remedy) != remedy:
+                self._nested_remedies[field.name] = _EARLIER_DEFAULT
             type_ = map_records(field.type, self._strict)
             fields.append(dataclasses.replace(field, type=type_, missing=() if remedy else field.missing))
         return dataclasses.replace(record, fields=by_name(fields)).type
@@ -61,9 +66,12 @@ class EarlierDefaults:
                 raise RowError(f"it lacks the field {field.name!r}, so {remedy}")
         for field, strict in self._nested:
             value = members.get(field.stored_name)
-            if (fault := fault_of(strict, value)) and not fault_of(field.type, value):
-                path = (field.name, *fault.path)
-                remedy = self._nested_remedies.get(path[-1], "that field needs its earlier default as missing=")
+            if (fault := fault_of(strict, value)) is None:
+                continue
+            path = (field.name, *fault.path)
+            # A file requires the tags in a union, although the classes have defaults for them.
+            if (fault.reason == REQUIRED and path[-1] in self._nested_remedies) or not fault_of(field.type, value):
+                remedy = self._nested_remedies.get(path[-1], _EARLIER_DEFAULT)
                 raise RowError(f"it lacks the field {'.'.join(path)!r}, so {remedy}")
 
 

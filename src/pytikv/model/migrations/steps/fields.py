@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Self
 
@@ -114,6 +115,13 @@ class AddField(FieldStep):
 
     def check(self, schema: Schema) -> None:
         check_free(schema, self._records(schema)[-1], self.field.name)
+        try:
+            json.dumps(self.field.missing, allow_nan=schema.codec != "json")
+        except ValueError:
+            raise schema.error(
+                f"JSON cannot store {self.field.missing[0]!r}, so the stored rows need another missing value. "
+                f"For make, pass --value {self.table}.{self.name}=JSON"
+            ) from None
 
     def check_cancelled(self, drops: Sequence[DropField]) -> None:
         """Raise SchemaError unless stores get the same field whether they have finished the cancelled drop or not."""
