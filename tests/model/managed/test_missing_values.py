@@ -58,7 +58,9 @@ def test_records_that_differ_only_in_types_get_the_right_tags(db, tmp_path):
     assert new.select().values("pays").all(db) == [Card(number="a"), cash(number=2)]
 
 
-@pytest.mark.parametrize("field", [*UNIONS, (float, 0), (decimal.Decimal, decimal.Decimal(0)), (Status | None, None)])
+@pytest.mark.parametrize(
+    "field", [*UNIONS, (float, 0), (decimal.Decimal, decimal.Decimal(0)), (Status | None, None), (list[str], ["a"])]
+)
 def test_a_table_that_began_with_tags_or_exact_defaults_needs_no_translation(field):
     table = users(model, pays=field)
     schema = schema_of(table)
@@ -74,3 +76,13 @@ def test_a_default_of_another_class_is_read_with_the_type_of_its_field(db, tmp_p
     applied(db, tmp_path, new)
     user = new.get(db, 1)
     assert (type(user.price), user.status) == (decimal.Decimal, Status.NEW)
+
+
+@pytest.mark.parametrize("kind", [model, validating_model])
+def test_so_are_the_elements_of_a_default(db, tmp_path, kind):
+    old = users(kind)
+    applied(db, tmp_path, old)
+    old.put(db, old.cls(id=1))
+    new = users(kind, states=(list[Status], ["new"]))
+    applied(db, tmp_path, new)
+    assert new.get(db, 1).states == [Status.NEW]

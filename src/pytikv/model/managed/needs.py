@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from typing import Any, Final
 
 from pytikv.model.description.field_types import LIMITS
 from pytikv.model.managed import json_keys
@@ -17,6 +17,10 @@ from pytikv.model.schemas.fit import FieldFit, Fit, RecordFit
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.subtypes import includes
 from pytikv.model.schemas.types import ANY, arms_within, kind_of
+
+_CONTAINERS: Final = (list, tuple, set, frozenset, dict)
+_PLAIN: Final = (*_CONTAINERS, str, int, float, bool, type(None), None)
+"""The classes whose values nobody writes as those of another class."""
 
 
 def _records_within(first: Iterable[RecordFit]) -> list[RecordFit]:
@@ -44,7 +48,14 @@ def _is_untyped(field: ClassField) -> bool:
     """Tell whether a constant default is not what a read of it would give, such as 0 for a Decimal."""
     if not field.constant or field.constant[0] is None or not field.classes:
         return False
-    return not isinstance(field.constant[0], (*field.classes, int) if float in field.classes else field.classes)
+    default = field.constant[0]
+    if (
+        isinstance(default, _CONTAINERS)
+        and default
+        and any(class_of(arm) not in _PLAIN for arm in reachable(field.hint))
+    ):
+        return True
+    return not isinstance(default, (*field.classes, int) if float in field.classes else field.classes)
 
 
 def _fields_within(fits: Iterable[RecordFit]) -> list[FieldFit]:
