@@ -5,6 +5,7 @@ import gc
 import pytest
 
 from pytikv.model import Ref, ReferenceViolation, Table
+from pytikv.model.managed import ending_references
 from pytikv.model.upkeep.orphans import LinkCheck
 from tests.model.managed.stores import dataclass
 from tests.model.migrations.runner.shop import Folder, rows
@@ -79,6 +80,14 @@ def test_a_begun_step_does_not_bring_the_old_rule_back(db, tmp_path, monkeypatch
     with pytest.raises(ReferenceViolation, match=f"on_delete='{old}'.*pytikv schema finish"):
         writers.delete(db, 1)
     assert essays.select().values("author").all(db) == [1, 3]
+
+
+def test_the_declarations_are_not_described_again_for_each_delete(db, tmp_path, monkeypatch):
+    filled(db, tmp_path, "cascade").write(2, "", 'DropReference("essay", "author")').apply(db)
+    tables = release("cascade")
+    tables[0].delete(db, 1)
+    monkeypatch.setattr(ending_references, "schema_of", None)
+    assert tables[0].delete(db, 3)
 
 
 def test_a_new_restrict_holds_for_a_renamed_field(db, tmp_path):

@@ -6,6 +6,7 @@ rule yet either, since the old one might meet orphans or None. So its delete is 
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Iterator
 from typing import Any
 
@@ -20,7 +21,7 @@ from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import in_names_of
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.storage.layout import given_key
 
 
@@ -36,6 +37,7 @@ class EndingReferences(Participant):
 
     def __init__(self, schema: Schema) -> None:
         self._schema = schema
+        self._declared = weakref.WeakKeyDictionary[AnyTable, tuple[Reference, ...]]()
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
         """See `Participant`. It reads nothing, but needs the deletes that the call has decided so far."""
@@ -46,11 +48,16 @@ class EndingReferences(Participant):
 
     def _given_up(self, write: Write[Any]) -> list[Link]:
         stored = self._schema
-        views = [schema_of(table) for table in program_tables() if table.schema.place == stored.place]
-        declared = {ref for view in views for ref in in_names_of(view.replace(indexes={}), stored).refs}
+        views = [table for table in program_tables() if table.schema.place == stored.place]
+        declared = {ref for view in views for ref in self._references_of(view)}
         # A program without the table has no rule of its own.
         ending = {(ref.fields, ref.on_delete) for ref in stored.announced.ending_refs if views and ref not in declared}
         return [link for link in write.duty.links if (link.fields, link.on_delete) in ending]
+
+    def _references_of(self, table: AnyTable) -> tuple[Reference, ...]:
+        if table not in self._declared:
+            self._declared[table] = in_names_of(schema_of(table).replace(indexes={}), self._schema).refs
+        return self._declared[table]
 
 
 def _parents(write: Write[Any], link: Link) -> Iterator[Parent]:

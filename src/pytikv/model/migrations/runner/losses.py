@@ -33,12 +33,14 @@ def with_losses_last(state: State, tasks: Sequence[Task]) -> list[Task]:
 
 
 def _postponed(loss: Task, later: Sequence[Task]) -> list[Task]:
-    ordered, ahead, held = [loss, *later], list[Task](), [loss]
+    ordered, ahead, held, steps = [loss, *later], list[Task](), [loss], [loss]
     for at, task in enumerate(later):
-        must_follow = any(_must_follow(task, one) for one in held)
+        must_follow = any(_must_follow(task, one) for one in steps)
         # The index of the earlier `expires` can wait too. Any other step may be one that the function needs.
         if must_follow and not (task.is_after and isinstance(task.step, (DropIndex, DropField))):
             break
+        if must_follow:
+            steps.append(task)
         if must_follow or task.kind is Kind.MARK_FINISHED:
             held.append(task)
         else:
