@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from pytikv import errors
@@ -10,6 +12,7 @@ from pytikv.model import Table
 from pytikv.model.patterns import GroupCommit
 from tests.model.patterns.group_commit.test_groups import Order, among_others, ending_of, in_order
 from tests.support.crowds import Counted, add_one, in_simulation
+from tests.support.rivals import as_rival
 
 
 @pytest.mark.long
@@ -124,3 +127,18 @@ async def test_the_calls_before_a_slow_function_do_not_wait_for_the_next_slow_on
     sales = GroupCommit(await sim.connect())
     seconds = await in_order(sim, *(sim.seconds_of(sales.run(buy, guest)) for guest in range(6)))
     assert max(seconds[:3]) < 1.2
+
+
+@in_simulation
+async def test_a_busy_row_that_the_calls_only_read_halves_their_group_once(sim):
+    async def buy(txn):
+        await txn.get(b"price")
+        groups[txn.start_ts] += 1
+        if len(groups) in (2, 3, 4) and groups[txn.start_ts] == 1:
+            with as_rival():
+                await rival.run(add_one, b"price")
+        return await add_one(txn)
+
+    sales, rival, groups = GroupCommit(await sim.connect()), await sim.connect(), Counter()
+    await in_order(sim, *(sales.run(buy) for _ in range(17)))
+    assert list(groups.values()) == [1, 16, 8, 8, 8, 8]

@@ -86,7 +86,7 @@ class Committer:
                 await group.txn.commit()
         except WriteConflict as error:
             self._conflicted = list(group.members)
-            if _is_about_one_call(error, self._conflicted):
+            if queue.is_new_conflict(error.key) and _is_about_one_call(error, self._conflicted):
                 queue.group_size = len(self._conflicted) // 2
             raise
         except KeyExists:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 import math
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
@@ -27,6 +27,7 @@ from pytikv.rt.shared import SharedFuture
 
 MAX_WAITING: Final = 100_000
 _OVERLOAD_S: Final = 1.0
+_CONFLICTS_KEPT: Final = 8
 
 
 class Limits(NamedTuple):
@@ -98,6 +99,7 @@ class Queue:
         self.has_committer = False
         self.group_size = limits.calls
         """It is lower after conflicts over the rows of single calls, which a large group would always have."""
+        self._conflicts: deque[bytes | None] = deque(maxlen=_CONFLICTS_KEPT)
         self._overloaded_until = 0.0
         self._mutex = mutex()
 
@@ -169,6 +171,13 @@ class Queue:
             for member in members:
                 if member.group is group:
                     member.signal.set_result(signal)
+
+    def is_new_conflict(self, key: bytes | None) -> bool:
+        """Note a conflict, and tell whether none of the latest had its key. Small groups lose at a busy row too."""
+        with self._mutex:
+            is_new = key not in self._conflicts
+            self._conflicts.append(key)
+        return is_new
 
     def dissolve(self, group: Group, largest_group: int) -> None:
         """End a group that is not applied. Its calls wait again for groups of that size, or with 0 run alone."""

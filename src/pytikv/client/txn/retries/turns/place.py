@@ -4,24 +4,24 @@
 2. A newcomer whose commit would make the holder of a turn fail stops before it locks anything, and joins too.
 3. A holder that ends without a change at its turn dismisses the waiters, because their conflict may be over too.
 4. A holder that fails has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
-5. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. A holder
-   with short attempts then *fences* the row: it locks the row itself in the same way, until just before its commit.
+5. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
+   then locks the rows at which it has failed (`fences`). So does one that only reads the row, and has no turn's lock.
 6. If none of this helps, the call retries after pauses, and holds up nobody.
 """
 
 from __future__ import annotations
 
-import operator
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Container, Coroutine, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries.turns.commits import Commit, Commits
+from pytikv.client.txn.retries.turns.fences import Fences
 from pytikv.client.txn.retries.turns.footprint import cause_of, footprint_of
 from pytikv.client.txn.retries.turns.needs import MAX_TURNS, Needs, Turn, needs_after
 from pytikv.client.txn.retries.turns.queues import Queues
-from pytikv.client.txn.retries.turns.store_locks import TTL_MS, Rivals, StoreLocks
+from pytikv.client.txn.retries.turns.store_locks import Rivals
 from pytikv.client.txn.retries.turns.tickets import Ticket
 from pytikv.client.txn.retries.turns.waiting import Limits, Wait
 from pytikv.client.txn.serializable.conflicts import must_wait, owner_of, shown_owner
@@ -39,8 +39,6 @@ _MORE_EVIDENCE: Final = 8
 """A call that was dismissed in vain waits for so many times more unused turns the next time."""
 _LAST_UNUSED_S: Final = 3.0
 """A call with one attempt left fails if it is dismissed in vain, so it also waits through this time of unused turns."""
-_LONGEST_FENCE_S: Final = 1.0
-"""A slower attempt gets no fence, because the other writers cannot pass one when their deadlines are near."""
 
 
 class Turns:
@@ -72,10 +70,9 @@ class Place:
         self._unused_limit = 1
         self._lacks_lock = False
         self._quick_retries = _QUICK_RETRIES
-        self._fenced_row: Turn | None = None
-        self._fence: StoreLocks | None = None
-        self._fence_left_s = TTL_MS / 1000
-        """A fence stops all writers of its row, so the fences of a call together last no longer than one lock."""
+        self._last_key: bytes | None = None
+        """The key that the last conflict has named."""
+        self._fences = Fences(backend)
         self.has_queued = False
         """Whether the last wait was behind other calls."""
 
@@ -85,7 +82,7 @@ class Place:
         """Note that an attempt begins."""
         # A call may turn pessimistic between attempts, and would then wait for its own fence.
         if is_pessimistic:
-            self._drop_fence()
+            self._fences.drop()
         if self._ticket is not None:
             self._unused = self._needs.alone
             self._ticket.footprint = Needs()
@@ -123,9 +120,9 @@ class Place:
         self._stopped_at = turn
         return must_wait(turn.start, turn.end, start_ts)
 
-    def open_fence(self) -> Awaitable[None] | None:
-        """Return the release of the fenced row, which the commit must await, or None if there is no fence."""
-        return None if self._fence is None else self._release_fence()
+    def open_fences(self, writes: TransactionWrites) -> Awaitable[None] | None:
+        """Return the release of the fenced rows that a commit writes, which it must await. None if there are none."""
+        return self._fences.open_for(writes.buffer)
 
     # --- after a conflict ---------------------------------------------------------------------------------------------
 
@@ -135,7 +132,7 @@ class Place:
         reads, stretches = ([], []) if writes.log is None else writes.log.used()
         footprint = footprint_of(writes, stretches)
         self._note_changes(footprint)
-        self._fenced_row = None
+        fenced, self._fences.planned = self._fences.planned, {}
         cause = stopped_at or cause_of(error, footprint, reads)
         if cause is None:
             self.give_up_turn()
@@ -152,10 +149,13 @@ class Place:
                 self._queue_again(footprint)
             return False
         held = self._held_turn(cause, footprint, is_new)
-        if self._ticket is not None and held is not None:
-            if is_changed:
-                self._plan_locks(self._ticket, held, writes, attempt_s)
-            return self._retry_in_turn(self._ticket)
+        row = self._lost_row(error, held or cause, footprint)
+        if self._ticket is not None:
+            is_overtaken = held is not None and self._note_failed_turn(self._ticket, held, is_changed, attempt_s)
+            if row is not None and (fenced or is_overtaken):
+                self._plan_fences([row, *fenced], writes, dict(reads), attempt_s)
+            if held is not None or self._fences.planned:
+                return self._retry_in_turn(self._ticket)
         # A call that writes other rows in each attempt, such as a random shard, would only block its turns.
         if (
             is_changed
@@ -186,16 +186,35 @@ class Place:
         wanted = self._rivals.among(rows, self._backend.rt.now()) or list(filter(self._queues.has_several, rows))
         return wanted[0] if wanted else None
 
-    def _plan_locks(self, ticket: Ticket, cause: Turn, writes: TransactionWrites, attempt_s: float) -> None:
-        """Let the next attempt lock out the rivals that have overtaken this one in its turn."""
+    def _lost_row(self, error: WriteConflict, turn: Turn, footprint: Needs) -> bytes | None:
+        """Return the row whose fence would have prevented a conflict at a turn."""
+        key, earlier_key = error.key, self._last_key
+        self._last_key = key
+        if turn.end is None:
+            return turn.start
+        # A query may have found a busy row. Other keys of a range, like the head of a queue, differ each time.
+        return key if key is not None and key == earlier_key and Turn(key) in footprint.alone else None
+
+    def _note_failed_turn(self, ticket: Ticket, held: Turn, is_changed: bool, attempt_s: float) -> bool:
+        """Let the next attempt take the lock of a turn in which this one has failed. Return whether it needs more."""
         # A lock that expires during the attempt only does harm.
-        if ticket.was_too_slow or attempt_s >= self._fence_left_s:
-            return
-        self._rivals.note([cause], self._backend.rt.now())
-        # A pessimistic transaction needs no fence, because it can lock the row itself.
-        if ticket.locks is not None and cause.end is None and writes.locks is None and attempt_s < _LONGEST_FENCE_S:
-            self._fenced_row = cause
-            self._fence_left_s -= attempt_s
+        if ticket.was_too_slow or attempt_s >= self._fences.left_s:
+            return False
+        if not is_changed:
+            return self._quick_retries < _QUICK_RETRIES
+        self._rivals.note([held], self._backend.rt.now())
+        return ticket.locks is not None
+
+    def _plan_fences(
+        self, rows: list[bytes], writes: TransactionWrites, read: Container[bytes], attempt_s: float
+    ) -> None:
+        """Let the next attempt lock some rows, and those of earlier failures that the last attempt has used too."""
+        assert self._ticket is not None
+        # A pessimistic transaction needs no fence, because it can lock the rows itself.
+        if writes.locks is None and not self._ticket.was_too_slow:
+            earlier = [turn.start for turn in self._failures[1:] if turn.end is None]
+            used = [row for row in earlier if row in writes.buffer or row in read]
+            self._fences.plan(rows + used, writes.buffer, attempt_s)
 
     def _retry_in_turn(self, ticket: Ticket) -> bool:
         """Keep the turn after a failure in it, unless that is hopeless. Return whether the call must pause."""
@@ -203,7 +222,7 @@ class Place:
             self._quick_retries = 0
         if self._quick_retries:
             self._quick_retries -= 1
-        elif self._fenced_row is None:
+        elif not self._fences.planned:
             self.give_up_turn()
             return True
         return False
@@ -251,7 +270,7 @@ class Place:
     def _spare_last_attempt(self) -> None:
         self._unused_limit = max(self._unused_limit, _MORE_EVIDENCE)
         # Only a fence stops a rival that has never lost. Without one, the call lets the other waiters go first.
-        if self._ticket is not None and self._fenced_row is None:
+        if self._ticket is not None and not self._fences.planned:
             self._rank = 0
             self.end()
 
@@ -267,6 +286,7 @@ class Place:
         return await as_step(self._backend.rt.now, "turn", str(self), waiting, "", owner_of(self._failures[0].start))
 
     async def _wait(self, ticket: Ticket, wait: Wait) -> bool:
+        await self._fences.release()
         if not await wait.in_client(self._queues):
             return False
         if not ticket.is_running:
@@ -276,25 +296,13 @@ class Place:
             return True
         await wait.at_stores(self._rivals, may_interrupt=self._unused_limit == 1)
         self._lacks_lock = wait.is_interrupted
-        await self._release_fence()
         if self._lacks_lock:
             self._unused_limit *= _MORE_EVIDENCE
-        elif self._fenced_row is not None:
-            self._fence = StoreLocks(self._backend, [self._fenced_row], operator.attrgetter("start"))
-            await self._fence.take(wait.until, wait.patience_s, lambda: True)
+        else:
+            await self._fences.take(wait.until, wait.patience_s)
         self.has_queued = ticket.come is not None or ticket.locks is not None
         ticket.began = ticket.active_at = self._backend.rt.now()
         return True
-
-    async def _release_fence(self) -> None:
-        if self._fence is not None:
-            await self._fence.release()
-            self._fence = None
-
-    def _drop_fence(self) -> None:
-        if self._fence is not None:
-            self._fence.release_later()
-            self._fence = None
 
     def give_up_turn(self) -> None:
         """Leave the queues, and wait for no turn before the retry."""
@@ -303,7 +311,7 @@ class Place:
 
     def end(self) -> None:
         """Leave the queues, and pass the locks on to the next call or release them. May be called again."""
-        self._drop_fence()
+        self._fences.drop()
         if self._ticket is None:
             return
         locks = self._queues.leave(self._ticket, self._backend.rt.now(), self._unused)
