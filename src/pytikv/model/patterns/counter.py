@@ -4,13 +4,15 @@
 An addition counts exactly once if its transaction commits, and not at all otherwise. A snapshot sees the sum of all
 additions that committed before it. Additions to the same part conflict and are retried like any transaction; with s
 parts and n concurrent writers, about n/s of them meet. All additions of a transaction go to one part, because
-transactions that lock several parts could wait for each other.
+transactions that lock several parts could wait for each other. A retry keeps its part, because it has waited for its
+turn there. A slow transaction that drew a new part each time would always lose to quick ones.
 
 Reading scans all stored parts, so programs that declare different numbers of parts see the same value.
 """
 
 from __future__ import annotations
 
+import weakref
 import zlib
 from collections.abc import Coroutine
 from typing import Any, Final, overload
@@ -18,7 +20,7 @@ from typing import Any, Final, overload
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, backend_of, has_written, is_serializable, snapshot_at
+from pytikv.client.txn.for_tables.access import Reader, backend_of, call_of, has_written, is_serializable, snapshot_at
 from pytikv.client.txn.state.sharing.tracker import ADDS
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
@@ -35,6 +37,8 @@ from pytikv.model.storage.dispatch import (
 from pytikv.model.storage.tuples import decode, encode
 
 _MAX_SHARDS: Final = 1024
+_draws: Final[weakref.WeakKeyDictionary[object, int]] = weakref.WeakKeyDictionary()
+"""The number that chooses the part, for each running call."""
 
 
 class Counter:
@@ -88,7 +92,8 @@ class Counter:
 
     async def _add(self, txn: AsyncTransaction, amount: int) -> None:
         # The lowest bits of most timestamps are the same.
-        key = self._keys[zlib.crc32(b"%d" % txn.start_ts) % len(self._keys)]
+        draw = _draws.setdefault(call_of(txn), zlib.crc32(b"%d" % txn.start_ts))
+        key = self._keys[draw % len(self._keys)]
         stored = await txn.get_for_update(key) if txn.is_pessimistic else await txn.get(key)
         before = 0 if stored is None else decode(stored)[0]
         await txn.put(key, encode((before + amount,)))
