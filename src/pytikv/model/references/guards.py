@@ -9,11 +9,15 @@ guards. So the two conflict, while an update of the parent conflicts with neithe
 A row has `FEW` guards, which keeps deletes cheap. After children have met at one of them, the next child writes the
 mark instead of taking a guard, and the row has `MANY` from then on. Only a delete of the row removes the mark.
 
+Under a busy row, quick children take every guard several times during a slow transaction. The retry of that one locks
+the mark instead, which they leave alone.
+
 `docs/decisions/0021-references.md` has the argument.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 import sys
 import weakref
@@ -24,6 +28,7 @@ from pytikv.calls.blocks import surrounding_transactions
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
     backend_of,
+    begun_s,
     call_of,
     conditions_of,
     has_given_start,
@@ -44,6 +49,8 @@ SPREAD: Final = b"\x01"
 
 _SLOTS: Final = [encode((slot,)) for slot in range(MANY)]
 _REMEMBERED: Final = 1024
+_SLOW_S: Final = 1.0
+"""A quicker attempt gets its guard by its turn and a fence (`retries.turns`)."""
 
 
 def mark_key(table: Place, row_key: bytes) -> bytes:
@@ -67,30 +74,43 @@ def refuse_unguarded(txn: AsyncTransaction, table: str) -> None:
     raise InvalidArgument(f"this write to table {table!r} must keep a reference valid, and {reason}")
 
 
+@dataclasses.dataclass(slots=True)
+class _Call:
+    """What the attempts of one call share. A retry keeps its slot, because it has waited for its turn at that guard."""
+
+    slot: int
+    slow_losses: int = 0
+    """How many slow attempts have had a conflict at a guard or a mark."""
+
+    @property
+    def locks_marks(self) -> bool:
+        """Whether a turn at the guard has not helped. Slow calls may meet at the mark too, so they alternate."""
+        return self.slow_losses > 0 and self.slow_losses % 2 == 0
+
+
 class _Connection:
     """Gives the transactions of one connection different slots, and remembers where they met others."""
 
     def __init__(self, backend: TxnBackend) -> None:
         self._numbers = itertools.count(backend.rt.rng.randrange(MANY))
         self._holders: list[Callable[[], AsyncTransaction | None]] = [lambda: None] * FEW
-        self._slots: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()
+        self._calls: weakref.WeakKeyDictionary[object, _Call] = weakref.WeakKeyDictionary()
         self.contended: set[bytes] = set()
         """The marks to write. Losing one only costs another conflict."""
 
-    def slot_for(self, txn: AsyncTransaction, outer: Sequence[AsyncTransaction]) -> int:
-        """Return the slot of a transaction. It differs from those of the `outer` ones, in whose blocks it runs.
+    def call_for(self, txn: AsyncTransaction, outer: Sequence[AsyncTransaction]) -> _Call:
+        """Return the call of a transaction. Its slot differs from those of the `outer` ones, in whose blocks it runs.
 
         A conflict with one of those would repeat this transaction, and a wait for its lock would never end.
         """
         taken: set[int] = set()
         # An outer transaction gets its slot now, because it may add its own child later.
         for one in (*reversed(outer[: FEW - 1]), txn):
-            # A retry keeps its slot, because it has waited for its turn at that guard.
             call = call_of(one)
-            if call not in self._slots:
-                self._slots[call] = self._next_slot(one, taken)
-            taken.add(self._slots[call] % FEW)
-        return self._slots[call_of(txn)]
+            if call not in self._calls:
+                self._calls[call] = _Call(self._next_slot(one, taken))
+            taken.add(self._calls[call].slot % FEW)
+        return self._calls[call_of(txn)]
 
     def _next_slot(self, txn: AsyncTransaction, taken: Container[int]) -> int:
         """Skip the slots that an open transaction has among the few, unless all are in use."""
@@ -120,9 +140,11 @@ class Guards:
     def __init__(self, txn: AsyncTransaction) -> None:
         self._connection = shared_service(backend_of(txn), _Connection, _Connection)
         self._outer = [one for one in surrounding_transactions() if one is not txn]
-        self._slot = self._connection.slot_for(txn, self._outer)
-        self.held: set[bytes] = set()
-        """The marks of the rows that the transaction has guarded and found. Like locks, they outlast a savepoint."""
+        self._call = self._connection.call_for(txn, self._outer)
+        self._now = backend_of(txn).rt.now
+        self._begun_s = begun_s(txn)
+        self.held: dict[bytes, bytes] = {}
+        """The locked keys, by the marks of the rows that were found. Like locks, they outlast a savepoint."""
 
     @staticmethod
     def of(txn: AsyncTransaction) -> Guards:
@@ -133,24 +155,28 @@ class Guards:
         return found
 
     def choose(self, mark: bytes, *, is_spread: bool) -> bytes:
-        """Return the key to lock for a row. If that is the mark itself, the caller also writes it."""
+        """Return the key to lock for a row: one of its guards, or the mark itself."""
         if is_spread:
             self._connection.contended.discard(mark)
-            return mark + _SLOTS[self._slot]
-        if mark in self._connection.contended and not any(has_written(one, mark) for one in self._outer):
+        if self._call.locks_marks or self.spreads(mark):
             return mark
-        return self._among_few(mark)
+        return self.guard(mark, is_spread=is_spread)
 
-    def _among_few(self, mark: bytes) -> bytes:
-        return mark + _SLOTS[self._slot % FEW]
+    def spreads(self, mark: bytes) -> bool:
+        """Tell whether the transaction should write a mark, after it has locked it."""
+        return mark in self._connection.contended and not any(has_written(one, mark) for one in self._outer)
+
+    def guard(self, mark: bytes, *, is_spread: bool) -> bytes:
+        """Return the transaction's guard of a row."""
+        return mark + _SLOTS[self._call.slot % (MANY if is_spread else FEW)]
 
     def needs_spread(self, mark: bytes, guard: bytes) -> bool:
         """Tell whether a delete locks a chosen key only if the row has its mark."""
-        return guard not in (mark, self._among_few(mark))
+        return guard not in (mark, self.guard(mark, is_spread=False))
 
     def note_conflict(self, key: bytes | None, marks: Container[bytes]) -> None:
         """Remember to spread the guards of a row, if `key` is this transaction's guard for one of the `marks`."""
-        slot = _SLOTS[self._slot % FEW]
+        slot = _SLOTS[self._call.slot % FEW]
         if key is not None and key.endswith(slot) and (mark := key.removesuffix(slot)) in marks:
             self._connection.note(mark)
 
@@ -170,5 +196,9 @@ class Guards:
     def end_commit(self) -> None:
         """Note the conflict that ended the commit, if any. The transaction calls this while it raises that error."""
         error = sys.exception()
-        if isinstance(error, WriteConflict):
-            self.note_conflict(error.key, self.held)
+        if not isinstance(error, WriteConflict):
+            return
+        self.note_conflict(error.key, self.held)
+        # An inner transaction must not meet its outer one at the mark.
+        if error.key in self.held.values() and self._now() - self._begun_s >= _SLOW_S and not self._outer:
+            self._call.slow_losses += 1

@@ -95,7 +95,7 @@ async def hold_parents(txn: AsyncTransaction, parents: Sequence[Parent]) -> dict
         if young:
             await txn.lock_keys(young)
     guards.held.update(chosen)
-    return {mark: SPREAD for mark, guard in chosen.items() if guard == mark}
+    return {mark: SPREAD for mark, guard in chosen.items() if guard == mark and guards.spreads(mark)}
 
 
 def _require(parents: Iterable[Parent], found: Collection[bytes]) -> None:
@@ -161,12 +161,23 @@ async def _lock_and_read(txn: AsyncTransaction, guards: Guards, parents: Sequenc
 async def _lock(
     txn: AsyncTransaction, guards: Guards, parents: Sequence[Parent], found: Mapping[bytes, bytes]
 ) -> dict[bytes, bytes]:
-    """Lock a guard of each parent. The first attempt does not wait, so that it notices contention."""
+    """Lock a guard or the mark of each parent. The first attempt does not wait, so that it notices contention."""
     chosen = _choose(guards, parents, found)
+    if await _try_lock(txn, guards, chosen):
+        return chosen
+    spreading = _choose(guards, parents, found)
+    if spreading != chosen and await _try_lock(txn, guards, spreading):
+        return spreading
+    # Another child may be writing the mark. A crowd that waited there would run one by one.
+    chosen = {one.mark: guards.guard(one.mark, is_spread=one.mark in found) for one in parents}
+    await txn.lock_keys(chosen.values())
+    return chosen
+
+
+async def _try_lock(txn: AsyncTransaction, guards: Guards, chosen: Mapping[bytes, bytes]) -> bool:
     try:
         await txn.lock_keys(chosen.values(), wait=0)
     except KeyLocked as error:
         guards.note_conflict(error.key, chosen)
-        chosen = _choose(guards, parents, found)
-        await txn.lock_keys(chosen.values())
-    return chosen
+        return False
+    return True

@@ -285,6 +285,11 @@ def call_of(txn: AsyncTransaction) -> object:
     return txn._writes.retry or txn
 
 
+def begun_s(txn: AsyncTransaction) -> float:
+    """Return when a transaction began, as a value of `rt.now()`."""
+    return txn._begun_s
+
+
 def has_written(txn: AsyncTransaction, key: bytes) -> bool:
     """Tell whether a transaction has written or deleted a key."""
     return txn._buffer.written(key) is not None

@@ -120,6 +120,7 @@ class SharedTransaction(AsyncTransaction):
     def _begin_loan(self, lender: Lender, borrower: Attempts) -> None:
         self._lender, self._borrower = lender, borrower
         self._start_ts, self._id, self._conditions = lender._start_ts, lender._id, lender._conditions
+        self._begun_s = lender._begun_s
         self._buffer = self._writes.buffer = lender._buffer
         self._writes.log, self._writes.retry = lender._writes.log, lender._writes.retry
         self._made_reads = lender._reads().shared_with(self._writes)
