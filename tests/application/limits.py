@@ -32,6 +32,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     "client.txn.reads": {"_OWN_CHUNK": _COUNT, "CACHE_BYTES": _BYTES, "KEYS_PER_REQUEST": _COUNT, "_MAX_IDS": (8,)},
     "client.txn.retries": {
         "_FETCHED_AHEAD_BYTES": _BYTES,
+        "_LOST_WRITES": (0, 1),
         **dict.fromkeys(["MAX_TURNS", "MAX_RANGES", "MAX_LOCKS", "COHORT", "MAX_WARM", "_QUICK_RETRIES"], _COUNT),
         **dict.fromkeys(["_LARGE_CROWD", "MAX_TICKETS", "MAX_ROW_QUEUES", "MAX_RANGE_QUEUES"], _COUNT),
         **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG", "_KEY_PARTS"], _COUNT),

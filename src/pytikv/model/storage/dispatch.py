@@ -212,13 +212,16 @@ def writing(
     # The client tells the calls of a crowd from others by their arguments.
     subject = (table.name, operation, args[0] if operation in ("update", "delete") and not is_query else None)
 
+    # With locks, a query judges newer rows than it has searched. Only a serializable commit checks that these fit.
+    has_many_rows = txn.config.isolation == "serializable" if is_query else operation.endswith("_many")
+
     def run(work: Work[T]) -> Coroutine[Any, Any, T]:
         def attempt(own: AsyncTransaction, *_: object) -> Coroutine[Any, Any, T]:
             return recorded(table, operation, own, work, *args)
 
-        if operation.startswith("delete"):
-            # The delete of a row with children asks for locks if it must be repeated.
-            return run_escalating(db, attempt, *subject, **options)
+        # The delete of a row with children asks for locks if it must be repeated.
+        if has_many_rows or operation.startswith("delete"):
+            return run_escalating(db, attempt, *subject, has_many_rows=has_many_rows, **options)
         return db.run(attempt, *subject, **options)
 
     running = run(work) if first_try is None else _unless_key_exists(run, first_try, work)

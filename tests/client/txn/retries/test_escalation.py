@@ -1,10 +1,16 @@
-"""A transaction of the library is repeated with locks only if its work has asked for that."""
+"""A transaction of the library is repeated with locks only if it could not commit otherwise."""
+
+import contextlib
+import dataclasses
 
 import pytest
 
-from pytikv import WriteConflict
+from pytikv import KeyLocked, ReadConflict, WriteConflict
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.client.txn.retries.escalation import ask_for_locks, run_escalating
+from pytikv.model import Table
+from tests.support.crowds import in_simulation
+from tests.support.rivals import as_rival
 
 
 @pytest.mark.parametrize("asks", [False, True])
@@ -22,3 +28,57 @@ def test_the_kind_of_each_attempt(db, asks):
     runtime_of(db).run(run_escalating(core_of(db), work, b"value"))
     assert kinds == [False, asks, asks]
     assert db.snapshot().get(b"key") == b"value"
+
+
+def test_a_write_of_many_rows_gives_up_its_locks_if_its_reads_change(db):
+    kinds, errors = [], [WriteConflict, WriteConflict, WriteConflict, ReadConflict, WriteConflict]
+
+    async def work(txn):
+        kinds.append(txn.is_pessimistic)
+        if errors:
+            raise errors.pop(0)("planted")
+
+    runtime_of(db).run(run_escalating(core_of(db), work, has_many_rows=True))
+    assert kinds == [False, False, False, True, False, False]
+
+
+@dataclasses.dataclass
+class Page:
+    id: int
+    is_hidden: bool = False
+    views: int = 0
+
+
+ROWS = range(8)
+WRITES = {
+    "update": lambda pages, db: pages.select(pages.c.id < 100).update(db, is_hidden=True),
+    "delete": lambda pages, db: pages.select(pages.c.id < 100).delete(db),
+    "update_many": lambda pages, db: pages.update_many(db, {id: {"is_hidden": True} for id in ROWS}),
+    "put_many": lambda pages, db: pages.put_many(db, [Page(id, is_hidden=True) for id in ROWS]),
+    "delete_many": lambda pages, db: pages.delete_many(db, list(ROWS)),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("write", WRITES)
+@in_simulation
+async def test_a_write_of_many_rows_commits_while_others_keep_changing_them(sim, write):
+    async def view_a_page(rpc, proceed):
+        if rpc.name == "KvPrewrite" and next_ids:
+            with as_rival(), contextlib.suppress(KeyLocked):
+                async with rival.begin(pessimistic=True) as txn:
+                    page = await pages.get_for_update(txn, next_ids.pop(), wait=0)
+                    await pages.update(txn, page.id, views=page.views + 1)
+        return await proceed(rpc)
+
+    pages, next_ids = Table("page", Page, key="id"), []
+    db, rival = await sim.connect(strict=True, interceptors=(view_a_page,)), await sim.connect()
+    await pages.put_many(db, [Page(id) for id in ROWS])
+    next_ids += ROWS
+
+    await WRITES[write](pages, db)
+    assert len(next_ids) == len(ROWS) - 4
+    found = await pages.select().all(db)
+    assert [page.is_hidden for page in found] == ([] if "delete" in write else [True] * len(ROWS))
+    assert sum(page.views for page in found) == (3 if "update" in write else 0)
+    await sim.assert_nothing_is_left()

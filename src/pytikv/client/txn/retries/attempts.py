@@ -48,6 +48,8 @@ class Attempts:
     """
 
     made = 0
+    lost_writes = 0
+    """How many attempts have had a conflict that a lock would prevent, since the last one whose reads had changed."""
     can_repeat: Callable[[], bool] | None = None
     """Tells whether the program's code would really run again after a failed commit. None: it would."""
     likely_keys: Sequence[bytes] = ()
@@ -202,6 +204,8 @@ class Attempts:
         if not may_retry(error, txn.outcome):
             return False
 
+        if isinstance(error, WriteConflict):
+            self.lost_writes = 0 if isinstance(error, ReadConflict) else self.lost_writes + 1
         must_pause = self._choose_turns(error, txn._writes)
         if self._arrival is not None:
             self._backend.shared[Admission].leave(self._arrival, must_queue=not must_pause)

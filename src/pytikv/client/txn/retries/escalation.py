@@ -1,7 +1,7 @@
-"""Transactions that the library runs by itself, and that become pessimistic if their work asks for it.
+"""Transactions that the library runs by itself, and that become pessimistic if that is the only way to commit.
 
 The first attempt is optimistic, which needs fewer round trips. Some work cannot win that way against steady writers,
-such as the delete of a row that keeps getting children.
+such as the delete of a row that keeps getting children, or a write of more busy rows than turns and fences can cover.
 """
 
 from __future__ import annotations
@@ -15,6 +15,9 @@ from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.transaction import AsyncTransaction
 
 T = TypeVar("T")
+
+_LOST_WRITES: Final = 3
+"""A write of many rows takes locks after so many attempts in a row have lost at a row that they write."""
 
 _asking: Final[weakref.WeakSet[AsyncTransaction]] = weakref.WeakSet()
 
@@ -36,16 +39,20 @@ def ask_for_locks(txn: AsyncTransaction) -> None:
     _asking.add(txn)
 
 
-async def run_escalating(db: Runner, work: Callable[..., Awaitable[T]], *args: object, **given: object) -> T:
+async def run_escalating(
+    db: Runner, work: Callable[..., Awaitable[T]], *args: object, has_many_rows: bool = False, **given: object
+) -> T:
     """Like `db.run`, for work that locks what it reads if its transaction is pessimistic."""
-    options = db._txn_options(False, given)
+    tries, has_asked = db._attempts(None), False
 
     async def attempt(txn: AsyncTransaction, *args: object) -> T:
-        nonlocal options
+        nonlocal has_asked
         try:
             return await work(txn, *args)
         finally:
-            if txn in _asking:
-                options = db._txn_options(True, given)
+            has_asked |= txn in _asking
 
-    return await db._run(attempt, args, db._attempts(None), lambda: options)
+    def options() -> TxnOptions:
+        return db._txn_options(has_asked or (has_many_rows and tries.lost_writes >= _LOST_WRITES), given)
+
+    return await db._run(attempt, args, tries, options)
