@@ -61,3 +61,11 @@ def test_a_union_sorts_equal_numbers_by_their_classes_in_every_arm(db, new_prefi
     query = tickets.select((tickets.c.state == "open") | (tickets.c.weight == 1)).order_by(order).values("id")
     wanted = [1, 3, 4, 0, 2, 5] if order == "weight" else [0, 2, 5, 4, 1, 3]
     assert all_pages(query.limit(2), db) == wanted
+
+
+@pytest.mark.parametrize("order", [["weight"], ["weight", Desc("day")]])
+def test_pages_go_on_if_the_order_has_a_number_that_a_condition_fixes(db, new_prefix, order):
+    tickets = Table("ticket", Ticket, key="id", index=[("weight", "state"), "day"], prefix=new_prefix())
+    tickets.put_many(db, [Ticket(id, "new", -id) for id in range(5)])
+    query = tickets.select(weight=1).order_by(*order).allow_sort().values("id")
+    assert all_pages(query.limit(2), db) == [0, 1, 2, 3, 4]

@@ -132,9 +132,7 @@ class Optimizer(Generic[R]):
         if not query.needs_order or (sorts and not gives_order(root)):
             return Tree(root, None, {})
         constants = self._planner.constants(query)
-        # A position must not guess whether its row has 1 or 1.0, or the row could come again in another range.
-        exact = {field: forms[0] for field, forms in constants.items() if len(forms) == 1}
-        return Tree(root, self._deciding(query.order, constants), exact)
+        return Tree(root, self._deciding(query.order, constants), constants)
 
     def _may_replace_plan(self, query: Query, options: Sequence[Node], left_out: frozenset[str]) -> bool:
         """Tell whether a query may run although it has no fixed plan."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, Generic, TypeVar
 
 from pytikv.model.errors import RowError
@@ -136,11 +136,11 @@ class Planner(Generic[R]):
         fields = self.searched_fields(condition)
         return len(fields) > 1 or not fields.isdisjoint(self._partial.fields)
 
-    def constants(self, query: Query) -> dict[str, Sequence[object]]:
-        """Return the fields for which a query allows a single value, with each form that keys may have of it."""
+    def constants(self, query: Query) -> dict[str, object]:
+        """Return the fields for which a query allows a single value, with that value as keys have it."""
         searches = self._request(query, False).searches.items()
-        single = {field: search.values for field, search in searches if search.kind in SINGLE}
-        return {field: forms for field, forms in single.items() if field not in self._types.by_element}
+        single = {field: search.values[0] for field, search in searches if search.kind in SINGLE}
+        return {field: value for field, value in single.items() if field not in self._types.by_element}
 
     def _best(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> Plan:
         plan = self._with_fewest_ranges(self._request(query, asks_subqueries, left_out))

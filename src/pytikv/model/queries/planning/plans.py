@@ -316,7 +316,7 @@ class Tree(NamedTuple):
     order: tuple[Part, ...] | None
     """The fields to order by, before the table's key breaks ties. None: any order."""
     constants: Mapping[str, object]
-    """The fields in which the keys of all rows have the same value, and these values."""
+    """The fields for which the query allows a single value, and these values."""
 
 
 def cheapest_of(options: Sequence[Node]) -> Node:
