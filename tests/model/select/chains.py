@@ -33,7 +33,10 @@ def in_order(records, order):
 
 def all_pages(query, txn):
     rows, cursor = query.page(txn)
+    seen = set()
     while cursor is not None:
+        assert cursor not in seen, "the pages go in a circle"
+        seen.add(cursor)
         more, cursor = query.page(txn, cursor)
         assert more
         rows += more

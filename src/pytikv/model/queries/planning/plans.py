@@ -18,6 +18,7 @@ import operator
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
+from pytikv.errors import InvalidArgument
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.subqueries import Results, Use
 from pytikv.model.queries.planning.access_paths import Shape, Ties
@@ -26,6 +27,7 @@ from pytikv.model.queries.planning.searches import FILTER, SINGLE, Search
 from pytikv.model.storage.key_encoding import Range, path_name
 from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part
+from pytikv.model.storage.tuples import encode
 
 FIRST_KEYS: Final = 100
 """The size of each path's first page in a trial. A path with no more rows than this is *short*, and wins at once."""
@@ -134,7 +136,16 @@ class Plan:
         if self.sort is not None or self.has_one_row():
             return False
         # A path takes 1 and 1.0 for one value, whereas ranks sort them by their classes.
-        return all(self.searches.get(part.field, FILTER).kind != "number" for part in order)
+        return all(len(forms) == 1 and _can_encode(forms) for forms in self.fixed_among(order).values())
+
+    def fixed_among(self, parts: Sequence[Part]) -> dict[str, Sequence[object]]:
+        """Return the fields in which all rows of the plan have one value, with each form that keys may have of it.
+
+        The order of the path ignores them. In an arm of a union, the rows of other arms may have other values there.
+        """
+        searches = {part.field: self.searches.get(part.field, FILTER) for part in parts}
+        elements = [index.each for index in self.layout.schema.indexes.values()]
+        return {field: one.values for field, one in searches.items() if one.kind in SINGLE and field not in elements}
 
     def has_one_row(self) -> bool:
         """Tell whether the plan names its row by a whole key or a unique value, in one class or in several."""
@@ -280,6 +291,14 @@ class Plan:
         if self.reverse:
             return Span(span.head, span.start, min(span.end, own + used + (b"\0" if own < ignored else b"")))
         return Span(span.head, max(span.start, own + used + (b"" if own > ignored else b"\0")), span.end)
+
+
+def _can_encode(values: Sequence[object]) -> bool:
+    try:
+        encode(values)
+    except InvalidArgument:
+        return False
+    return True
 
 
 class CheapestOf(NamedTuple):

@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.searches import FILTER
 from pytikv.model.storage.key_encoding import End
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import Part
@@ -57,9 +58,12 @@ def rank_of(layout: Layout, order: Sequence[Part], mark: Mark, encoded_key: byte
     for part in order:
         if part.field not in mark:
             return rank + _AFTER_ALL
-        value = mark[part.field]
-        rank += encode((Desc(value) if part.is_descending else value,))
+        rank += _rank_of_value(part, mark[part.field])
     return rank + (encoded_key or _encoded_key(layout, mark) or _AFTER_ALL)
+
+
+def _rank_of_value(part: Part, value: object) -> bytes:
+    return encode((Desc(value) if part.is_descending else value,))
 
 
 def _encoded_key(layout: Layout, mark: Mark) -> bytes | None:
@@ -86,6 +90,55 @@ def position_of(plan: Plan, mark: Mark, order: Sequence[Part]) -> bytes | None:
     is_reversed = plan.reverse if plan.ties is None else plan.ties.reverse
     values = [known.get(field, End.FIRST if is_reversed else End.LAST) for field in index.fields]
     return layout.encoding.position_of(index, values, None if is_exclusive else encoded_key)
+
+
+def plan_near(plan: Plan, mark: Mark, order: Sequence[Part]) -> Plan | None:
+    """Return a part of a plan with all rows that follow a mark, and perhaps earlier ones. None: it needs no such part.
+
+    A mark has no position in an arm of a union that fixes a field of the order or of the key to another value.
+    """
+    parts = (*order, *plan.layout.schema.key)
+    fixed = plan.fixed_among(parts)
+    differs = [field for field, forms in fixed.items() if field not in mark or list(forms) != [mark[field]]]
+    if not differs:
+        return None
+
+    before = parts[: [part.field for part in parts].index(differs[0])]
+    if any(part.field not in fixed for part in before):
+        return _from_values(plan, {part.field: mark[part.field] for part in before[: len(order)] if part.field in mark})
+    # This field alone decides, so either all rows follow the mark or none does.
+    deciding = parts[len(before)]
+    if deciding.field not in mark:
+        return plan
+    reached = _rank_of_value(deciding, mark[deciding.field])
+    if all(_rank_of_value(deciding, form) < reached for form in fixed[deciding.field]):
+        return plan.within(b"", b"")
+    return plan
+
+
+def _from_values(plan: Plan, values: Mark) -> Plan:
+    """Return a plan without the rows that come before some values of the first fields of its order."""
+    encoding, index = plan.layout.encoding, plan.index
+    if plan.layout.schema.is_text or not plan.spans:
+        return plan
+    leading: list[object] = []
+    size = 0
+    # The parts that only break ties may be read in the other direction.
+    for at, part in enumerate(encoding.parts_of(index)[: plan.ties and plan.ties.parts]):
+        search = plan.searches.get(part.field, FILTER)
+        if search.values and (at < plan.merged or search.kind in ("value", "none")):
+            leading.append(search.values[0])
+        elif part.field in values and search.kind != "number":
+            leading.append(values[part.field])
+            size = len(leading)
+        else:
+            break
+    if not size:
+        return plan
+
+    start = encoding.encode(index, leading[:size])
+    used = start[encoding.leading_size(index, start, plan.merged) if plan.ignored else 0 :]
+    return plan.within(b"", used + _AFTER_ALL) if plan.reverse else plan.within(used, _AFTER_ALL)
 
 
 def _known_values(plan: Plan, mark: Mark, ordered: Collection[str]) -> dict[str, object]:

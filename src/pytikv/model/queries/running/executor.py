@@ -15,7 +15,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, Tree, UnionOf
-from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, position_of, rank_of
+from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, plan_near, position_of, rank_of
 from pytikv.model.queries.planning.projection import projection_of
 from pytikv.model.queries.running.index_scan import Demand, IndexScan, trusts_entries
 from pytikv.model.queries.running.loading import END, RowBatch
@@ -23,7 +23,7 @@ from pytikv.model.queries.running.observing import MIN_WASTE, report_waste
 from pytikv.model.queries.running.preparing import prepared, tree_of
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import read_whole
-from pytikv.model.queries.running.sorting import Sort, Sorting, Union, ranks_of
+from pytikv.model.queries.running.sorting import AfterRank, Sort, Sorting, Union, ranks_of
 from pytikv.model.queries.running.steps import Deferred, Fields, Matching, RowErrors, Step, call_in_trial
 from pytikv.model.queries.running.trial import Trial
 from pytikv.model.queries.running.trial_history import history_of
@@ -372,6 +372,9 @@ class _StepBuilder(Generic[R]):
             # Only a query with `using` has a position without an order, and all its plans read the same index.
             return self._run(plan, reads, self._query, self._demand, self._after)
         if plan.gives_ranks(order):
+            if mark is not None and (near := plan_near(plan, mark, order)) is not None:
+                run = self._run(near, reads, self._query, self._demand._replace(drops_rows=True), None)
+                return AfterRank(run, order, rank_of(plan.layout, order, mark))
             after = None if mark is None else position_of(plan, mark, order)
             if mark is None or after is not None:
                 return self._run(plan, reads, self._query, self._demand, after)

@@ -46,6 +46,8 @@ def ranks_of(page: RowBatch, order: Sequence[Part]) -> Sequence[bytes]:
     assert plan is not None
     layout, fields = plan.layout, [part.field for part in order]
     marks = [layout.encoding.values_in(plan.index, stored[plan.head_size :], fields) for stored, _ in page.pairs]
+    if fixed := {field: forms[0] for field, forms in plan.fixed_among(order).items()}:
+        marks = [fixed | mark for mark in marks]
     if len(marks[0]) < len(fields):
         # A unique entry has the row's key in its value.
         keys = [layout.encoding.values_in(None, key, fields) for key in page.encoded_keys()]
@@ -143,6 +145,32 @@ class Sort:
             return encode((Desc(value) if part.is_descending else value,))
         except InvalidArgument as error:
             raise self._records.error(f"has the value {shown(value)}, which cannot be sorted", part.field) from error
+
+
+class AfterRank:
+    """Drops the rows of a step, which has them in `order`, up to a rank."""
+
+    def __init__(self, inner: Step, order: Sequence[Part], rank: bytes) -> None:
+        self._inner = inner
+        self._order = order
+        self._rank = rank
+
+    @property
+    def is_done(self) -> bool:
+        """See `Step`."""
+        return self._inner.is_done
+
+    def estimate(self) -> Estimate:
+        """See `Step`."""
+        return self._inner.estimate()
+
+    async def next_page(self) -> RowBatch:
+        """See `Step`."""
+        while (page := await self._inner.next_page()).rows:
+            page = page.only([rank > self._rank for rank in ranks_of(page, self._order)])
+            if page.rows:
+                return page
+        return END
 
 
 def _rank_without_key(row: RankedRow) -> bytes:

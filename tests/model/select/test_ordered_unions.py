@@ -1,0 +1,110 @@
+"""A term of `|` may fix a field of the order or of the key, in which the rows of other terms have other values."""
+
+import dataclasses
+import datetime
+import functools
+import operator
+import random
+
+import pytest
+
+from pytikv.model import Desc, Index, RowError, Table
+from pytikv.model.queries.running.index_scan import IndexScan
+from tests.model.select.chains import all_pages, in_order
+
+
+@dataclasses.dataclass
+class Task:
+    id: int
+    team: int
+    owner: int
+    day: int
+
+
+def draw_tasks(rng):
+    return [Task(id, rng.randrange(3), rng.randrange(3), rng.randrange(3)) for id in range(20)]
+
+
+def check_union(db, tasks, rows, key, terms, order):
+    """Each term has the allowed values of some fields."""
+    conditions = [[tasks.c[field].in_(values) for field, values in term.items()] for term in terms]
+    either = functools.reduce(operator.or_, [functools.reduce(operator.and_, one) for one in conditions])
+    query = tasks.select(either).order_by(*order).values("id")
+    found = [row for row in rows if any(all(getattr(row, field) in term[field] for field in term) for term in terms)]
+    wanted = [row.id for row in in_order(found, [*order, *key])]
+    assert query.limit(99).all(db) == wanted, query
+    assert all_pages(query.limit(2), db) == wanted, query
+
+
+TEAM_OR_OWNER = [{"team": [1]}, {"owner": [2]}]
+CASES = {
+    "the index lacks the field": (["id"], ["day", "owner"], [{"day": [0, 2]}, {"owner": [1], "day": [1]}], ["day"]),
+    "the key begins with it": (["team", "day", "id"], [("owner", "day")], TEAM_OR_OWNER, ["day"]),
+    "the key and an index begin with it": (["team", "id"], [("team", "day"), ("owner", "day")], TEAM_OR_OWNER, ["day"]),
+    "another direction": (
+        ["id"],
+        [("team", "day"), ("owner", Desc("team"), "day")],
+        TEAM_OR_OWNER,
+        [Desc("team"), "day"],
+    ),
+    "it comes last": (["id"], [("team", "day"), ("owner", "day", "team")], TEAM_OR_OWNER, ["day", "team"]),
+}
+
+
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize(("key", "index", "terms", "order"), CASES.values(), ids=CASES)
+def test_a_union_keeps_its_order_if_a_term_fixes_one_of_its_fields(db, new_prefix, key, index, terms, order):
+    tasks = Table("task", Task, key=tuple(key), index=index, prefix=new_prefix())
+    rows = tasks.put_many(db, draw_tasks(random.Random(1)))
+    check_union(db, tasks, rows, key, terms, order)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+def test_drawn_unions_agree_with_python(db, new_prefix, seed):
+    rng = random.Random(seed)
+
+    def directed(fields):
+        return [Desc(field) if rng.random() < 0.25 else field for field in dict.fromkeys(fields)]
+
+    paths = [[*rng.sample(["team", "day"], seed % 3), "id"]]
+    paths += [rng.sample(["team", "owner", "day"], rng.randint(1, 3)) for _ in range(4)]
+    key, index = directed(paths[0]), [Index(*directed(path), name=f"i{at}") for at, path in enumerate(paths[1:])]
+    tasks = Table("task", Task, key=tuple(key), index=index, prefix=new_prefix())
+    rows = tasks.put_many(db, draw_tasks(rng))
+
+    for _ in range(20):
+        chosen = [(path, rng.randint(1, len(path))) for path in rng.sample(paths, 2)]
+        terms = [{field: rng.sample(range(3), rng.choice([1, 1, 2])) for field in path[:at]} for path, at in chosen]
+        order = chosen[0][0][chosen[0][1] :]
+        if rng.random() < 0.5:
+            order.insert(rng.randint(0, len(order)), rng.choice(list(terms[1])))
+        try:
+            check_union(db, tasks, rows, key, terms, directed(order))
+        except RowError as error:
+            assert "allow_s" in str(error)  # noqa: PT017 (most of the queries raise nothing)
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("order", [["day"], [Desc("day")], ["team", "day"], [Desc("team"), Desc("day")]])
+def test_a_late_page_of_a_union_does_not_read_the_earlier_rows(db, new_prefix, order, monkeypatch):
+    index = [("owner", *order)]
+    tasks = Table("task", Task, key=("team", "day", "id"), index=index, prefix=new_prefix())
+    tasks.put_many(db, [Task(id, id % 3, id % 3, id) for id in range(360)])
+    query = tasks.select((tasks.c.team == 1) | tasks.c.owner.in_([0, 2])).order_by(*order).limit(2)
+    _, cursor = query.offset(350).page(db)
+
+    counts = []
+    monkeypatch.setattr(IndexScan, "_count", lambda _, pairs: counts.append(len(pairs)))
+    assert len(query.page(db, cursor).rows) == 2
+    assert sum(counts) < 30
+
+
+def test_terms_may_fix_an_order_by_times_without_a_zone(db, new_prefix):
+    Visit = dataclasses.make_dataclass("Visit", [("id", int), ("room", int), ("at", datetime.datetime)])
+    visits = Table("visit", Visit, key="id", index=["room"], prefix=new_prefix())
+    late, early = datetime.datetime(2026, 2, 1), datetime.datetime(2026, 1, 1)
+    visits.put_many(db, [Visit(1, 1, late), Visit(2, 2, early)])
+    c = visits.c
+    query = visits.select(((c.room == 1) & (c.at == late)) | ((c.room == 2) & (c.at == early))).order_by("at")
+    assert all_pages(query.values("id").limit(1), db) == [2, 1]
