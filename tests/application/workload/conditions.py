@@ -189,6 +189,8 @@ class Conditions:
         draw, other = self.draw, self.draw.table()
         field = draw.choice([name for name in SCALARS if name != "score"])
         returned = draw.choice(_INTS) if field in _INTS else field
+        if field == "code" and draw.chance(0.5):
+            field = "code.casefold()"
         query = Query(other, self._inner(table=other).some(0, 2))
         distinct = ""
         if draw.chance(0.2):
@@ -201,7 +203,7 @@ class Conditions:
             # A None in the result never adds a row to the outermost query.
             if not self.is_negated:
                 found.discard(None)
-            return lambda row: row[field] in found
+            return lambda row: value_of(row, field) in found
 
         return RowFunction(f"{self.table.name}.c.{field}.in_({query}.values({returned!r}){distinct})", bind)
 

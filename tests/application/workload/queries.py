@@ -13,6 +13,7 @@ from tests.application.workload.draw import SORTABLE, Draw, fields_of
 def draw_query(draw: Draw, table: Table) -> Query:
     conditions = Conditions(draw, table)
     kinds = {_any_conditions: 4, _along_a_path: 4, _several_paths: 4, _named_index: 1, _repetition: 1}
+    kinds[_along_two_paths] = 1.5
     query = draw.last_queries[table.name] = draw.kind(kinds)(draw, conditions)
     if draw.chance(0.08):
         last = draw.choice([conditions.function, conditions.guarded_property])()
@@ -66,6 +67,24 @@ def _along_a_path(draw: Draw, conditions: Conditions, parts: Sequence[str] = ())
         searched.append(conditions.of_index(partial[0]))
     order = _either_direction(draw, parts[draw.choice([0, fixed, fixed]) :]) if draw.chance(0.6) else ()
     return Query(conditions.table, (*searched, *conditions.some(0, 1)), order)
+
+
+def _along_two_paths(draw: Draw, conditions: Conditions) -> Query:
+    """Join searches of two paths with `|`. The order may have a field that one of them fixes."""
+    table = conditions.table
+    twins = [index.parts for index in table.indexes if index.name.startswith("twin")]
+    one, other = twins if len(twins) == 2 else (_path(draw, table), _path(draw, table))
+    order = list(one[1:])
+    if draw.chance(0.5) and other[0].lstrip("-") not in names_in(order):
+        order.insert(draw.randint(0, len(order)), other[0])
+    either = conditions.either_equal(list(names_in([one[0], other[0]])))
+    return Query(table, (either,), _either_direction(draw, order))
+
+
+def merged_query(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
+    """Search several values of the first field of an index, and sort by the rest."""
+    listed = Conditions(draw, table).in_list(names_in(parts)[0])
+    return Query(table, (listed,), _either_direction(draw, parts[1:]))
 
 
 def _named_index(draw: Draw, conditions: Conditions) -> Query:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 from tests.application.truth.answers import AnyText, Call, Refused
 from tests.application.truth.query import Query, RowFunction
@@ -171,10 +172,18 @@ def pages(draw: Draw, table: Table) -> Call:
     query = draw_query(draw, table).but(limit=draw.choice([1, 2, 3, 7]))
     if draw.chance(0.15):
         query = query.but(form=with_relatives(draw, table))
-    return _page(query, draw.randint(1, 5), None, None)
+    return page(query, draw.randint(1, 5))
 
 
-def _page(query: Query, pages_left: int, cursor: str | None, last: Row | None) -> Call:
+def page(
+    query: Query,
+    pages_left: int,
+    cursor: str | None = None,
+    last: Row | None = None,
+    between: Callable[[Row, Call], Call] = lambda row, following: following,
+) -> Call:
+    """`between` gets the last row of a page and the call for the next page, and may put another call before that."""
+
     def expect(db):
         rows = query.matching(db)
         rows = rows[query.offset :] if last is None else _behind(query, rows, last)
@@ -185,7 +194,7 @@ def _page(query: Query, pages_left: int, cursor: str | None, last: Row | None) -
         if pages_left == 1 or not results or next_cursor is None:
             return None
         row = results[-1][0] if query.form.source else results[-1]
-        return _page(query, pages_left - 1, next_cursor, row)
+        return between(row, page(query, pages_left - 1, next_cursor, row, between))
 
     return Call(f"{query}.page(txn, {cursor!r})", expect, then, query.lacks)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
@@ -12,7 +13,7 @@ from tests.application.truth.query import PERMISSIONS, Query
 from tests.application.truth.schema import Key, Row, Table, values_of
 from tests.application.workload import reads
 from tests.application.workload.draw import Draw, fields_of
-from tests.application.workload.queries import draw_fields, draw_projection, draw_query
+from tests.application.workload.queries import draw_fields, draw_projection, draw_query, merged_query
 from tests.application.workload.reads import given
 
 
@@ -21,7 +22,7 @@ def draw_write(draw: Draw, table: Table) -> Call:
 
 
 def draw_write_in_transaction(draw: Draw, table: Table) -> Call:
-    kinds = {draw_write: 10, read_and_put: 1.5, lock_many: 0.5, lock_by: 0.5, write_in_loop: 1}
+    kinds = {draw_write: 10, read_and_put: 1.5, lock_many: 0.5, lock_by: 0.5, write_in_loop: 1, move_between_pages: 1}
     return draw.kind(kinds)(draw, table)
 
 
@@ -114,7 +115,10 @@ def _changes(draw: Draw, table: Table) -> _Changes:
 
 
 def update(draw: Draw, table: Table, key: Key = ()) -> Call:
-    key, changes = key or draw.key(table), _changes(draw, table)
+    return _update(table, key or draw.key(table), _changes(draw, table))
+
+
+def _update(table: Table, key: Key, changes: _Changes) -> Call:
     source = f"{table.name}.update(txn, {given(key)}, **{changes.source})"
     return Call(source, lambda db: next(iter(db.update(table, _found(db, table, [key]), changes.of)), None))
 
@@ -206,6 +210,23 @@ def write_in_loop(draw: Draw, table: Table) -> Call:
     query, write = draw_query(draw, table).but(lacks=()), draw_write(draw, table)
     source = f"write_in_loop({query}.iter(txn), lambda: {write.source})"
     return Call(source, lambda db: (query.answer(db, query.rows(db)), write.expect(db)), lacks=write.lacks)
+
+
+def move_between_pages(draw: Draw, table: Table) -> Call:
+    """The last row of each page moves to another range of the query, and keeps its place in the order."""
+    indexes = [one for one in table.indexes if one.fields[0] in _changeable(table)]
+    if not indexes:
+        return draw_write(draw, table)
+    index = draw.choice(indexes)
+    changes = {index.fields[0]: draw.value(table, index.fields[0])}
+
+    def move(row: Row, following: Call) -> Call:
+        key = values_of(row, table.key_fields)
+        return dataclasses.replace(
+            _update(table, key, _Changes(repr(changes), lambda _: changes)), then=lambda _: following
+        )
+
+    return reads.page(merged_query(draw, table, index.parts).but(limit=draw.randint(1, 2)), 4, between=move)
 
 
 WRITES = {
