@@ -108,3 +108,11 @@ def test_terms_may_fix_an_order_by_times_without_a_zone(db, new_prefix):
     c = visits.c
     query = visits.select(((c.room == 1) & (c.at == late)) | ((c.room == 2) & (c.at == early))).order_by("at")
     assert all_pages(query.values("id").limit(1), db) == [2, 1]
+
+
+def test_a_field_that_no_term_needs_for_its_own_order_decides_between_the_terms(db, new_prefix):
+    tasks = Table("task", Task, key=("team", "id"), prefix=new_prefix())
+    tasks.put_many(db, [Task(1, 1, 0, 9), Task(1, 2, 0, 5), Task(2, 1, 0, 3), Task(2, 2, 0, 4)])
+    c = tasks.c
+    query = tasks.select((c.team == 1) | ((c.team == 2) & (c.owner == 0))).order_by("id", "day").values("day")
+    assert query.all(db) == all_pages(query.limit(1), db) == [5, 9, 3, 4]

@@ -135,8 +135,13 @@ class Plan:
         # A plan for a single row has no order at all.
         if self.sort is not None or self.has_one_row():
             return False
+        fixed = self.fixed_among(order)
+        known = {*fixed, *self.layout.schema.key_fields, *(self.index.fields if self.index else ())}
+        # The first fields of the order may tell the rows of this plan apart, but not from those of other arms.
+        if not known.issuperset(part.field for part in order):
+            return False
         # A path takes 1 and 1.0 for one value, whereas ranks sort them by their classes.
-        return all(len(forms) == 1 and _can_encode(forms) for forms in self.fixed_among(order).values())
+        return all(len(forms) == 1 and _can_encode(forms) for forms in fixed.values())
 
     def fixed_among(self, parts: Sequence[Part]) -> dict[str, Sequence[object]]:
         """Return the fields in which all rows of the plan have one value, with each form that keys may have of it.
