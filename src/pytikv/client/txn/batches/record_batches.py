@@ -470,7 +470,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
 
         for lost in range(_LOST_COMMITS):
             try:
-                has_released = await run_escalating(self._db, attempt, **_OPTIONS)
+                has_released = await run_escalating(self._db, attempt, has_many_rows=False, **_OPTIONS)
             except CommitUndetermined:
                 self._lost.update(operation.place for operation in operations)
                 for writer, (rows, _) in tables.items():
