@@ -97,17 +97,95 @@ async def test_a_call_that_loses_at_many_rows_stops_locking_them(sim):
 
 @pytest.mark.long
 @in_simulation
-async def test_a_crowd_of_slow_readers_leaves_the_writers_their_time(sim):
+async def test_a_crowd_of_readers_leaves_the_writers_their_time(sim):
     db, writer = await sim.connect(), await sim.connect()
 
     async def copy(txn, number):
-        await txn.put(b"own/%d" % number, await sim.after(0.3, txn.get(b"row")) or b"")
+        await txn.put(b"own/%d" % number, await sim.after(0.08, txn.get(b"row")) or b"")
 
     async def write():
-        with pytikv.deadline(2):
+        with pytikv.deadline(1):
             await writer.run(add_one)
 
     counted = Counted(copy)
     readers = [sim.after(number / 50, db.run(counted, number)) for number in range(20)]
-    await sim.rt.gather(*readers, *(sim.after(number / 20, write()) for number in range(80)))
+    await sim.rt.gather(*readers, *(sim.after(number / 50, write()) for number in range(60)))
     assert counted.attempts <= 6 * 20
+
+
+@pytest.mark.parametrize("get", ["get", "get_for_update"])
+@in_simulation
+async def test_a_slow_reader_holds_up_the_writers_only_if_it_asks_for_a_lock(sim, get):
+    db, rival = await sim.connect(), await sim.connect()
+
+    async def report(txn):
+        await getattr(txn, get)(b"row")
+        await sim.after(0.3, txn.put(b"own", b""))
+        await overtake(rival, b"row")
+
+    if get == "get":
+        with pytest.raises(pytikv.ReadConflict, match="get_for_update"):
+            await db.run(report, attempts=5)
+    else:
+        await db.run(report, attempts=5)
+
+
+@pytest.mark.parametrize("reader_s", [0.02, 2])
+@in_simulation
+async def test_a_reader_makes_the_only_writer_of_a_row_neither_fail_nor_wait_long(sim, reader_s):
+    db, rival, due = await sim.connect(), await sim.connect(), []
+
+    async def copy(txn):
+        await txn.get(b"row")
+        await txn.put(b"own", b"")
+        if counted.attempts <= 3:
+            await overtake(rival, b"row")
+        if counted.attempts == 3:
+            with as_rival():
+                due.append(await rival.begin())
+                await add_one(due[0])
+        if counted.attempts == 4:
+            await sim.rt.sleep(reader_s)
+
+    async def feed():
+        while counted.attempts < 4:
+            await sim.rt.sleep(0.005)
+        assert await sim.seconds_of(due[0].commit()) < 0.6
+
+    counted = Counted(copy)
+    await sim.rt.gather(db.run(counted), feed())
+    assert await db.snapshot().get(b"row") == b"4"
+
+
+@in_simulation
+async def test_two_readers_whose_commits_meet_at_their_fences_go_on_soon(sim):
+    async def work(txn, rival, read_row, written_row):
+        await txn.get(read_row)
+        is_fenced = not await overtake(rival, read_row)
+        await txn.put(written_row if is_fenced else b"own/" + read_row, b"0")
+        await sim.rt.sleep(0.05)
+
+    one, other, rival = await sim.connect(), await sim.connect(), await sim.connect()
+    assert await sim.seconds_of(one.run(work, rival, b"a", b"b"), other.run(work, rival, b"b", b"a")) < 1.5
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_a_call_with_a_fence_waits_only_briefly_for_a_further_row(sim):
+    db, rival, holders, times = await sim.connect(), await sim.connect(), [], []
+
+    async def cart(txn):
+        await txn.batch_put({b"a": b"0", b"b": b"0"})
+        if counted.attempts <= 3:
+            await overtake(rival, b"a")
+        elif counted.attempts == 4:
+            with as_rival():
+                holders.append(await rival.begin(pessimistic=True))
+                await holders[0].lock_keys([b"b"])
+        else:
+            await holders[0].rollback()
+        times.append(sim.rt.now())
+
+    counted = Counted(cart)
+    await db.run(counted)
+    assert times[4] - times[3] < 0.5
