@@ -69,6 +69,26 @@ async def test_a_slow_child_that_loses_at_the_mark_too_tries_its_guard_again(sim
 
 @pytest.mark.long
 @in_simulation
+async def test_a_slow_child_that_loses_only_to_older_ones_leaves_the_mark_alone(sim):
+    db, rival, attempts = await sim.connect(), await sim.connect(), []
+    _, posts, mark = await family(sim, db)
+    await db.run(lambda txn: txn.put(mark, guards.SPREAD))
+    older = [await rival.begin()]
+
+    async def slow(txn):
+        attempts.append(await posts.insert(txn, Row(0, 1)))
+        with as_rival():
+            await older[0].lock_keys(guards.all_guards([mark], [mark]) if len(attempts) < 3 else [mark])
+            await older.pop().commit()
+            older.append(await rival.begin())
+        await sim.rt.sleep(1.5)
+
+    await db.run(slow, attempts=3)
+    await older[0].rollback()
+
+
+@pytest.mark.long
+@in_simulation
 async def test_a_pessimistic_crowd_does_not_wait_in_one_line_for_the_mark_of_a_new_parent(sim):
     db = await sim.connect()
     _, posts, mark = await family(sim, db)

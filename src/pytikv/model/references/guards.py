@@ -80,7 +80,7 @@ class _Call:
 
     slot: int
     slow_losses: int = 0
-    """How many slow attempts have had a conflict at a guard or a mark."""
+    """How many slow attempts have been overtaken at a guard, or have had a conflict at a mark."""
 
     @property
     def locks_marks(self) -> bool:
@@ -199,6 +199,9 @@ class Guards:
         if not isinstance(error, WriteConflict):
             return
         self.note_conflict(error.key, self.held)
+        # The mark helps only against quicker children. A crowd of slow ones would meet there.
+        counts = error.conflict_start_ts > error.start_ts or self._call.locks_marks
+        is_slow = self._now() - self._begun_s >= _SLOW_S
         # An inner transaction must not meet its outer one at the mark.
-        if error.key in self.held.values() and self._now() - self._begun_s >= _SLOW_S and not self._outer:
+        if counts and is_slow and error.key in self.held.values() and not self._outer:
             self._call.slow_losses += 1
