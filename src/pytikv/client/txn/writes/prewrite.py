@@ -238,6 +238,8 @@ def settle_locks(
     for lock in locks:
         if lock.lock_version > start_ts and not may_wait_for_younger and not _is_brief(lock):
             raise _younger_lock(backend, lock, start_ts)
+    if all(map(_is_brief, locks)):
+        kind = backoff.TXN_LOCK_FAST
     return as_step(backend.rt.now, "lock_wait", "write", _settle(backend, locks, start_ts, call, may_withdraw, kind))
 
 

@@ -130,9 +130,9 @@ async def test_a_slow_reader_holds_up_the_writers_only_if_it_asks_for_a_lock(sim
         await db.run(report, attempts=5)
 
 
-@pytest.mark.parametrize("reader_s", [0.02, 2])
+@pytest.mark.parametrize(("reader_s", "most_s"), [(0.015, 0.045), (2, 0.6)])
 @in_simulation
-async def test_a_reader_makes_the_only_writer_of_a_row_neither_fail_nor_wait_long(sim, reader_s):
+async def test_a_reader_makes_the_only_writer_of_a_row_neither_fail_nor_wait_long(sim, reader_s, most_s):
     db, rival, due = await sim.connect(), await sim.connect(), []
 
     async def copy(txn):
@@ -150,7 +150,7 @@ async def test_a_reader_makes_the_only_writer_of_a_row_neither_fail_nor_wait_lon
     async def feed():
         while counted.attempts < 4:
             await sim.rt.sleep(0.005)
-        assert await sim.seconds_of(due[0].commit()) < 0.6
+        assert await sim.seconds_of(due[0].commit()) < most_s
 
     counted = Counted(copy)
     await sim.rt.gather(db.run(counted), feed())
