@@ -7,9 +7,10 @@ import pytest
 
 from pytikv import KeyLocked, ReadConflict, WriteConflict
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
+from pytikv.client.txn.retries import escalation
 from pytikv.client.txn.retries.escalation import ask_for_locks, run_escalating
 from pytikv.model import Table
-from tests.support.crowds import in_simulation
+from tests.support.crowds import Counted, in_simulation
 from tests.support.rivals import as_rival
 
 
@@ -30,7 +31,8 @@ def test_the_kind_of_each_attempt(db, asks):
     assert db.snapshot().get(b"key") == b"value"
 
 
-def test_a_write_of_many_rows_gives_up_its_locks_if_its_reads_change(db):
+def test_a_write_of_many_rows_gives_up_its_locks_if_its_reads_change(db, monkeypatch):
+    monkeypatch.setattr(escalation, "_LOST_WRITES", 3)
     kinds, errors = [], [WriteConflict, WriteConflict, WriteConflict, ReadConflict, WriteConflict]
 
     async def work(txn):
@@ -40,6 +42,19 @@ def test_a_write_of_many_rows_gives_up_its_locks_if_its_reads_change(db):
 
     runtime_of(db).run(run_escalating(core_of(db), work, has_many_rows=True))
     assert kinds == [False, False, False, True, False, False]
+
+
+@pytest.mark.parametrize(("attempt_s", "optimistic_attempts"), [(0, 40), (2, 8), (9, 3)])
+@in_simulation
+async def test_a_write_of_many_rows_takes_locks_only_as_a_last_resort(sim, attempt_s, optimistic_attempts):
+    async def work(txn):
+        if not txn.is_pessimistic:
+            await sim.rt.sleep(attempt_s)
+            raise WriteConflict("planted")
+
+    counted = Counted(work)
+    await run_escalating(await sim.connect(), counted, has_many_rows=True)
+    assert counted.attempts == optimistic_attempts + 1
 
 
 @dataclasses.dataclass
@@ -62,7 +77,9 @@ WRITES = {
 @pytest.mark.long
 @pytest.mark.parametrize("write", WRITES)
 @in_simulation
-async def test_a_write_of_many_rows_commits_while_others_keep_changing_them(sim, write):
+async def test_a_write_of_many_rows_commits_while_others_keep_changing_them(sim, write, monkeypatch):
+    monkeypatch.setattr(escalation, "_LOST_WRITES", 3)
+
     async def view_a_page(rpc, proceed):
         if rpc.name == "KvPrewrite" and next_ids:
             with as_rival(), contextlib.suppress(KeyLocked):

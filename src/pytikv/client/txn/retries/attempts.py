@@ -142,6 +142,10 @@ class Attempts:
             self._iterators = UsedIterators(partial(report, Hazard.REUSED_ITERATOR, strict=self._backend.config.strict))
         return self._iterators
 
+    def is_past_half_time(self) -> bool:
+        """Tell whether the call has used half of its time."""
+        return self._backend.rt.now() >= (self._began + self._policy().until) / 2
+
     def _policy(self) -> Policy:
         until = end_of_call(self._began, self._backend.config) if self._limit is None else current_deadline()
         return Policy(self._limit, math.inf if until is None else until)

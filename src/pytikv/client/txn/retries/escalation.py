@@ -16,8 +16,13 @@ from pytikv.client.txn.transaction import AsyncTransaction
 
 T = TypeVar("T")
 
-_LOST_WRITES: Final = 3
-"""A write of many rows takes locks after so many attempts in a row have lost at a row that they write."""
+_LOST_WRITES: Final = 40
+"""A write of many rows takes locks after so many attempts in a row have lost at a row that they write.
+
+Locks are its last resort, because they can give a deadlock to transactions that all lock in one order.
+"""
+_LATE_ATTEMPTS: Final = 3
+"""So many are enough once half of its time is over."""
 
 _asking: Final[weakref.WeakSet[AsyncTransaction]] = weakref.WeakSet()
 
@@ -39,6 +44,10 @@ def ask_for_locks(txn: AsyncTransaction) -> None:
     _asking.add(txn)
 
 
+def _keeps_losing(tries: Attempts) -> bool:
+    return tries.lost_writes >= _LOST_WRITES or (tries.lost_writes >= _LATE_ATTEMPTS and tries.is_past_half_time())
+
+
 async def run_escalating(
     db: Runner, work: Callable[..., Awaitable[T]], *args: object, has_many_rows: bool = False, **given: object
 ) -> T:
@@ -53,6 +62,6 @@ async def run_escalating(
             has_asked |= txn in _asking
 
     def options() -> TxnOptions:
-        return db._txn_options(has_asked or (has_many_rows and tries.lost_writes >= _LOST_WRITES), given)
+        return db._txn_options(has_asked or (has_many_rows and _keeps_losing(tries)), given)
 
     return await db._run(attempt, args, tries, options)
