@@ -207,8 +207,8 @@ async def test_a_call_that_always_conflicts_does_not_fail_the_others(sim):
     db, rival, is_over = await sim.connect(timeout=3), await sim.connect(), []
 
     async def report(txn):
-        # A retry could lock a single row, but not a range.
-        wanted.append([pair async for pair in txn.scan_prefix(b"busy")])
+        seen = await txn.get(b"busy")
+        wanted.append(seen)
         await sim.rt.sleep(0.04)
         return await add_one(txn)
 

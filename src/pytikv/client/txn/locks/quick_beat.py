@@ -15,8 +15,6 @@ from typing import Final
 
 BASE_TTL_MS: Final = 3000
 MANAGED_TTL_MS: Final = 20_000
-BRIEF_TTL_MS: Final = 317
-"""The whole TTL of a lock that protects only a read (`retries.turns.fences`). Others know it by this odd number."""
 QUICK_PERIOD_S: Final = 1.0
 _SIZE_BITS: Final = 48
 _LARGEST_SIZE: Final = (1 << _SIZE_BITS) - 1

@@ -159,7 +159,7 @@ class Attempts:
         turns.commits.begin(commit, stretches)
         if turns.queues.tickets or turns.rivals.until or self._place is not None:
             self._stop_if_busy(writes, stretches, commit, start_ts)
-        return None if self._place is None else self._place.open_fences(writes)
+        return None if self._place is None else self._place.open_fences()
 
     def _stop_if_busy(
         self, writes: TransactionWrites, stretches: Sequence[Stretch], commit: Commit, start_ts: int

@@ -48,7 +48,7 @@ from pytikv.client.requests.contexts import rpc_timeout_s
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_batches import for_each_batch
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry, user_key
-from pytikv.client.txn.locks.quick_beat import BRIEF_TTL_MS, MANAGED_TTL_MS
+from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
@@ -147,8 +147,6 @@ class LockRequests:
         self._abandoned: list[tuple[Any, SharedFuture[Any]]] = []
         """The task and the response of each request that has outlived the last call."""
         self.beat: Beat | None = None
-        self.is_brief = False
-        """Whether the locks get `BRIEF_TTL_MS`."""
 
     async def catch_up(self, call: Call) -> None:
         """Replace a for_update_ts that came from a store by one from PD. The client often has such a one already."""
@@ -305,7 +303,7 @@ class LockRequests:
         request = kvrpcpb.PessimisticLockRequest(
             primary_lock=self.primary or b"",
             start_version=self._start_ts,
-            lock_ttl=BRIEF_TTL_MS if self.is_brief else (self._options.lock_ttl_ms or MANAGED_TTL_MS) + elapsed_ms,
+            lock_ttl=(self._options.lock_ttl_ms or MANAGED_TTL_MS) + elapsed_ms,
             for_update_ts=self.for_update_ts,
             is_first_lock=len(taking.keys) == 1 and self.beat is None,
             wait_timeout=_NO_WAIT if wish.wait_s == 0 else self._store_wait_ms(taking, now, may_queue),

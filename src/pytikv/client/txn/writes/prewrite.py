@@ -2,8 +2,8 @@
 
 Each batch is sent until it gets a response. If its region changes, its keys are grouped again. If a batch meets a lock,
 the lock is resolved or waited for. An optimistic transaction that meets the lock of a younger transaction gives up at
-once, because it would conflict anyway, unless that lock is a reader's fence (`retries.turns.fences`). It does not wait
-for a pessimistic lock while other batches may hold locks (`withdrawal`). The first failure cancels the other batches.
+once, because it would conflict anyway. It does not wait for a pessimistic lock while other batches may hold locks
+(`withdrawal`). The first failure cancels the other batches.
 
 *Fallback.* A store that cannot commit before `max_commit_ts` returns the timestamp 0. Then the whole transaction
 changes to 2PC, and later requests no longer ask for async commit or 1PC.
@@ -39,7 +39,7 @@ from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.locks.decisions import group_locks, longest_pause_s
-from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS, BRIEF_TTL_MS
+from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.writes.plan import (
     BASE_TTL_BYTES,
@@ -236,16 +236,9 @@ def settle_locks(
             raise key_error(error, backend.codec, start_ts)
     locks = locks_met(errors)
     for lock in locks:
-        if lock.lock_version > start_ts and not may_wait_for_younger and not _is_brief(lock):
+        if lock.lock_version > start_ts and not may_wait_for_younger:
             raise _younger_lock(backend, lock, start_ts)
-    if all(map(_is_brief, locks)):
-        kind = backoff.TXN_LOCK_FAST
     return as_step(backend.rt.now, "lock_wait", "write", _settle(backend, locks, start_ts, call, may_withdraw, kind))
-
-
-def _is_brief(lock: kvrpcpb.LockInfo) -> bool:
-    """Tell whether a lock looks like the fence of a reader. A mistake only makes the commit wait for another lock."""
-    return bool(lock.lock_type == kvrpcpb.PessimisticLock and lock.lock_ttl == BRIEF_TTL_MS)
 
 
 def _younger_lock(backend: TxnBackend, lock: kvrpcpb.LockInfo, start_ts: int) -> WriteConflict:

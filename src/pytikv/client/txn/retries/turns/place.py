@@ -5,13 +5,13 @@
 3. A holder that ends without a change at its turn dismisses the waiters, because their conflict may be over too.
 4. A holder that fails has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
 5. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
-   then locks the rows at which it has failed (`fences`). So does one that only reads the row, and has no turn's lock.
+   then locks the rows at which it has failed (`fences`), if it writes them.
 6. If none of this helps, the call retries after pauses, and holds up nobody.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Container, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service
@@ -120,9 +120,9 @@ class Place:
         self._stopped_at = turn
         return must_wait(turn.start, turn.end, start_ts)
 
-    def open_fences(self, writes: TransactionWrites) -> Awaitable[None] | None:
-        """Return the release of the fenced rows that a commit writes, which it must await. None if there are none."""
-        return self._fences.open_for(writes.buffer)
+    def open_fences(self) -> Awaitable[None] | None:
+        """Return the release of the fenced rows, which the commit must await. None if there are none."""
+        return self._fences.open()
 
     # --- after a conflict ---------------------------------------------------------------------------------------------
 
@@ -132,7 +132,7 @@ class Place:
         reads, stretches = ([], []) if writes.log is None else writes.log.used()
         footprint = footprint_of(writes, stretches)
         self._note_changes(footprint)
-        fenced, self._fences.planned = self._fences.planned, {}
+        fenced, self._fences.planned = self._fences.planned, set()
         cause = stopped_at or cause_of(error, footprint, reads)
         if cause is None:
             self.give_up_turn()
@@ -151,9 +151,9 @@ class Place:
         held = self._held_turn(cause, footprint, is_new)
         row = self._lost_row(error, held or cause, footprint)
         if self._ticket is not None:
-            is_overtaken = held is not None and self._note_failed_turn(self._ticket, held, is_changed, attempt_s)
+            is_overtaken = held is not None and is_changed and self._note_failed_turn(self._ticket, held, attempt_s)
             if row is not None and (fenced or is_overtaken):
-                self._plan_fences([row, *fenced], writes, dict(reads), attempt_s)
+                self._plan_fences([row, *fenced], writes, attempt_s)
             if held is not None or self._fences.planned:
                 return self._retry_in_turn(self._ticket)
         # A call that writes other rows in each attempt, such as a random shard, would only block its turns.
@@ -195,26 +195,21 @@ class Place:
         # A query may have found a busy row. Other keys of a range, like the head of a queue, differ each time.
         return key if key is not None and key == earlier_key and Turn(key) in footprint.alone else None
 
-    def _note_failed_turn(self, ticket: Ticket, held: Turn, is_changed: bool, attempt_s: float) -> bool:
+    def _note_failed_turn(self, ticket: Ticket, held: Turn, attempt_s: float) -> bool:
         """Let the next attempt take the lock of a turn in which this one has failed. Return whether it needs more."""
         # A lock that expires during the attempt only does harm.
         if ticket.was_too_slow or attempt_s >= self._fences.left_s:
             return False
-        if not is_changed:
-            return self._quick_retries < _QUICK_RETRIES
         self._rivals.note([held], self._backend.rt.now())
         return ticket.locks is not None
 
-    def _plan_fences(
-        self, rows: list[bytes], writes: TransactionWrites, read: Container[bytes], attempt_s: float
-    ) -> None:
-        """Let the next attempt lock some rows, and those of earlier failures that the last attempt has used too."""
+    def _plan_fences(self, rows: list[bytes], writes: TransactionWrites, attempt_s: float) -> None:
+        """Let the next attempt lock some rows, and those of earlier failures that the last attempt has written too."""
         assert self._ticket is not None
         # A pessimistic transaction needs no fence, because it can lock the rows itself.
         if writes.locks is None and not self._ticket.was_too_slow:
             earlier = [turn.start for turn in self._failures[1:] if turn.end is None]
-            used = [row for row in earlier if row in writes.buffer or row in read]
-            self._fences.plan(rows + used, writes.buffer, attempt_s)
+            self._fences.plan(rows + earlier, writes.buffer, attempt_s)
 
     def _retry_in_turn(self, ticket: Ticket) -> bool:
         """Keep the turn after a failure in it, unless that is hopeless. Return whether the call must pause."""

@@ -127,12 +127,10 @@ class StoreLocks:
         self._taken_at = 0.0
         self.uses_left = 0
 
-    async def take(
-        self, until: float, patience_s: float, keeps_waiting: Callable[[], bool], *, is_brief: bool = False
-    ) -> None:
+    async def take(self, until: float, patience_s: float, keeps_waiting: Callable[[], bool]) -> None:
         """Wait for the locks while their queues move, at most until `until`. Raises no TikvError.
 
-        `keeps_waiting` is asked after each refusal. `is_brief`: the locks expire after `BRIEF_TTL_MS`.
+        `keeps_waiting` is asked after each refusal.
         """
         backend = self._backend
         options = TxnOptions(pessimistic=True, fair_locking=True, lock_ttl_ms=TTL_MS)
@@ -141,7 +139,6 @@ class StoreLocks:
             start_ts = await backend.timestamp(until)
             buffer = WriteBuffer(options.max_entry_bytes, None)
             self._locks = locks = engine.PessimisticLocks(backend, options, start_ts, begun_s, buffer)
-            locks.is_brief = is_brief
             for key in self.keys:
                 await self._take_one(locks, key, until, patience_s, keeps_waiting)
                 locks.end_beat()
