@@ -68,7 +68,7 @@ class Path(NamedTuple):
             owner, field = class_of(arm), _declared(arm, name)
             if owner is not None and field is not None:
                 owners.append(owner)
-                hints.append(hint_of(owner, field))
+                hints.append(_without_final(hint_of(owner, field)))
         return self._longer(Member(name, tuple(owners)), hints)
 
     def item(self, key: str) -> Path | None:
@@ -98,6 +98,13 @@ class Path(NamedTuple):
     def value_type(self, name: str) -> ValueType:
         """Return the type of the value. `name` is what errors and conditions call it."""
         return ValueType(Subject(self.root.table, self.root.cls, name), self.hint, classes_of(self.hint))
+
+
+def _without_final(hint: object) -> object:
+    """Return the type of a field's values. A union cannot contain `Final`."""
+    if hint is typing.Final:
+        return Any
+    return typing.get_args(hint)[0] if typing.get_origin(hint) is typing.Final else hint
 
 
 def _may_take(function: Function, arm: object) -> bool:
