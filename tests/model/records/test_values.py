@@ -7,9 +7,10 @@ from decimal import Decimal
 from typing import Any, Literal, NamedTuple
 
 import numpy as np
+import pydantic
 import pytest
 
-from pytikv.model import RowError, Table
+from pytikv.model import Ref, RowError, Table
 from pytikv.model.records.fields import classes_of
 from pytikv.model.records.values import Subject, ValueType, comparable, fits
 
@@ -129,3 +130,14 @@ def test_a_member_of_an_int_enum_is_searched_among_floats(db):
     readings.put_many(db, map(Reading, [10.0, 30.0, 40.0]))
     assert readings.select(readings.c.degrees > Limit.HOT).all(db) == [Reading(40.0)]
     assert readings.get(db, Limit.HOT) == Reading(30.0)
+
+
+def test_a_parent_is_found_by_an_enum_of_bools(db):
+    Answer = enum.Enum("Answer", {"YES": True, "NO": False})
+    Option = pydantic.create_model("Option", answer=(Answer, ...))
+    Vote = pydantic.create_model("Vote", id=(int, ...), answer=(Answer, ...))
+    options = Table("option", Option, key="answer")
+    votes = Table("vote", Vote, key="id", index=["answer"], refs={"answer": Ref(options)})
+    option = options.put(db, Option(answer=Answer.YES))
+    vote = votes.put(db, Vote(id=1, answer=Answer.YES))
+    assert votes.select().with_related(options).all(db) == [(vote, option)]

@@ -230,8 +230,9 @@ class ValueType:
         if is_held and (equal := _equal_value(value, classes)) is not None:
             return equal
         for cls in classes:
-            if cls in self._enums:
-                if type(value) is not bool:
+            if issubclass(cls, enum.Enum):
+                # Python would also take True for the member whose value is 1.
+                if type(value) is not bool or any(member.value is value for member in cls):
                     with contextlib.suppress(ValueError, TypeError):
                         return cls(value)
             elif type(value) is str and issubclass(cls, str):
