@@ -165,7 +165,9 @@ class Client:
                 await self.single_write(table)
 
     async def reflected_read(self, table: Table) -> None:
-        await self.single(without_class(self.draw, table))
+        # Without migrations, only the first write stores a description.
+        if self.witness.guess().stored[table.name]:
+            await self.single(without_class(self.draw, table))
 
     async def single_write(self, table: Table) -> None:
         await self.single(draw_write(self.draw, table))
