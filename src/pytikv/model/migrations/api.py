@@ -20,10 +20,10 @@ from pytikv.model.migrations.files import load
 from pytikv.model.migrations.runner.calls import run_async, run_blocking
 from pytikv.model.migrations.runner.declarations import warn_of_prefixes
 from pytikv.model.migrations.runner.loop import Options
-from pytikv.model.migrations.runner.planning import Command, skip_name
+from pytikv.model.migrations.runner.planning import Command
 from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus, status_of
 from pytikv.model.migrations.runner.store import read_state
-from pytikv.model.migrations.runner.tasks import Folder
+from pytikv.model.migrations.runner.tasks import Folder, skip_name
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.storage.walk import Pace, Progress
 from pytikv.model.table import Table
@@ -108,8 +108,8 @@ class Migrations:
 
         With `dry_run=True`, nothing is written, and the result has the steps that are due. `on_plan` gets these before
         the first change. `on_progress` is called during a step, and at its end with `position` None. `skip` names data
-        steps that this store must leave out for good, such as "0002_cents.to_cents". `batch`, `jobs`, `rate` and
-        `executor` are those of `Table.build_index`.
+        steps that this store must leave out for good, such as "0002_cents.to_cents". They may have been edited or added
+        after the store passed their file. `batch`, `jobs`, `rate` and `executor` are those of `Table.build_index`.
 
         Raises SchemaError before any change if an earlier release must be finished first, if a finished step was
         edited, or if another folder owns a table. Raises SchemaError too if rows break a new rule, which is then no

@@ -21,6 +21,7 @@ RULES = {
     "reference": ('AddReference("order", "user", "user")', 'DropReference("order", "user")'),
 }
 FAILS_AT_3 = RAISE.replace("+ 1", '+ 1 // (row["id"] != 3)')
+CHECKED = 'AddCheck("user", "some", c.credit > 0)'
 
 
 def break_rules(db, *keys):
@@ -189,3 +190,54 @@ def test_a_plain_function_cannot_share_an_unnamed_store_with_an_asyncio_client(f
 
     with pytest.raises(pytikv.InvalidArgument, match="give a store in memory a name"):
         asyncio.run(main())
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize(
+    ("first", "corrected"),
+    [
+        (("", BACKFILL, FAILS_AT_3), ("", BACKFILL, RAISE)),
+        ((BACKFILL, "", FAILS_AT_3), (BACKFILL, "", RAISE)),
+        (("", CHECKED), ("", f"{BACKFILL}, {CHECKED}", RAISE)),
+    ],
+)
+def test_a_store_that_has_passed_a_file_can_skip_the_function_that_another_needs(shop, db, new_place, first, corrected):
+    with new_place().connect() as staging:
+        shop.apply(staging)
+        users().put(staging, User(1, "", 1))
+        deployed = shop.write(2, *first).release(2)
+        deployed.deploy(staging)
+        with pytest.raises((ZeroDivisionError, SchemaError), match="--skip"):
+            shop.deploy(db, batch=2)
+        shop.write(2, *corrected).deploy(db)
+
+        before = column(staging)
+        with pytest.raises(SchemaError, match=r"was edited.*--skip 0002_step\.add_one"):
+            shop.apply(staging)
+        shop.apply(staging, skip=["0002_step.add_one"])
+        assert deployed.apply(staging) == []
+        for store in (db, staging):
+            assert shop.write(3, 'AddField("user", "note", str | None)').deploy(store) == ["add the field user.note"]
+        assert (column(db), column(staging)) == ([1, 2, 3, 4, 5], before)
+
+
+def test_an_edited_function_cannot_be_skipped_while_a_table_still_needs_it(shop, db):
+    orders().put(db, Order(1, 0))
+    steps, code = 'Backfill("user", look), Backfill("order", look)', 'def look(row): 1 // row.get("user", 1)'
+    with pytest.raises(ZeroDivisionError):
+        shop.write(2, "", steps, code).deploy(db)
+    with pytest.raises(SchemaError, match="was edited") as raised:
+        shop.write(2, "", steps, "def look(row): pass").finish(db, skip=["0002_step.look"])
+    assert "--skip" not in str(raised.value)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("progress", ["none", "some", "all"])
+def test_a_backfill_in_place_of_a_cancelled_one_warns_of_the_rows_that_were_changed(shop, db, progress, caplog):
+    shop.write(2, "", BACKFILL, RAISE).apply(db)
+    if progress == "some":
+        interrupt(shop.finish, db)
+    if progress == "all":
+        shop.finish(db)
+    shop.write(3, 'Cancel("0002_step", "add_one")', BACKFILL, RAISE).apply(db)
+    assert ("twice" in caplog.text) == (progress != "none")

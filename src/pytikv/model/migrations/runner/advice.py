@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
-from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
 from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.migrations.steps.fields import AddField, DropField
 from pytikv.model.migrations.steps.references import AddReference, DropReference
@@ -35,6 +35,7 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
     if command == "apply":
         yield from _left_for_finish(folder, state, tasks)
         yield from _functions_behind_drops(folder, state)
+    yield from _repeated_backfills(folder, state)
     for task in tasks:
         if task.kind is not Kind.STEP or not task.job:
             continue
@@ -75,6 +76,20 @@ def _functions_behind_drops(folder: Folder, state: State) -> Iterator[str]:
             )
 
 
+def _repeated_backfills(folder: Folder, state: State) -> Iterator[str]:
+    """A backfill in the file that cancels another is likely its correction, but it knows nothing of its progress."""
+    backfills = [task for task in folder.tasks if task.job and task.place in state.records]
+    for new, old in itertools.product(filter(state.is_pending, backfills), backfills):
+        has_run = old.key in state.records[old.place].done or _has_changed_rows(state, old)
+        canceller = folder.canceller_of(old) if has_run and old.place == new.place else None
+        if canceller is not None and canceller.file == new.file:
+            yield (
+                f"`{new}` of {folder.names[new.file]} also gets the rows that the cancelled `{old}` of "
+                f"{folder.names[old.file]} has changed in this store. If they must not be converted twice, correct "
+                "that function in its own file instead"
+            )
+
+
 def _has_changed_rows(state: State, task: Task) -> bool:
     return task.place in state.records and task.job in state.records[task.place].backfills
 
@@ -109,8 +124,13 @@ def refuse_past_expiry(folder: Folder, state: State, now: datetime.datetime) -> 
 def after_failure(state: State, task: Task) -> str:
     """Return what to do about a step that has failed and was taken back."""
     advice = "Correct the rows or the step, and run the command again"
-    if _has_changed_rows(state, task):
-        return f"{advice}. The backfill {_PASSED_ROWS}"
-    if task.kind is Kind.STEP and not task.is_data:
-        return f"{advice}. A Backfill that corrects them must stand before this step, in the same file"
-    return advice
+    if task.kind is not Kind.STEP:
+        return advice
+    if not task.is_data:
+        return (
+            "Correct the rows, and run the command again. A Backfill that corrects them must stand before this step, "
+            "in the same file, and a store that has finished that file then needs --skip for it. Edit the step itself "
+            "only if no store has finished it, and otherwise undo it in a new file"
+        )
+    advice += f". After an edit, a store that has finished the step needs apply with --skip {skip_name(task)}"
+    return f"{advice}. The backfill {_PASSED_ROWS}" if _has_changed_rows(state, task) else advice

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator
+
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.records import Position, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
-from pytikv.model.migrations.runner.tasks import Folder, Task
+from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.storage.place import Place
 
 _ONE_OWNER = "One folder owns a table, so give the classes of all services to the `make` of that folder"
-_NEW_FILE = "Undo the edit, and put the change into a new file. A test store is new again without any of its tables"
+_RESET = "restore all its tables from a store that fits the files, or drop them all, which makes it new again"
+_NEW_FILE = f"Undo the edit, and put the change into a new file. If this is a test store, you can instead {_RESET}"
 
 
 def is_ahead(folder: Folder, position: Position) -> bool:
@@ -36,8 +39,11 @@ def is_superseded(folder: Folder, state: State) -> bool:
     return any(task.file < state.records[task.place].position.finished for task in pending)
 
 
-def check_history(folder: Folder, state: State) -> None:
-    """Raise SchemaError if another folder owns a table, or if a finished part of this one was edited."""
+def check_history(folder: Folder, state: State, skip: Collection[str] = ()) -> None:
+    """Raise SchemaError if another folder owns a table, or if a finished part of this one was edited.
+
+    A function may fail only for the rows of another store. This one accepts the correction if it is to `skip` it.
+    """
     for place, record in state.records.items():
         _check_owner(folder, place, record)
     _check_files(folder, state)
@@ -46,8 +52,8 @@ def check_history(folder: Folder, state: State) -> None:
         if history := state.history_of(place):
             # A later table of this name may have another prefix.
             tasks = [task for task in folder.tasks if task.step and place.name in task.step.tables]
-            _check_finished_steps(folder, tasks, history)
-            _check_new_steps(folder, tasks, history)
+            for task, edit in [*_edited_steps(folder, tasks, history), *_new_steps(folder, tasks, history)]:
+                _check_skipped(folder, state, task, edit, skip)
             _check_backfills(tasks, history)
 
 
@@ -71,11 +77,21 @@ def _check_files(folder: Folder, state: State) -> None:
     for position in (state.folder.position, *(record.position for record in records)):
         for number, (stored, own) in enumerate(zip(position.files, folder.names, strict=False)):
             if stored != own and (number < position.applied or stored in used):
-                raise SchemaError(
-                    f"the store has applied the migration {stored} where this folder has {own}. If that file was "
-                    f"renamed or removed, put it back as the parent of {own}, and empty its `after` if its release "
-                    f"was abandoned. Otherwise table {folder.name!r} belongs to another folder. " + _ONE_OWNER
-                )
+                raise _other_file(folder, stored, own)
+
+
+def _other_file(folder: Folder, stored: str, own: str) -> SchemaError:
+    if stored in folder.names:
+        return SchemaError(
+            f"the store has applied the migration {stored} without {own}, which comes first in this folder. Give the "
+            f"files the order in which production has applied them. For a store with another order, {_RESET}"
+        )
+    return SchemaError(
+        f"the store has applied the migration {stored} where this folder has {own}. If that file was renamed or "
+        f"removed, put it back as the parent of {own}. If its release was abandoned, also empty its `after`, and undo "
+        f"its `before` with pytikv schema make before the next finish. If only this store has had the file, you can "
+        f"instead {_RESET}. Otherwise table {folder.name!r} belongs to another folder. {_ONE_OWNER}"
+    )
 
 
 def _check_created(folder: Folder, state: State) -> None:
@@ -85,31 +101,59 @@ def _check_created(folder: Folder, state: State) -> None:
             raise _edited(file, f"create the table {table}")
 
 
-def _check_finished_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> None:
+def _edited_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> Iterator[tuple[Task, str]]:
+    """Yield each data step that replaces a finished one, with that edit. Raises SchemaError for any other edit."""
     if record.adoption and record.failed and len(record.done) == 1:
         # The rows do not fit the adoption, so its step may be corrected.
         return
     keys = {task.key for task in tasks}
     for key, text in record.done.items():
-        if file_of(key) in folder.names and key not in keys:
-            raise _edited(file_of(key), text)
+        file = file_of(key)
+        if file not in folder.names or key in keys:
+            continue
+        new = [task for task in tasks if task.is_data and file_of(task.key) == file and task.key not in record.done]
+        corrected = [task for task in new if str(task) == text]
+        if not corrected:
+            raise _edited(file, text)
+        yield from ((task, _edit(file, text)) for task in corrected if task.key not in record.skipped)
+
+
+def _edit(file: str, step: str) -> str:
+    return f"{file} was edited after the store had finished its step `{step}`"
 
 
 def _edited(file: str, step: str) -> SchemaError:
     return SchemaError(
-        f"{file} was edited after the store had finished its step `{step}`. {_NEW_FILE}. If the file is unchanged, "
-        "the table belongs to another folder of migrations"
+        f"{_edit(file, step)}. {_NEW_FILE}. If the file is unchanged, the table belongs to another folder of migrations"
     )
 
 
-def _check_new_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> None:
+def _new_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> Iterator[tuple[Task, str]]:
+    """Yield each step that was added too late to run in its place, with that edit."""
     _, applied, finished = record.position
     for task in tasks:
         is_overtaken = task.file < finished or (not task.is_after and task.file < applied - 1)
         if is_overtaken and not record.has_passed(task.key) and not _is_cancelled(folder, task):
-            raise SchemaError(
-                f"{folder.names[task.file]} was edited after the store had passed it: `{task}` is new. {_NEW_FILE}"
-            )
+            yield task, f"{folder.names[task.file]} was edited after the store had passed it: `{task}` is new"
+
+
+def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Collection[str]) -> None:
+    """Raise SchemaError unless an edited or new step is a function that the store is to leave out, and can."""
+    name = skip_name(task)
+    # The name covers each use of the function in its file, and the store may still need one of them.
+    if not name or not all(_is_behind(state, one) for one in folder.tasks if skip_name(one) == name):
+        raise SchemaError(f"{edit}. {_NEW_FILE}")
+    if name not in skip:
+        raise SchemaError(
+            f"{edit}. If only the rows of another store needed that, leave the step out here: run apply with "
+            f"--skip {name} (skip=[...]). Otherwise undo the edit, and put the change into a new file"
+        )
+
+
+def _is_behind(state: State, task: Task) -> bool:
+    """Tell whether all tables of a step have passed its place in the files."""
+    positions = [state.records[place].position if place in state.records else Position() for place in task.places]
+    return all(task.file < (one.finished if task.is_after else one.applied) for one in positions)
 
 
 def _is_cancelled(folder: Folder, task: Task) -> bool:

@@ -15,8 +15,7 @@ from pytikv.model.migrations.runner.history import check_history, is_ahead, is_s
 from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, with_losses_last
 from pytikv.model.migrations.runner.records import file_of
 from pytikv.model.migrations.runner.state import State
-from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
-from pytikv.model.migrations.steps.data import DataStep
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
 from pytikv.model.migrations.steps.fields import DropField
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 
@@ -27,7 +26,7 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
     """Return the tasks in their order. `skip` has the `skip_name` of data steps. Raises SchemaError."""
     if command == "apply" and is_superseded(folder, state):
         return []
-    check_history(folder, state)
+    check_history(folder, state, skip)
     applies = len(folder.names)
     if command == "finish":
         # The release of a file that is not applied cannot be running.
@@ -56,12 +55,6 @@ def pending_tasks(folder: Folder, state: State, files: int, skip: Collection[str
             is_skipped = skip_name(task) in skip or is_cancelled(folder, state, task, files)
             tasks.append(task.with_kind(Kind.SKIP) if is_skipped else task)
     return sorted(tasks, key=lambda task: (task.file, task.is_after))
-
-
-def skip_name(task: Task) -> str:
-    """Return what users call a data step, such as `0002_cents.to_cents`. Other steps have no such name."""
-    step = task.step
-    return f"{step.migration}.{step.function.__name__}" if isinstance(step, DataStep) else ""
 
 
 def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:

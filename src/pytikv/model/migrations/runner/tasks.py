@@ -11,7 +11,7 @@ from pytikv.model.description.stored_form import checksum
 from pytikv.model.migrations.files import Migration
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, folder_key
 from pytikv.model.migrations.steps.base import MigrationStep
-from pytikv.model.migrations.steps.data import Backfill
+from pytikv.model.migrations.steps.data import Backfill, DataStep
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.rules import AddIndex, DropIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
@@ -105,6 +105,12 @@ class Folder:
     def end_of_adoption(self, file: int, place: Place) -> Task:
         """Return the task that the adoption of a table leaves to `finish`."""
         return Task(Kind.END_ADOPTION, file, (place,), is_after=True, key=self.names[file] + END_OF_ADOPTION)
+
+
+def skip_name(task: Task) -> str:
+    """Return what users call a data step, such as `0002_cents.to_cents`. Other steps have no such name."""
+    step = task.step
+    return f"{step.migration}.{step.function.__name__}" if isinstance(step, DataStep) else ""
 
 
 def needs_rule_gone(later: Task, removal: Task) -> bool:
