@@ -8,8 +8,11 @@ from pytikv.backup import backup, copy, restore
 from pytikv.jobs import JobCancelled
 from pytikv.model import ReferenceViolation, SchemaError, Table
 from pytikv.model.catalog import leases
+from pytikv.model.storage.dispatch import in_client
+from pytikv.model.upkeep.dropping import drop_table
 from tests.model.migrations.runner.shop import (
     BACKFILL,
+    ORDER,
     RAISE,
     USER,
     Order,
@@ -146,3 +149,54 @@ def test_a_copy_under_another_name_has_the_schema_and_can_come_back(folder, db, 
     restore(saved / "2", db, tables=["copy"], rename={"copy": "user"}, replace=True)
     folder.deploy(db)
     assert users(keys=keys, unique=["email"]).by(db, email="new").credit == 3
+
+
+@pytest.mark.long
+def test_a_store_with_another_order_of_files_follows_once_all_its_tables_are_restored(shop, db, saved, new_place):
+    feature, hotfix = 'AddField("user", "note", str | None)', 'AddField("order", "note", str | None)'
+    with new_place().connect() as staging:
+        shop.release(1).write(2, feature, name="feature").apply(staging)
+        shop.write(2, hotfix).deploy(db)
+        backup(db, saved, kind="txn")
+        (shop.folder / "0002_feature.py").write_text(
+            f'from pytikv.model.migrations import *\nparent = "0002_step"\nbefore = [{feature}]'
+        )
+        for name in ("user", "order"):
+            with pytest.raises(SchemaError, match=r"0002_feature without 0002_step.*restore all"):
+                shop.apply(staging)
+            restore(saved, staging, tables=[name], replace=True)
+        assert shop.deploy(staging)[0] == "add the field user.note"
+        assert (column(staging), shop.states(staging)) == ([0, 1, 2, 3, 4], ["finished"] * 3)
+
+
+def test_a_dropped_table_stays_dropped_in_a_store_that_gets_the_others(shop, db, saved, new_place):
+    shop.write(2, "", 'Run(move, ["order", "user"])', "def move(db): pass").deploy(db)
+    shop.write(3, "", 'DropTable("order")').deploy(db)
+    backup(db, saved, kind="txn")
+    with new_place().connect() as other:
+        restore(saved, other, tables=["user"])
+        assert (shop.states(other), shop.deploy(other)) == (["finished"] * 3, [])
+        assert shop.write(4, ORDER % "").deploy(other) == ["create the table order"]
+
+
+@pytest.mark.long
+def test_a_dropped_table_comes_back_for_a_step_that_an_empty_table_needs(shop, db, saved, new_place):
+    shop.write(2, ORDER.replace("order", "sale") % "", 'Run(move, ["order", "sale"])', "def move(db): pass").deploy(db)
+    shop.write(3, "", 'DropTable("order")').deploy(db)
+    backup(db, saved, kind="txn")
+    with new_place().connect() as other:
+        restore(saved, other, tables=["user"])
+        shop.deploy(other)
+        assert (shop.states(other), rows(other, "sale")) == (["finished"] * 3, [])
+
+
+@pytest.mark.long
+def test_a_store_of_restored_tables_is_new_again_without_them(shop, db, saved, new_place):
+    backup(db, saved, kind="txn")
+    with new_place().connect() as other:
+        restore(saved, other, tables=["user", "order"])
+        shop.write(2, 'AddField("user", "note", str | None)').deploy(other)
+        for table in (users(), orders()):
+            in_client(other, drop_table, table.rows)
+        shop.write(2, "", BACKFILL, RAISE, name="other").apply(other)
+        assert shop.states(other) == ["finished"] * 2

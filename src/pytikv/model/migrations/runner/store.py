@@ -22,6 +22,7 @@ from pytikv.model.migrations.runner.catalog_rows import CatalogEdit, is_complete
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schemas import stored_form
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
@@ -82,13 +83,42 @@ def _folder_record(
         own = records.decode(value, FolderRecord.from_json, folder.name)
         # A store is new again when all its tables were dropped by hand, and not by steps.
         expected = (own.created.keys() - own.dropped.keys()) & {place.name for place in folder.places}
-        if has_tables or not expected:
+        if (has_tables or not expected) and not _is_outdated(folder, own, found):
             return own
     if not has_tables:
         return FolderRecord(initial=len(folder.names))
-    # Single tables may have been restored into a new store.
+    return _record_of_tables(folder, found)
+
+
+def _is_outdated(folder: Folder, own: FolderRecord, found: Mapping[Place, TableRecord]) -> bool:
+    """Tell whether a record contradicts the folder by a file that restores have removed from all tables."""
+    others = [stored for stored, name in zip(own.position.files, folder.names, strict=False) if stored != name]
+    if not others or not found:
+        return False
+    at = own.position.files.index(others[0])
+    return all(record.position.files[at : at + 1] != (others[0],) for record in found.values())
+
+
+def _record_of_tables(folder: Folder, found: Mapping[Place, TableRecord]) -> FolderRecord:
+    """Return the record that goes with some restored tables, since a restore of tables does not bring one."""
     positions = [record.position for record in found.values()]
-    return FolderRecord(max(positions, key=lambda one: (one.applied, one.finished), default=Position()))
+    position = max(positions, key=lambda one: (one.applied, one.finished), default=Position())
+    steps = [task.step for task in reversed(folder.tasks) if task.file < position.applied]
+    created = {step.table: step.migration for step in steps if isinstance(step, CreateTable)}
+    return FolderRecord(position, created=created, dropped=_dropped_tables(folder, position.finished, found))
+
+
+def _dropped_tables(folder: Folder, finished: int, found: Mapping[Place, TableRecord]) -> dict[str, TableRecord]:
+    """Return the last records of the tables that the finished files have dropped, so that none is created again."""
+    dropped: dict[str, TableRecord] = {}
+    for at, task in enumerate(folder.tasks):
+        if isinstance(task.step, DropTable) and task.file < finished and task.place not in found:
+            done = {one.key: str(one) for one in folder.tasks[: at + 1] if task.place in one.places}
+            dropped[task.place.name] = TableRecord(folder.name, task.place.name, done=done)
+    known = {*dropped, *(place.name for place in found)}
+    names = [{place.name for place in task.places} for task in folder.tasks]
+    # A table that was not restored needs all its steps again, and with a `Run` also the other tables of that step.
+    return dropped if all(known.issuperset(one) for one in names if not one.isdisjoint(dropped)) else {}
 
 
 async def commit(db: AsyncTransactionClient, folder: Folder, old: State, new: State) -> None:
