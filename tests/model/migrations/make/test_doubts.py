@@ -47,3 +47,22 @@ def test_a_new_field_needs_a_missing_value_that_json_can_store(folder, default):
     with pytest.raises(SchemaError, match=r"JSON cannot store.*--value made\.limit="):
         folder.make(table({"limit": (float, default)}))
     folder.make(table({"limit": (float, default)}), values={"made.limit": 1e9})
+
+
+@pytest.mark.parametrize("is_dropped", [False, True])
+@pytest.mark.parametrize("options", [{"index": ["at"]}, {"index": [("at", "id")]}, {"expires": "at"}])
+def test_the_value_for_the_rows_of_the_other_release_must_suit_its_index(folder, options, is_dropped):
+    tables = [table({}), table({"at": datetime.datetime}, **options)]
+    old, new = reversed(tables) if is_dropped else tables
+    drops = ["made.at"] if is_dropped else []
+    folder.make(old)
+    with pytest.raises(SchemaError, match=r"time zone.*--value made\.at="):
+        folder.make(new, drops=drops, values={"made.at": "2999-01-01T00:00:00"})
+    folder.make(new, drops=drops, values={"made.at": "2999-01-01T00:00:00Z"})
+
+
+def test_a_drop_names_the_first_default_because_the_old_release_will_read_it(folder):
+    folder.make(table({"role": (str, "admin")}))
+    assert folder.make(table({"role": (str, "user")})) == ([], [])
+    folder.make(table({}), drops=["made.role"])
+    assert 'reads "admin"' in folder.text

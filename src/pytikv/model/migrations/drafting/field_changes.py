@@ -129,6 +129,12 @@ class FieldChanges:
         if fill is not ...:
             fill = file_value(field.type, checked_value(field, "fill", fill)[0])
             note = "Until finish, the old release reads `fill` in the rows that the new one adds."
+        elif field.missing not in ((), (None,)):
+            # This is the first default of the field, and the old release may have another by now.
+            value = one_line(literal(file_value(field.type, field.missing[0])))
+            note = (
+                f"Until finish, the old release reads {value} in the rows that the new one adds, unless you set fill=."
+            )
         self.dropped.append(DropField(self.schema.name, ".".join(path), fill=fill))
         self._draft.add(Stage.DROP_DATA, self.dropped[-1], note)
 

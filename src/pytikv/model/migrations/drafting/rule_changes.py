@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
+from pytikv.errors import InvalidArgument
 from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.drafting.union import with_free_name
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
@@ -18,6 +19,8 @@ from pytikv.model.schemas import rules
 from pytikv.model.schemas.paths import field_names, visits
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import OPTIONS, Schema
+from pytikv.model.schemas.values import typed
+from pytikv.model.storage import tuples
 from pytikv.model.storage.table_schema import IndexSchema
 
 _WAITS: Final = "The table keeps its present rule until finish."
@@ -55,6 +58,7 @@ class RuleChanges:
         for index in self._schema.indexes.values():
             if not rules.same_index(index, declared.indexes):
                 note = ""
+                self._check_indexable(index, self._dropped_constants)
                 if index.is_unique:
                     note = "Until finish, it also refuses the duplicates of the new release."
                     self._check_droppable(f"the unique index {index.name!r}", rules.part_paths(index))
@@ -63,6 +67,7 @@ class RuleChanges:
             if rules.same_index(index, indexes):
                 continue
             self._check_buildable(index)
+            self._check_indexable(index, self._added_constants)
             named = with_free_name(index, indexes)
             indexes[named.name] = named
             notes = []
@@ -82,6 +87,22 @@ class RuleChanges:
                 f"the new field {constants[0]!r} cannot be unique, because all stored rows get the same value. Give it "
                 "the default None, backfill it, and require it in a later release"
             )
+
+    def _check_indexable(self, index: IndexSchema, steps: Sequence[FieldStep]) -> None:
+        """Raise SchemaError if an index would refuse the value that the rows of a release without some field get."""
+        # A condition may leave these rows out.
+        for step in steps if index.condition is None else ():
+            field = step.field_in(step.announce(self._schema))
+            value = typed(field.type, (field.fill or field.missing)[0])
+            if isinstance(value, (list, dict)) or not self._read_by(rules.part_paths(index), [step]):
+                continue
+            try:
+                tuples.encode([value])
+            except InvalidArgument as error:
+                raise self._schema.error(
+                    f"the index {index.name!r} would refuse {value}, which the rows without {step.name!r} get, because "
+                    f"{error}. Pass another value with --value {step.table}.{step.name}=JSON"
+                ) from None
 
     def _check_droppable(self, rule: str, paths: Iterable[Path]) -> None:
         if name := self._read_by(paths, self._dropped_constants):
