@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 import pydantic
 import pytest
 
-from pytikv.model import Migrations
+from pytikv.model import Migrations, Table
 from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
@@ -86,3 +86,16 @@ def test_so_are_the_elements_of_a_default(db, tmp_path, kind):
     new = users(kind, states=(list[Status], ["new"]))
     applied(db, tmp_path, new)
     assert new.get(db, 1).states == [Status.NEW]
+
+
+def test_a_model_that_keeps_the_values_of_enums_gets_one_for_its_default_too(db, tmp_path):
+    class User(pydantic.BaseModel, use_enum_values=True):
+        id: int
+        status: Status = Status.NEW
+
+    old = Table("user", model("User", id=int), key="id")
+    applied(db, tmp_path, old)
+    old.put(db, old.cls(id=1))
+    new = Table("user", User, key="id")
+    applied(db, tmp_path, new)
+    assert new.get(db, 1).status == "new"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
@@ -41,14 +42,22 @@ def _class_fields(records: Records[Any]) -> list[ClassField]:
 def constant_fields(records: Records[Any]) -> set[str]:
     """Return the names of the fields that have a constant default of their type, wherever the class has them."""
     fields = _class_fields(records)
-    return {one.name for one in fields} - {one.name for one in fields if not one.constant or _is_untyped(one)}
+    return {one.name for one in fields} - {one.name for one in fields if not one.constant} - _untyped_fields(records)
 
 
-def _is_untyped(field: ClassField) -> bool:
+def _untyped_fields(records: Records[Any]) -> set[str]:
+    models = filter(is_model, reachable(records.cls))
+    reads_enum_values = any(model.model_config.get("use_enum_values") for model in models)
+    return {one.name for one in _class_fields(records) if _is_untyped(one, reads_enum_values)}
+
+
+def _is_untyped(field: ClassField, reads_enum_values: bool) -> bool:
     """Tell whether a constant default is not what a read of it would give, such as 0 for a Decimal."""
     if not field.constant or field.constant[0] is None or not field.classes:
         return False
     default = field.constant[0]
+    if reads_enum_values and isinstance(default, enum.Enum) and default != default.value:
+        return True
     if (
         isinstance(default, _CONTAINERS)
         and default
@@ -70,7 +79,7 @@ def _with_other_missing(records: Records[Any], fits: Iterable[RecordFit]) -> Ite
     """Yield the fields to which the class itself would not give the missing value of the schema."""
     # A description gives the missing value None to each nullable field that has no constant of its type.
     not_none = {one.name for one in _class_fields(records) if not one.constant or one.constant[0] is not None}
-    untyped = {one.name for one in _class_fields(records) if _is_untyped(one)}
+    untyped = _untyped_fields(records)
     for own, stored, _ in _fields_within(fits):
         doubted = not_none if stored.missing == (None,) else untyped
         if stored.missing and (stored.missing != own.missing or own.name in doubted):
