@@ -150,6 +150,16 @@ def test_with_a_limit_the_next_row_takes_the_place_of_one_that_no_longer_matches
     assert waiting.limit(0).update(db, note="none") == 0
 
 
+@pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"isolation": "RC"}], ids=str)
+def test_a_limit_takes_the_lowest_keys_of_all_terms_of_a_union(db, items, options, monkeypatch):
+    # In a small table, reading all rows would beat the union.
+    monkeypatch.setattr("pytikv.model.queries.planning.path_choice._may_stop_early", lambda *_: False)
+    items.update(db, 0, stock=9)
+    query = items.select((items.c.shelf == 1) | (items.c.stock == 9)).limit(2).values("id")
+    with db.begin(**options) as txn:
+        assert sorted(query.returning().delete(txn)) == [0, 1]
+
+
 @pytest.mark.long(after=1)
 @every_mode
 @pytest.mark.parametrize("by_subquery", [False, True])

@@ -132,7 +132,7 @@ class Optimizer(Generic[R]):
         if not query.needs_order or (sorts and not gives_order(root)):
             return Tree(root, None, {})
         constants = self._planner.constants(query)
-        return Tree(root, self._deciding(query.order, constants), constants)
+        return Tree(root, self._deciding(query.order, constants), constants, query.breaks_ties)
 
     def _may_replace_plan(self, query: Query, options: Sequence[Node], left_out: frozenset[str]) -> bool:
         """Tell whether a query may run although it has no fixed plan."""

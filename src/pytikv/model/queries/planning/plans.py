@@ -341,6 +341,8 @@ class Tree(NamedTuple):
     """The fields to order by, before the table's key breaks ties. None: any order."""
     constants: Mapping[str, object]
     """The fields for which the query allows a single value, and these values."""
+    breaks_ties: bool = False
+    """Whether equal rows come in the order of their keys, also if a write has lifted the limit that asked for it."""
 
 
 def cheapest_of(options: Sequence[Node]) -> Node:

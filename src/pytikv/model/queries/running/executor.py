@@ -328,6 +328,7 @@ class _StepBuilder(Generic[R]):
         """The subqueries that were read whole."""
         self._rows = rows
         self._order = tree.order
+        self._breaks_ties = tree.breaks_ties
         self._query = query
         self._demand = demand
         self._shape = fixed.shape
@@ -343,15 +344,11 @@ class _StepBuilder(Generic[R]):
             case CheapestOf():
                 history = history_of(self._rows, self._shape, node.options)
                 # The options give the same sequence of rows only if they all break ties by the key.
-                order = self._order if self._query.breaks_ties else None
+                order = self._order if self._breaks_ties else None
                 return Trial(reads, node.options, self.step, order, history)
             case UnionOf():
-                return Union(
-                    reads,
-                    [functools.partial(self.step, one) for one in node.arms],
-                    self._order,
-                    breaks_ties=self._query.breaks_ties,
-                )
+                arms = [functools.partial(self.step, one) for one in node.arms]
+                return Union(reads, arms, self._order, breaks_ties=self._breaks_ties)
             case AfterSubqueries():
                 return Deferred(functools.partial(self._after_subqueries, node, reads), is_sure=node.is_complete)
             case Plan():
