@@ -116,3 +116,13 @@ def test_a_field_that_no_term_needs_for_its_own_order_decides_between_the_terms(
     c = tasks.c
     query = tasks.select((c.team == 1) | ((c.team == 2) & (c.owner == 0))).order_by("id", "day").values("day")
     assert query.all(db) == all_pages(query.limit(1), db) == [5, 9, 3, 4]
+
+
+@pytest.mark.parametrize("order", [["name", "room"], ["at", "name"]], ids=["behind a text key", "a fixed time"])
+def test_a_cursor_can_have_an_order_with_a_field_that_decides_nothing(db, new_prefix, order):
+    Visit = dataclasses.make_dataclass("Visit", [("name", str), ("room", int), ("at", datetime.datetime)])
+    visits = Table("visit", Visit, key="name", index=["room"], prefix=new_prefix())
+    at = datetime.datetime(2026, 1, 1)
+    visits.put_many(db, [Visit("a", 1, at), Visit("b", 2, at), Visit("c", 2, at)])
+    query = visits.select((visits.c.name < "b") | (visits.c.room == 2), at=at).order_by(*order).allow_sort()
+    assert all_pages(query.values("name").limit(1), db) == ["a", "b", "c"]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
+from pytikv._dates import datetime
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.searches import FILTER
 from pytikv.model.storage.key_encoding import End
@@ -41,8 +42,9 @@ def mark_of_rank(layout: Layout, order: Sequence[Part], rank: bytes) -> Mark:
 def _mark_of_open_rank(order: Sequence[Part], rank: bytes) -> Mark | None:
     """Return the values in a rank that `rank_of` has cut short with `_AFTER_ALL`. Return None for any other rank."""
     for count in range(len(order) + 1):
-        values, rest = decode_first(rank, count)
-        if rest == _AFTER_ALL:
+        # Behind a text, that byte would be read as the escape of a zero.
+        values, rest = decode_first(rank.removesuffix(_AFTER_ALL), count)
+        if not rest:
             return _by_fields(order, values)
     return None
 
@@ -58,11 +60,15 @@ def rank_of(layout: Layout, order: Sequence[Part], mark: Mark, encoded_key: byte
     for part in order:
         if part.field not in mark:
             return rank + _AFTER_ALL
-        rank += _rank_of_value(part, mark[part.field])
+        rank += rank_of_value(part, mark[part.field])
     return rank + (encoded_key or _encoded_key(layout, mark) or _AFTER_ALL)
 
 
-def _rank_of_value(part: Part, value: object) -> bytes:
+def rank_of_value(part: Part, value: object) -> bytes:
+    """Return the bytes that a value of the order has in a rank. Raises InvalidArgument if it has no order."""
+    # No index can hold a time without a zone, but such times have an order among themselves.
+    if isinstance(value, datetime.datetime) and value.utcoffset() is None:
+        value = value.replace(tzinfo=datetime.UTC)
     return encode((Desc(value) if part.is_descending else value,))
 
 
@@ -110,8 +116,8 @@ def plan_near(plan: Plan, mark: Mark, order: Sequence[Part]) -> Plan | None:
     deciding = parts[len(before)]
     if deciding.field not in mark:
         return plan
-    reached = _rank_of_value(deciding, mark[deciding.field])
-    if all(_rank_of_value(deciding, form) < reached for form in fixed[deciding.field]):
+    reached = rank_of_value(deciding, mark[deciding.field])
+    if all(rank_of_value(deciding, form) < reached for form in fixed[deciding.field]):
         return plan.within(b"", b"")
     return plan
 

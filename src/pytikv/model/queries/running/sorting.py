@@ -11,17 +11,15 @@ import operator
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv._dates import datetime
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
-from pytikv.model.queries.planning.positions import rank_of
+from pytikv.model.queries.planning.positions import rank_of, rank_of_value
 from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.lockstep import PausedCall, paused_reads, send_together
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.steps import Estimate, Fields, Step, in_form, reader_of_fields
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.table_schema import Part
-from pytikv.model.storage.tuples import Desc, encode
 from pytikv.model.storage.walk import Found
 
 _rank: Final = operator.itemgetter(0)
@@ -138,11 +136,8 @@ class Sort:
         return [self._encoded(part, convert(read(row, part.field))) for row in rows]
 
     def _encoded(self, part: Part, value: object) -> bytes:
-        # No index can hold a time without a zone, but such times have an order among themselves.
-        if isinstance(value, datetime.datetime) and value.utcoffset() is None:
-            value = value.replace(tzinfo=datetime.UTC)
         try:
-            return encode((Desc(value) if part.is_descending else value,))
+            return rank_of_value(part, value)
         except InvalidArgument as error:
             raise self._records.error(f"has the value {shown(value)}, which cannot be sorted", part.field) from error
 
