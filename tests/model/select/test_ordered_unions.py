@@ -25,6 +25,12 @@ def draw_tasks(rng):
     return [Task(id, rng.randrange(3), rng.randrange(3), rng.randrange(3)) for id in range(20)]
 
 
+@pytest.fixture
+def only_unions(monkeypatch):
+    """In a small table, reading all rows in their order would usually beat the union."""
+    monkeypatch.setattr("pytikv.model.queries.planning.path_choice._may_stop_early", lambda *_: False)
+
+
 def check_union(db, tasks, rows, key, terms, order):
     """Each term has the allowed values of some fields."""
     conditions = [[tasks.c[field].in_(values) for field, values in term.items()] for term in terms]
@@ -61,7 +67,7 @@ def test_a_union_keeps_its_order_if_a_term_fixes_one_of_its_fields(db, new_prefi
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
-def test_drawn_unions_agree_with_python(db, new_prefix, seed):
+def test_drawn_unions_agree_with_python(db, new_prefix, only_unions, seed):
     rng = random.Random(seed)
 
     def directed(fields):
@@ -126,3 +132,43 @@ def test_a_cursor_can_have_an_order_with_a_field_that_decides_nothing(db, new_pr
     visits.put_many(db, [Visit("a", 1, at), Visit("b", 2, at), Visit("c", 2, at)])
     query = visits.select((visits.c.name < "b") | (visits.c.room == 2), at=at).order_by(*order).allow_sort()
     assert all_pages(query.values("name").limit(1), db) == ["a", "b", "c"]
+
+
+def test_a_page_keeps_a_row_of_a_term_whose_path_sorts_by_other_fields_behind_the_key(db, new_prefix, only_unions):
+    index = [Index("team", "id", "owner", "day", covering=["day"])]
+    tasks = Table("task", Task, key=("team", "id"), index=index, prefix=new_prefix())
+    tasks.put_many(db, [Task(1, 1, 9, 1), Task(1, 2, 1, 9), Task(2, 2, 1, 1)])
+    c = tasks.c
+    terms = ((c.team == 1) & (c.owner > 0)) | ((c.team == 2) & (c.owner < 9))
+    query = tasks.select(terms).order_by("id", "day", "owner").values("owner")
+    assert all_pages(query.limit(1), db) == [9, 1, 1]
+
+
+@pytest.mark.parametrize("teams", [(9, 10), (10, 9)])
+def test_the_pages_of_a_union_follow_the_texts_of_text_keys(db, new_prefix, only_unions, teams):
+    tasks = Table("task", Task, key=("team", "id"), index=["owner"], keys="text", prefix=new_prefix())
+    tasks.put_many(db, [Task(id, team, team, 0) for team in teams for id in range(2)])
+    query = tasks.select((tasks.c.team == teams[0]) | (tasks.c.owner == teams[1])).values("team")
+    assert all_pages(query.limit(1), db) == [10, 10, 9, 9]
+
+
+TIES = {
+    "a later field of the key": (("id", "team"), ["team", "owner"], [], "tuple"),
+    "the first field of the key": (("team", "id"), [("team", "day"), ("owner", "day")], ["day"], "tuple"),
+    "from the end": (("team", "id"), [("team", "day"), ("owner", "day")], [Desc("day")], "tuple"),
+    "text keys": (("id", "team"), ["team", "owner"], [], "text"),
+}
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize(("key", "index", "order", "keys"), TIES.values(), ids=TIES)
+def test_a_late_page_does_not_read_earlier_ties(db, new_prefix, only_unions, monkeypatch, key, index, order, keys):
+    tasks = Table("task", Task, key=key, index=index, keys=keys, prefix=new_prefix())
+    tasks.put_many(db, [Task(id, id % 2, id % 2, 0) for id in range(100, 260)])
+    query = tasks.select((tasks.c.team == 0) | (tasks.c.owner == 1)).order_by(*order).limit(2)
+    _, cursor = query.offset(150).page(db)
+
+    counts = []
+    monkeypatch.setattr(IndexScan, "_count", lambda _, pairs: counts.append(len(pairs)))
+    assert len(query.page(db, cursor).rows) == 2
+    assert sum(counts) < 30

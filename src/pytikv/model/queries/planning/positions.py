@@ -6,10 +6,11 @@ Ranks are the same for all paths. A *mark* is what a position tells about its ro
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence, Set
 from typing import Final
 
 from pytikv._dates import datetime
+from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.searches import FILTER
 from pytikv.model.storage.key_encoding import End
@@ -103,48 +104,85 @@ def plan_near(plan: Plan, mark: Mark, order: Sequence[Part]) -> Plan | None:
 
     A mark has no position in an arm of a union that fixes a field of the order or of the key to another value.
     """
-    parts = (*order, *plan.layout.schema.key)
+    parts, key_fields = (*order, *plan.layout.schema.key), plan.layout.schema.key_fields
     fixed = plan.fixed_among(parts)
     differs = [field for field, forms in fixed.items() if field not in mark or list(forms) != [mark[field]]]
     if not differs:
         return None
 
-    before = parts[: [part.field for part in parts].index(differs[0])]
-    if any(part.field not in fixed for part in before):
-        return _from_values(plan, {part.field: mark[part.field] for part in before[: len(order)] if part.field in mark})
-    # This field alone decides, so either all rows follow the mark or none does.
-    deciding = parts[len(before)]
-    if deciding.field not in mark:
+    # The rows that equal the mark in the fields before this one lie either all before the mark or all behind it.
+    at = [part.field for part in parts].index(differs[0])
+    before = list(dict.fromkeys(part.field for part in parts[:at] if part.field not in fixed))
+    try:
+        is_passed = all(_sorts_before(plan.layout, order, at, form, mark) for form in fixed[differs[0]])
+        if not before or not plan.spans:
+            return plan.within(b"", b"") if is_passed else plan
+        leading, count = _leading_values(plan, mark, _until_unique(before, set(key_fields).difference(fixed)))
+        return _from_values(plan, leading, skips_equal=is_passed and count == len(before))
+    except RowError:
+        # Text keys cannot hold every value of a condition or of a mark.
         return plan
-    reached = rank_of_value(deciding, mark[deciding.field])
-    if all(rank_of_value(deciding, form) < reached for form in fixed[deciding.field]):
-        return plan.within(b"", b"")
-    return plan
 
 
-def _from_values(plan: Plan, values: Mark) -> Plan:
-    """Return a plan without the rows that come before some values of the first fields of its order."""
-    encoding, index = plan.layout.encoding, plan.index
-    if plan.layout.schema.is_text or not plan.spans:
-        return plan
-    leading: list[object] = []
-    size = 0
+def _sorts_before(layout: Layout, order: Sequence[Part], at: int, value: object, mark: Mark) -> bool:
+    """Tell whether a value is known to precede a mark's. `at` counts the parts of the order, and then of the key."""
+    if at < len(order):
+        part = order[at]
+        return part.field in mark and rank_of_value(part, value) < rank_of_value(part, mark[part.field])
+    encoded_key = _encoded_key(layout, mark)
+    if encoded_key is None:
+        return False
+    # Ties go by the stored key, and the texts of text keys need not sort like their values.
+    earlier = [mark[field] for field in layout.schema.key_fields[: at - len(order)]]
+    _, end = layout.encoding.equals(None, [*earlier, value])
+    return end <= encoded_key
+
+
+def _until_unique(fields: Sequence[str], key_fields: Set[str]) -> Sequence[str]:
+    """Return the first fields that tell all rows apart. A path need not be sorted by the later ones."""
+    return next((fields[:count] for count in range(len(fields)) if key_fields <= set(fields[:count])), fields)
+
+
+def _leading_values(plan: Plan, mark: Mark, fields: Sequence[str]) -> tuple[list[object], int]:
+    """Return the values that a stored key begins with if it equals a mark in some fields, and how many it has of these.
+
+    The fields are the first ones by which the rows of the plan are sorted.
+    """
+    key_fields = plan.layout.schema.key_fields
+    stored = key_fields if plan.index is None else (*plan.index.fields, *(() if plan.index.is_unique else key_fields))
     # The parts that only break ties may be read in the other direction.
-    for at, part in enumerate(encoding.parts_of(index)[: plan.ties and plan.ties.parts]):
-        search = plan.searches.get(part.field, FILTER)
-        if search.values and (at < plan.merged or search.kind in ("value", "none")):
-            leading.append(search.values[0])
-        elif part.field in values and search.kind != "number":
-            leading.append(values[part.field])
-            size = len(leading)
+    stored = stored[: plan.ties and plan.ties.parts]
+    known = {field: forms[0] for field, forms in plan.fixed_among(list(map(Part, stored))).items() if len(forms) == 1}
+    values: list[object] = []
+    size = count = 0
+    for at, field in enumerate(stored):
+        search = plan.searches.get(field, FILTER)
+        if at < plan.merged or (at < len(plan.searched) and search.kind == "value"):
+            values.append(search.values[0])
+        elif field in known:
+            values.append(known[field])
+        elif field in fields[count : count + 1] and field in mark:
+            known[field] = mark[field]
+            values.append(mark[field])
+            size, count = len(values), count + 1
         else:
             break
-    if not size:
-        return plan
+    return values[:size], count
 
-    start = encoding.encode(index, leading[:size])
-    used = start[encoding.leading_size(index, start, plan.merged) if plan.ignored else 0 :]
-    return plan.within(b"", used + _AFTER_ALL) if plan.reverse else plan.within(used, _AFTER_ALL)
+
+def _from_values(plan: Plan, leading: Sequence[object], *, skips_equal: bool) -> Plan:
+    """Return a plan without the rows that come before those whose stored keys begin with some values."""
+    if not leading:
+        return plan
+    encoding, index = plan.layout.encoding, plan.index
+    size = len(encoding.parts_of(index))
+    start, end = encoding.equals(index, leading[:size])
+    cut = encoding.leading_size(index, start, plan.merged) if plan.ignored else 0
+    if leading[size:]:
+        start, end = [start + border for border in encoding.equals(None, leading[size:])]
+    if plan.reverse:
+        return plan.within(b"", (start if skips_equal else end)[cut:])
+    return plan.within((end if skips_equal else start)[cut:], _AFTER_ALL)
 
 
 def _known_values(plan: Plan, mark: Mark, ordered: Collection[str]) -> dict[str, object]:
