@@ -81,6 +81,11 @@ def _along_two_paths(draw: Draw, conditions: Conditions) -> Query:
     return Query(table, (either,), _either_direction(draw, order))
 
 
+def first_of_union(draw: Draw, table: Table) -> Query:
+    """Take the lowest keys of a `|` over two paths, as a worker does that claims jobs."""
+    return _along_two_paths(draw, Conditions(draw, table)).but(order=(), limit=draw.randint(1, 3))
+
+
 def merged_query(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
     """Search several values of the first field of an index, and sort by the rest."""
     listed = Conditions(draw, table).in_list(names_in(parts)[0])

@@ -13,7 +13,7 @@ from tests.application.truth.query import PERMISSIONS, Query
 from tests.application.truth.schema import Key, Row, Table, values_of
 from tests.application.workload import reads
 from tests.application.workload.draw import Draw, fields_of
-from tests.application.workload.queries import draw_fields, draw_projection, draw_query, merged_query
+from tests.application.workload.queries import draw_fields, draw_projection, draw_query, first_of_union, merged_query
 from tests.application.workload.reads import given
 
 
@@ -159,7 +159,8 @@ def upsert(draw: Draw, table: Table) -> Call:
 def update_by_query(draw: Draw, table: Table) -> Call:
     changes = _changes(draw, table)
     ending = f"update(txn, **{changes.source})"
-    return _change(draw, draw_query(draw, table), ending, lambda db, rows: db.update(table, rows, changes.of))
+    query = draw.kind({draw_query: 4, first_of_union: 1})(draw, table)
+    return _change(draw, query, ending, lambda db, rows: db.update(table, rows, changes.of))
 
 
 def delete_by_query(draw: Draw, table: Table) -> Call:
