@@ -80,7 +80,7 @@ class Rules:
         """Each list has the rules of one moment."""
         self.is_certain = dict.fromkeys(first, True)
         self.given_up: list[HasParent] = []
-        """The cascades and `set_null` rules that only other releases declare."""
+        """The `cascade` and `set_null` references that other releases declare, but this program's release does not."""
         for rules in others:
             self.extend(Rules(rules))
 

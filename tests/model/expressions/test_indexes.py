@@ -235,11 +235,11 @@ def test_by_does_not_choose_between_partial_indexes(db):
 
 
 def test_the_children_of_a_row_are_in_an_index_of_the_rows_that_have_a_parent(db):
-    linked = Index("deleted", "spent", where=c.deleted != None, name="linked")  # noqa: E711
+    linked = Index("deleted", "spent", where=c.deleted != None, name="linked")  # noqa: E711 (a condition)
     users = Table("user", User, key="id", index=["deleted", linked], refs={"deleted": Ref("user")})
     children = [User(id, "", deleted=1, spent=-id) for id in (2, 3)]
     users.put_many(db, [ANN, *children])
-    for query in users.select(), users.select(c.deleted != None):  # noqa: E711
+    for query in users.select(), users.select(c.deleted != None):  # noqa: E711 (a condition)
         assert users.select(id=1).with_children(query.order_by("spent")).all(db) == [(ANN, children[::-1])]
     # This question is also about None, which the index lacks.
     others = users.select(c.spent <= 0).allow_scan().values("deleted")

@@ -21,7 +21,7 @@ from pytikv.model.schemas.types import ANY, arms_within, kind_of
 
 _CONTAINERS: Final = (list, tuple, set, frozenset, dict)
 _PLAIN: Final = (*_CONTAINERS, str, int, float, bool, type(None), None)
-"""The classes whose values nobody writes as those of another class."""
+"""The classes whose defaults need no conversion, unlike a Decimal that is written as 0."""
 
 
 def _records_within(first: Iterable[RecordFit]) -> list[RecordFit]:

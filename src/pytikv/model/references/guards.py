@@ -84,7 +84,7 @@ class _Call:
 
     @property
     def locks_marks(self) -> bool:
-        """Whether a turn at the guard has not helped. Slow calls may meet at the mark too, so they alternate."""
+        """Whether the next attempt locks the mark. Slow calls can conflict there too, so mark and guard alternate."""
         return self.slow_losses > 0 and self.slow_losses % 2 == 0
 
 

@@ -42,7 +42,7 @@ def paired_records(declared: Type, stored: Type, scopes: tuple[Scope, Scope]) ->
 
 
 def rivals(declared: Type, stored: Type) -> Iterator[tuple[str, str, str]]:
-    """If a union gains records, yield the name of each stored one with those of two classes that fit it alike."""
+    """If a union gains records, yield each stored record that two classes fit equally well, as three names."""
     mine, theirs = records_in(declared), records_in(stored)
     for other in theirs if len(mine) > len(theirs) else ():
         scores = {own.name: _likeness((own.type, other.type)) for own in mine}

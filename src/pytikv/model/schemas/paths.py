@@ -74,7 +74,7 @@ def retyped(field: Field, type_: Type) -> Field:
 
 
 class Visit(NamedTuple):
-    """A column reads the last of some `names` in a record, which may lack it. The others are the fields around it."""
+    """One step of a column's path. `names` is the path so far, and its last name is looked up in `record`."""
 
     names: Path
     record: Record

@@ -212,7 +212,7 @@ def writing(
     # The client tells the calls of a crowd from others by their arguments.
     subject = (table.name, operation, args[0] if operation in ("update", "delete") and not is_query else None)
 
-    # With locks, a query judges newer rows than it has searched. Only a serializable commit checks that these fit.
+    # A pessimistic query reads newer rows than its search saw. Only a serializable commit checks that both agree.
     has_many_rows = txn.config.isolation == "serializable" if is_query else operation.endswith("_many")
 
     def run(work: Work[T]) -> Coroutine[Any, Any, T]:

@@ -61,7 +61,7 @@ class Truncation(TableJob):
         await self._walker().run(self._layout.ranges(None), step)
 
     async def _detach(self, txn: AsyncTransaction, link: Link, keys: Sequence[bytes]) -> int:
-        """Let some rows refer to no row, or else to themselves. If rules refuse both, `on_delete` decides later."""
+        """Set the reference of some rows to None, or else to their own keys. If rules refuse both, change nothing."""
         writer, records, key_fields = self._rows.writer, self._rows.records, self._schema.key_fields
         with contextlib.suppress(RowError, UniqueViolation):
             return len(await writer.update_rows(txn, keys, dict.fromkeys(self._nullable(link))))

@@ -261,8 +261,8 @@ class RootedBranch(Branch):
 
 _c = columns(Branch)
 ONE_ROOT = {
-    "check": (Branch, {"checks": {"root": (_c.up != None) | (_c.id == 0)}}),  # noqa: E711
-    "unique": (Branch, {"unique": [Index("tree", where=_c.up == None)]}),  # noqa: E711
+    "check": (Branch, {"checks": {"root": (_c.up != None) | (_c.id == 0)}}),  # noqa: E711 (a condition)
+    "unique": (Branch, {"unique": [Index("tree", where=_c.up == None)]}),  # noqa: E711 (a condition)
     "validator": (dataclasses.dataclass(RootedBranch), {}),
 }
 
@@ -280,7 +280,7 @@ def test_a_tree_can_be_truncated_although_only_its_root_may_lack_a_parent(db, ru
 
 @pytest.mark.long
 def test_a_managed_tree_cascades_if_a_row_may_neither_lack_a_parent_nor_be_its_own(db):
-    checks = {"root": (_c.up != None) | (_c.id == 0), "other": _c.up != _c.id}  # noqa: E711
+    checks = {"root": (_c.up != None) | (_c.id == 0), "other": _c.up != _c.id}  # noqa: E711 (a condition)
     tree = Table("tree", Branch, key="id", index=["up"], refs={"up": Ref("tree", "cascade")}, checks=checks)
     managed(db, tree).put_many(db, [Branch(id, id // 2 if id else None) for id in range(7)])
     tree.truncate(db, batch=2)

@@ -22,7 +22,7 @@ _LOST_WRITES: Final = 40
 Locks are its last resort, because they can give a deadlock to transactions that all lock in one order.
 """
 _LATE_ATTEMPTS: Final = 3
-"""So many are enough once half of its time is over."""
+"""Once the call has used half of its time, it takes locks after this many lost attempts."""
 
 _asking: Final[weakref.WeakSet[AsyncTransaction]] = weakref.WeakSet()
 

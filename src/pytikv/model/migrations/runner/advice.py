@@ -77,7 +77,7 @@ def _functions_behind_drops(folder: Folder, state: State) -> Iterator[str]:
 
 
 def _repeated_backfills(folder: Folder, state: State) -> Iterator[str]:
-    """A backfill in the file that cancels another is likely its correction, but it knows nothing of its progress."""
+    """Warn if one file cancels a backfill and adds another, which would convert the changed rows a second time."""
     backfills = [task for task in folder.tasks if task.job and task.place in state.records]
     for new, old in itertools.product(filter(state.is_pending, backfills), backfills):
         has_run = old.key in state.records[old.place].done or _has_changed_rows(state, old)

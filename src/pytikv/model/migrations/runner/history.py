@@ -138,7 +138,7 @@ def _new_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> Iterat
 
 
 def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Collection[str]) -> None:
-    """Raise SchemaError unless an edited or new step is a function that the store is to leave out, and can."""
+    """Raise SchemaError unless an edited or new step is a data step in `skip` whose place the store has passed."""
     name = skip_name(task)
     # The name covers each use of the function in its file, and the store may still need one of them.
     if not name or not all(_is_behind(state, one) for one in folder.tasks if skip_name(one) == name):

@@ -91,7 +91,7 @@ def _folder_record(
 
 
 def _is_outdated(folder: Folder, own: FolderRecord, found: Mapping[Place, TableRecord]) -> bool:
-    """Tell whether a record contradicts the folder by a file that restores have removed from all tables."""
+    """Tell whether the folder's record names a file at a place where neither the folder nor any table has it."""
     others = [stored for stored, name in zip(own.position.files, folder.names, strict=False) if stored != name]
     if not others or not found:
         return False

@@ -53,7 +53,7 @@ def hidden_name(value: object) -> HiddenName | None:
 
 
 def lowered_name(table: str, values: Container[object]) -> HiddenName | None:
-    """Return a name of a table that the program has asked for, and whose lower case is one of some values."""
+    """Return a column name that the program has asked for in a table, if its lower case is among `values`."""
     if not has_hidden_names(table):
         return None
     # The list is a copy, because other threads may ask for a name meanwhile.

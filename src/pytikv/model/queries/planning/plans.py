@@ -283,7 +283,7 @@ class Plan:
         return [reached, *later] if reached else later
 
     def _order_has_key(self) -> bool:
-        """Tell whether entries of different ranges belong to one row if the bytes that the order uses are equal."""
+        """Tell whether the order includes the row's key, so that entries with equal sort bytes belong to one row."""
         if self.index is None:
             return False
         if not self.index.is_unique:

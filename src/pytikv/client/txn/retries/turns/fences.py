@@ -30,11 +30,11 @@ class Fences:
         self._backend = backend
         self._locks: list[StoreLocks] = []
         self.planned: set[bytes] = set()
-        """The rows for the next attempt."""
+        """The rows to lock before the next attempt."""
         self.left_s = TTL_MS / 1000
 
     def plan(self, rows: Sequence[bytes], written: Container[bytes], attempt_s: float) -> None:
-        """Choose the rows for the next attempt. It gets none if it cannot have the first, or would need too many."""
+        """Choose the written rows to lock. Choose none if the first row is not written, or if a limit is exceeded."""
         planned = {row for row in rows if row in written}
         if rows[0] in planned and attempt_s < min(_LONGEST_ATTEMPT_S, self.left_s) and len(planned) <= MAX_LOCKS:
             self.planned = planned
@@ -50,12 +50,12 @@ class Fences:
             await locks.take(end, patience_s, lambda: True)
 
     def open(self) -> Awaitable[None] | None:
-        """Return the release of all rows, which a commit must await. None if there are none."""
+        """Return an awaitable that releases all fences before a commit, or None if the call holds no fence."""
         return self.release() if self._locks else None
 
     async def release(self) -> None:
         """Release all rows."""
-        # One after another would let a waiting writer into the first row.
+        # If the rows were released one by one, a waiting writer could take the first before the commit.
         if self._locks:
             await self._backend.rt.gather(*(locks.release() for locks in self._locks))
             self._locks.clear()

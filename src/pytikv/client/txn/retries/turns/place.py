@@ -121,7 +121,7 @@ class Place:
         return must_wait(turn.start, turn.end, start_ts)
 
     def open_fences(self) -> Awaitable[None] | None:
-        """Return the release of the fenced rows, which the commit must await. None if there are none."""
+        """Return an awaitable that releases all fences before the commit, or None if the call holds no fence."""
         return self._fences.open()
 
     # --- after a conflict ---------------------------------------------------------------------------------------------
@@ -196,7 +196,7 @@ class Place:
         return key if key is not None and key == earlier_key and Turn(key) in footprint.alone else None
 
     def _note_failed_turn(self, ticket: Ticket, held: Turn, attempt_s: float) -> bool:
-        """Let the next attempt take the lock of a turn in which this one has failed. Return whether it needs more."""
+        """Let the next attempt lock the turn in which this one has failed. Return whether it also needs fences."""
         # A lock that expires during the attempt only does harm.
         if ticket.was_too_slow or attempt_s >= self._fences.left_s:
             return False
