@@ -99,3 +99,24 @@ async def test_a_write_of_many_rows_commits_while_others_keep_changing_them(sim,
     assert [page.is_hidden for page in found] == ([] if "delete" in write else [True] * len(ROWS))
     assert sum(page.views for page in found) == (3 if "update" in write else 0)
     await sim.assert_nothing_is_left()
+
+
+@pytest.mark.parametrize("write", WRITES)
+@pytest.mark.parametrize(("first", "second"), [(7, 0), (3, 0), (0, 7), (2, 5)])
+@in_simulation
+async def test_a_write_of_many_rows_gives_no_deadlock_to_others(sim, write, first, second, monkeypatch):
+    monkeypatch.setattr(escalation, "_LOST_WRITES", 0)
+
+    async def lock_two_pages():
+        async with rival.begin(pessimistic=True) as txn:
+            await pages.get_for_update(txn, first)
+            await sim.rt.sleep(0.05)
+            await pages.get_for_update(txn, second, wait=1)
+
+    pages = Table("page", Page, key="id")
+    db, rival = await sim.connect(strict=True), await sim.connect()
+    await pages.put_many(db, [Page(id) for id in ROWS])
+
+    await sim.rt.gather(lock_two_pages(), sim.after(0.02, WRITES[write](pages, db)))
+    assert [page.is_hidden for page in await pages.select().all(db)] == ([] if "delete" in write else [True] * 8)
+    await sim.assert_nothing_is_left()

@@ -19,7 +19,7 @@ T = TypeVar("T")
 _LOST_WRITES: Final = 40
 """A write of many rows takes locks after so many attempts in a row have lost at a row that they write.
 
-Locks are its last resort, because they can give a deadlock to transactions that all lock in one order.
+Locks are its last resort, because they hold up the other writers of all its rows.
 """
 _LATE_ATTEMPTS: Final = 3
 """Once the call has used half of its time, it takes locks after this many lost attempts."""
@@ -56,6 +56,9 @@ async def run_escalating(
 
     async def attempt(txn: AsyncTransaction, *args: object) -> T:
         nonlocal has_asked
+        # The program did not choose the order of these locks, so they must not give its transactions a deadlock.
+        if txn._writes.locks is not None and not has_asked:
+            txn._writes.locks.gives_way = True
         try:
             return await work(txn, *args)
         finally:

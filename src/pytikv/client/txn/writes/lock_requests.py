@@ -13,6 +13,9 @@ are found early. Queues are ordered by start_ts, so repeating a request loses no
 raises KeyLocked at once, unless the owner is dead. When the time is over, the call raises LockTimeout.
 `lock_places` keeps these waits from using up the client's limits.
 
+*Giving way.* A store fails whichever transaction closes a cycle of queued requests. So a transaction that must not fail
+others (`gives_way`) queues only for its first lock. It polls for further locks, and soon raises LockTimeout.
+
 *Fair locking* (force-lock mode, single keys): the store grants the lock despite a newer version and returns the
 version's timestamp, which becomes the for_update_ts. This saves a round trip, and waiting transactions are served in
 order. The prewrite states the for_update_ts of each such lock. If the lock was lost, a late duplicate of its request
@@ -69,6 +72,8 @@ from pytikv.rt.shared import SharedFuture, settle_with
 _ALIVE_MS: Final = 300
 _FIRST_WAIT_S: Final = 0.1
 _QUICK_S: Final = 0.02
+_GIVE_WAY_S: Final = 0.25
+_POLL_S: Final = 0.005
 _NO_WAIT: Final = -1
 _MARGIN_S: Final = 0.1
 _NEWER_VERSION: Final = frozenset((kvrpcpb.WriteConflict.PessimisticRetry, kvrpcpb.WriteConflict.Unknown))
@@ -147,6 +152,7 @@ class LockRequests:
         self._abandoned: list[tuple[Any, SharedFuture[Any]]] = []
         """The task and the response of each request that has outlived the last call."""
         self.beat: Beat | None = None
+        self.gives_way = False
 
     async def catch_up(self, call: Call) -> None:
         """Replace a for_update_ts that came from a store by one from PD. The client often has such a one already."""
@@ -212,6 +218,7 @@ class LockRequests:
 
     async def _send_batch(self, region: Any, batch: Sequence[bytes], taking: Taking, call: Call) -> None:
         rt, holder = self._backend.rt, object()
+        polls_until = rt.now() + _GIVE_WAY_S
         try:
             place = self._find_place(holder, batch, taking)
             while True:
@@ -223,7 +230,11 @@ class LockRequests:
                 last_place, place = place, self._find_place(holder, batch, taking)
                 wait_s = await self._on_errors(errors, taking, call)
                 is_quick = rt.now() - sent_at < _QUICK_S
-                if wait_s and (place is Place.NOWHERE or (is_quick and last_place is not Place.NOWHERE)):
+                if wait_s and self._must_poll():
+                    if sent_at >= polls_until:
+                        self._raise_locked(locks_met(errors)[0], taking.wish)
+                    await rt.sleep(_POLL_S)
+                elif wait_s and (place is Place.NOWHERE or (is_quick and last_place is not Place.NOWHERE)):
                     # The store may not queue the request, or did not, so the client waits instead.
                     reason = f"locked by {locks_met(errors)[0].lock_version}"
                     await call.backoffer.backoff(backoff.TXN_LOCK, reason, at_most_s=wait_s)
@@ -231,6 +242,9 @@ class LockRequests:
             raise refused_entry(error, [(key, len(key)) for key in batch], self._backend.codec) from error
         finally:
             self._places.leave(holder)
+
+    def _must_poll(self) -> bool:
+        return self.gives_way and bool(self._locked_at)
 
     def _find_place(self, holder: object, batch: Sequence[bytes], taking: Taking) -> Place:
         if batch[0] in taking.contended:
@@ -300,13 +314,14 @@ class LockRequests:
         wish, now = taking.wish, self._backend.rt.now()
         is_fair = len(batch) == 1 and batch[0] in self._fair_keys and not wish.is_shared
         elapsed_ms = int((now - self._begun_s) * 1000)
+        waits = wish.wait_s != 0 and not self._must_poll()
         request = kvrpcpb.PessimisticLockRequest(
             primary_lock=self.primary or b"",
             start_version=self._start_ts,
             lock_ttl=(self._options.lock_ttl_ms or MANAGED_TTL_MS) + elapsed_ms,
             for_update_ts=self.for_update_ts,
             is_first_lock=len(taking.keys) == 1 and self.beat is None,
-            wait_timeout=_NO_WAIT if wish.wait_s == 0 else self._store_wait_ms(taking, now, may_queue),
+            wait_timeout=self._store_wait_ms(taking, now, may_queue) if waits else _NO_WAIT,
             return_values=wish.returns_values or wish.only_if_exists,
             # The prewrite keeps a lock's min_commit_ts, and may need it to be 0 (`Terms.makes_readers_wait`).
             min_commit_ts=0 if self._options.isolation == "serializable" else self.for_update_ts + 1,
