@@ -74,6 +74,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_FIRST_SCANS_OF_ROWS": _COUNT,
         "_GAP_ENTRIES": _COUNT,
         "_GROWTH": (1, 2),
+        "_HELD_BYTES": (0, 200),
         "_LONG_RUN": _COUNT,
         "_MANY_TERMS": _COUNT,
         "_MAX_ASKED_LEVELS": (1, 2),

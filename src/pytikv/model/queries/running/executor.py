@@ -10,7 +10,7 @@ import functools
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
-from pytikv.client.txn.for_tables.access import Reader
+from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.model.errors import SchemaError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use
@@ -22,6 +22,7 @@ from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.observing import MIN_WASTE, report_waste
 from pytikv.model.queries.running.preparing import prepared, tree_of
 from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.rereading import RereadingSort
 from pytikv.model.queries.running.semi_join import read_whole
 from pytikv.model.queries.running.sorting import AfterRank, Sort, Sorting, Union, ranks_of
 from pytikv.model.queries.running.steps import Deferred, Fields, Matching, RowErrors, Step, call_in_trial
@@ -380,9 +381,12 @@ class _StepBuilder(Generic[R]):
         wanted = None if self._demand.drops_rows else self._demand.rows
         sorting = Sorting(order, self._query.fields, after, wanted)
         query = self._query._replace(fields=sorting.fields_needed(self._rows.records))
-        return Sort(self._run(plan, reads, query, Demand(), None), self._rows.records, sorting)
+        run = self._run(plan, reads, query, Demand(), None)
+        if self._demand.reads_all or reads.meter is None or reads_newest(reads.txn):
+            return Sort(run, self._rows.records, sorting)
+        return RereadingSort(run, self._rows.records, sorting, reads.meter)
 
-    def _run(self, plan: Plan, reads: Reads, query: Query, demand: Demand, after: bytes | None) -> Step:
+    def _run(self, plan: Plan, reads: Reads, query: Query, demand: Demand, after: bytes | None) -> IndexScan[R]:
         plan = plan.in_layout(self._rows.layout)
         self.runs.append(IndexScan(reads, self._rows, plan, query, demand, after, self._errors))
         return self.runs[-1]

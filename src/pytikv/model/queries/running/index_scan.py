@@ -185,6 +185,20 @@ class IndexScan(Generic[R]):
         page.rows = in_form(self._rows.records, page.rows, self.projection.fields, self._query.fields)
         return page
 
+    def without_rows(self, pairs: Sequence[Found]) -> Sequence[Found]:
+        """Return as much of some stored pairs as `read_again` needs."""
+        return [(key, b"") for key, _ in pairs] if self.plan.index is None else pairs
+
+    async def read_again(self, pairs: Sequence[Found]) -> RowBatch:
+        """Return rows that `next_page` has returned before. The reader must have a fixed timestamp."""
+        if self.plan.index is None:
+            values = await self._reads.read([key for key, _ in pairs])
+            pairs = [(key, values[key]) for key, _ in pairs if key in values]
+        page = await self._loader.load(pairs)
+        page.plan = self.plan
+        page.rows = in_form(self._rows.records, page.rows, self.projection.fields, self._query.fields)
+        return page
+
     # --- stored pairs -------------------------------------------------------------------------------------------------
 
     async def next_stored(self, most: int | None = None) -> Sequence[Found]:

@@ -86,9 +86,19 @@ class Sorting(NamedTuple):
 
 
 class Sort:
-    """Collects all rows of a step, and returns them as one page."""
+    """Collects all rows of a step, and returns them as one page.
 
-    def __init__(self, inner: Step, records: Records[Any], sorting: Sorting) -> None:
+    `part_to_hold` may replace the pairs and rows of a page by smaller ones, after their ranks are known.
+    """
+
+    def __init__(
+        self,
+        inner: Step,
+        records: Records[Any],
+        sorting: Sorting,
+        part_to_hold: Callable[[RowBatch], RowBatch] = lambda page: page,
+    ) -> None:
+        self._part_to_hold = part_to_hold
         self._inner = inner
         self._records = records
         self._sorting = sorting
@@ -105,12 +115,17 @@ class Sort:
         """See `Step`. Raises RowError if there are too many rows, or a value has no order."""
         if self.is_done:
             return END
+        page = page_of(await self.sorted_rows())
+        page.rows = in_form(self._records, page.rows, self._given, self._sorting.fields)
+        return page
+
+    async def sorted_rows(self) -> list[RankedRow]:
+        """Like `next_page`, but the rows keep the form in which the inner step gave them."""
         while not self._inner.is_done and (page := await self._inner.next_page()).rows:
             self._add(page)
-        page, self._kept = page_of(self._best()), []
-        page.rows = in_form(self._records, page.rows, self._given, self._sorting.fields)
+        rows, self._kept = self._best(), []
         self.is_done = True
-        return page
+        return rows
 
     def _add(self, page: RowBatch) -> None:
         order, _, after, wanted, most = self._sorting
@@ -122,7 +137,8 @@ class Sort:
             )
         keys = page.encoded_keys()
         ranks = map(b"".join, zip(*[self._column(part, page.rows) for part in order], keys, strict=True))
-        rows = map(RankedRow, ranks, keys, page.pairs, page.rows)
+        held = self._part_to_hold(page)
+        rows = map(RankedRow, ranks, keys, held.pairs, held.rows)
         self._kept += [row for row in rows if after is None or row.rank > after]
         if wanted is not None and len(self._kept) > 2 * wanted:
             self._kept = self._best()
