@@ -3,6 +3,7 @@
 import dataclasses
 import datetime
 import functools
+import itertools
 import operator
 import random
 
@@ -172,3 +173,16 @@ def test_a_late_page_does_not_read_earlier_ties(db, new_prefix, only_unions, mon
     monkeypatch.setattr(IndexScan, "_count", lambda _, pairs: counts.append(len(pairs)))
     assert len(query.page(db, cursor).rows) == 2
     assert sum(counts) < 30
+
+
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize("seed", range(12))
+def test_a_row_of_a_unique_index_can_tie_with_the_rows_of_other_terms(db, new_prefix, only_unions, seed):
+    rng = random.Random(seed)
+    key = rng.choice([["id"], [Desc("id")], ["owner", "id"]])
+    unique, index = [(field, rng.choice(["day", Desc("day")])) for field in ("team", "owner")]
+    tasks = Table("task", Task, key=tuple(key), unique=[unique], index=[index], prefix=new_prefix())
+    ids = rng.sample(range(20), 20)
+    rows = tasks.put_many(db, [Task(id, at % 4, rng.randrange(2), at // 4) for at, id in enumerate(ids)])
+    for team, order in itertools.product([1, 2], ["day", Desc("day")]):
+        check_union(db, tasks, rows, key, [{"team": [team]}, {"owner": [1]}], [order])

@@ -6,7 +6,7 @@ Ranks are the same for all paths. A *mark* is what a position tells about its ro
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from typing import Final
 
 from pytikv._dates import datetime
@@ -89,8 +89,8 @@ def position_of(plan: Plan, mark: Mark, order: Sequence[Part]) -> bytes | None:
     if index is None:
         return encoded_key
 
-    known = _known_values(plan, mark, {part.field for part in order})
-    is_exclusive = index.is_unique and None not in known.values()
+    known = _known_values(plan, mark, order)
+    is_exclusive = _omits_key(plan, mark, order)
     if encoded_key is None and not is_exclusive:
         return None
     # The row must not come again, whatever it has in the parts that the order ignores.
@@ -99,22 +99,30 @@ def position_of(plan: Plan, mark: Mark, order: Sequence[Part]) -> bytes | None:
     return layout.encoding.position_of(index, values, None if is_exclusive else encoded_key)
 
 
-def plan_near(plan: Plan, mark: Mark, order: Sequence[Part]) -> Plan | None:
+def _omits_key(plan: Plan, mark: Mark, order: Sequence[Part]) -> bool:
+    """Tell whether the position of a mark lacks the row's key, as in a unique index unless a value is None."""
+    return plan.index is not None and plan.index.is_unique and None not in _known_values(plan, mark, order).values()
+
+
+def plan_near(plan: Plan, mark: Mark, order: Sequence[Part], *, is_arm: bool) -> Plan | None:
     """Return a part of a plan with all rows that follow a mark, and perhaps earlier ones. None: it needs no such part.
 
-    A mark has no position in an arm of a union that fixes a field of the order or of the key to another value.
+    A mark has no position in an arm of a union that fixes a field of the order or of the key to another value. Nor
+    has it in an arm's unique index, where the entry with the mark's values may belong to a row with a higher key.
     """
     parts, key_fields = (*order, *plan.layout.schema.key), plan.layout.schema.key_fields
     fixed = plan.fixed_among(parts)
     differs = [field for field, forms in fixed.items() if field not in mark or list(forms) != [mark[field]]]
-    if not differs:
+    if not differs and not (is_arm and _omits_key(plan, mark, order)):
         return None
 
     # The rows that equal the mark in the fields before this one lie either all before the mark or all behind it.
-    at = [part.field for part in parts].index(differs[0])
+    at = [part.field for part in parts].index(differs[0]) if differs else len(parts)
     before = list(dict.fromkeys(part.field for part in parts[:at] if part.field not in fixed))
     try:
-        is_passed = all(_sorts_before(plan.layout, order, at, form, mark) for form in fixed[differs[0]])
+        is_passed = bool(differs) and all(
+            _sorts_before(plan.layout, order, at, form, mark) for form in fixed[differs[0]]
+        )
         if not before or not plan.spans:
             return plan.within(b"", b"") if is_passed else plan
         leading, count = _leading_values(plan, mark, _until_unique(before, set(key_fields).difference(fixed)))
@@ -185,9 +193,10 @@ def _from_values(plan: Plan, leading: Sequence[object], *, skips_equal: bool) ->
     return plan.within((end if skips_equal else start)[cut:], _AFTER_ALL)
 
 
-def _known_values(plan: Plan, mark: Mark, ordered: Collection[str]) -> dict[str, object]:
+def _known_values(plan: Plan, mark: Mark, order: Sequence[Part]) -> dict[str, object]:
     """Return the values of an index that the row of a mark is known to have."""
     assert plan.index is not None
+    ordered = {part.field for part in order}
     known = {field: mark[field] for field in plan.index.fields if field in mark and field != plan.index.each}
     for at, field in enumerate(plan.index.fields):
         search = plan.searches.get(field)

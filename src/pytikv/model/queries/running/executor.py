@@ -339,38 +339,39 @@ class _StepBuilder(Generic[R]):
         if after is not None and tree.order is not None:
             self._mark = {**tree.constants, **mark_at(fixed, after, tree.order)}
 
-    def step(self, node: Node, reads: Reads) -> Step:
-        """Return the step for a node."""
+    def step(self, node: Node, reads: Reads, *, is_arm: bool = False) -> Step:
+        """Return the step for a node. `is_arm`: it is within a union, and so has only some of the rows."""
         match node:
             case CheapestOf():
                 history = history_of(self._rows, self._shape, node.options)
                 # The options give the same sequence of rows only if they all break ties by the key.
                 order = self._order if self._breaks_ties else None
-                return Trial(reads, node.options, self.step, order, history)
+                return Trial(reads, node.options, functools.partial(self.step, is_arm=is_arm), order, history)
             case UnionOf():
-                arms = [functools.partial(self.step, one) for one in node.arms]
+                arms = [functools.partial(self.step, one, is_arm=True) for one in node.arms]
                 return Union(reads, arms, self._order, breaks_ties=self._breaks_ties)
             case AfterSubqueries():
-                return Deferred(functools.partial(self._after_subqueries, node, reads), is_sure=node.is_complete)
+                make = functools.partial(self._after_subqueries, node, reads, is_arm)
+                return Deferred(make, is_sure=node.is_complete)
             case Plan():
-                return self._path(node, reads)
+                return self._path(node, reads, is_arm)
 
-    async def _after_subqueries(self, node: AfterSubqueries, reads: Reads) -> Step:
+    async def _after_subqueries(self, node: AfterSubqueries, reads: Reads, is_arm: bool) -> Step:
         unread: list[SchemaError] = []
         results = await read_whole(reads, node.subqueries, self._query.changes_rows, unread)
         rest = node.node_with(results)
         if rest is None:
             raise unread[-1]
         self.results.update(results)
-        return self.step(rest, reads)
+        return self.step(rest, reads, is_arm=is_arm)
 
-    def _path(self, plan: Plan, reads: Reads) -> Step:
+    def _path(self, plan: Plan, reads: Reads, is_arm: bool) -> Step:
         order, mark = self._order, self._mark
         if order is None:
             # Only a query with `using` has a position without an order, and all its plans read the same index.
             return self._run(plan, reads, self._query, self._demand, self._after)
         if plan.gives_ranks(order):
-            if mark is not None and (near := plan_near(plan, mark, order)) is not None:
+            if mark is not None and (near := plan_near(plan, mark, order, is_arm=is_arm)) is not None:
                 run = self._run(near, reads, self._query, self._demand._replace(drops_rows=True), None)
                 return AfterRank(run, order, rank_of(plan.layout, order, mark))
             after = None if mark is None else position_of(plan, mark, order)
