@@ -241,3 +241,31 @@ def test_a_backfill_in_place_of_a_cancelled_one_warns_of_the_rows_that_were_chan
         shop.finish(db)
     shop.write(3, 'Cancel("0002_step", "add_one")', BACKFILL, RAISE).apply(db)
     assert ("twice" in caplog.text) == (progress != "none")
+
+
+def test_skipping_a_corrected_function_keeps_its_later_use(shop, db):
+    shop.write(2, BACKFILL, BACKFILL, RAISE).apply(db)
+    shop.write(2, BACKFILL, BACKFILL, RAISE.replace("+ 1", "+ 10"))
+    with pytest.raises(SchemaError, match="--skip"):
+        shop.apply(db)
+    shop.apply(db, skip=["0002_step.add_one"])
+    shop.deploy(db)
+    assert (column(db), shop.deploy(db)) == ([11, 12, 13, 14, 15], [])
+
+
+@pytest.mark.long
+def test_a_corrected_function_does_not_repeat_a_use_in_an_unfinished_file(shop, db):
+    after = f'{BACKFILL}, AddCheck("user", "rich", c.credit > 99)'
+    with pytest.raises(SchemaError, match="rich"):
+        shop.write(2, BACKFILL, after, RAISE).deploy(db)
+    with pytest.raises(SchemaError, match="Undo the edit"):
+        shop.write(2, BACKFILL, after, RAISE.replace("+ 1", "+ 10")).apply(db, skip=["0002_step.add_one"])
+
+
+@pytest.mark.long
+def test_a_corrected_function_can_be_skipped_after_one_of_its_tables_was_dropped(shop, db):
+    step = 'Run(move, ["order", "user"])'
+    shop.write(2, "", step, "def move(db): pass").deploy(db)
+    shop.write(3, "", 'DropTable("order")').deploy(db)
+    shop.write(2, "", step, "def move(db): 1 / 0").apply(db, skip=["0002_step.move"])
+    assert (shop.states(db), shop.deploy(db)) == (["finished"] * 3, [])

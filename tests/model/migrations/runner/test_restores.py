@@ -200,3 +200,13 @@ def test_a_store_of_restored_tables_is_new_again_without_them(shop, db, saved, n
             in_client(other, drop_table, table.rows)
         shop.write(2, "", BACKFILL, RAISE, name="other").apply(other)
         assert shop.states(other) == ["finished"] * 2
+
+
+@pytest.mark.long
+def test_the_advice_for_a_table_that_got_another_name_works(shop, db):
+    shop.write(2, ORDER.replace("order", "coupon") % "").deploy(db)
+    with pytest.raises(SchemaError, match="instead drop all its tables"):
+        shop.write(2, ORDER.replace("order", "voucher") % "").apply(db)
+    for table in (users(), orders(), Table("coupon", Order, key="id")):
+        in_client(db, drop_table, table.rows)
+    assert "create the table voucher" in shop.deploy(db)

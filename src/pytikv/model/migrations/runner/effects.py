@@ -180,9 +180,13 @@ def _after_step(folder: Folder, state: State, task: Task) -> State:
 
 def _recorded(state: State, task: Task, attribute: str) -> State:
     for place in set(task.places).difference(state.passed_by(task)):
-        record = state.records[place]
+        record = state.history_of(place)
+        assert record is not None
         steps = {attribute: {**getattr(record, attribute), task.key: str(task.step)}}
-        state = state.with_record(place, **steps, running=None, failed={})
+        if place in state.records:
+            state = state.with_record(place, **steps, running=None, failed={})
+        else:
+            state = state.with_folder(dropped={**state.folder.dropped, place.name: record.replace(**steps)})
     return state
 
 

@@ -12,8 +12,9 @@ from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.storage.place import Place
 
 _ONE_OWNER = "One folder owns a table, so give the classes of all services to the `make` of that folder"
-_RESET = "restore all its tables from a store that fits the files, or drop them all, which makes it new again"
-_NEW_FILE = f"Undo the edit, and put the change into a new file. If this is a test store, you can instead {_RESET}"
+_DROP = "drop all its tables, which makes it new again"
+_RESET = f"restore all its tables from a store that fits the files and drop those that the backup lacks, or {_DROP}"
+_NEW_FILE = "Undo the edit, and put the change into a new file. If this is a test store, you can instead"
 
 
 def is_ahead(folder: Folder, position: Position) -> bool:
@@ -53,7 +54,8 @@ def check_history(folder: Folder, state: State, skip: Collection[str] = ()) -> N
             # A later table of this name may have another prefix.
             tasks = [task for task in folder.tasks if task.step and place.name in task.step.tables]
             for task, edit in [*_edited_steps(folder, tasks, history), *_new_steps(folder, tasks, history)]:
-                _check_skipped(folder, state, task, edit, skip)
+                if not is_later_use(folder, state, task):
+                    _check_skipped(folder, state, task, edit, skip)
             _check_backfills(tasks, history)
 
 
@@ -98,7 +100,8 @@ def _check_created(folder: Folder, state: State) -> None:
     created = {task.place.name for task in folder.tasks if isinstance(task.step, CreateTable)}
     for table, file in state.folder.created.items():
         if file in folder.names and table not in created:
-            raise _edited(file, f"create the table {table}")
+            # A restore would not help, because the folder's record outlasts it.
+            raise _edited(file, f"create the table {table}", _DROP)
 
 
 def _edited_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> Iterator[tuple[Task, str]]:
@@ -122,9 +125,10 @@ def _edit(file: str, step: str) -> str:
     return f"{file} was edited after the store had finished its step `{step}`"
 
 
-def _edited(file: str, step: str) -> SchemaError:
+def _edited(file: str, step: str, reset: str = _RESET) -> SchemaError:
     return SchemaError(
-        f"{_edit(file, step)}. {_NEW_FILE}. If the file is unchanged, the table belongs to another folder of migrations"
+        f"{_edit(file, step)}. {_NEW_FILE} {reset}. If the file is unchanged, the table belongs to another folder of "
+        "migrations"
     )
 
 
@@ -141,8 +145,9 @@ def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Co
     """Raise SchemaError unless an edited or new step is a data step in `skip` whose place the store has passed."""
     name = skip_name(task)
     # The name covers each use of the function in its file, and the store may still need one of them.
-    if not name or not all(_is_behind(state, one) for one in folder.tasks if skip_name(one) == name):
-        raise SchemaError(f"{edit}. {_NEW_FILE}")
+    uses = [one for one in folder.tasks if skip_name(one) == name and not is_later_use(folder, state, one)]
+    if not name or not all(_is_behind(state, one) for one in uses):
+        raise SchemaError(f"{edit}. {_NEW_FILE} {_RESET}")
     if name not in skip:
         raise SchemaError(
             f"{edit}. If only the rows of another store needed that, leave the step out here: run apply with "
@@ -150,10 +155,27 @@ def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Co
         )
 
 
+def is_later_use(folder: Folder, state: State, task: Task) -> bool:
+    """Tell whether a step in `after` has never run, but its function was corrected since it ran in `before`."""
+    record = state.records.get(task.place) if task.is_data and task.is_after else None
+    if record is None or _is_behind(state, task):
+        return False
+    uses = [one for one in folder.tasks if one.file == task.file and str(one) == str(task)]
+    finished = {key for key, text in record.done.items() if file_of(key) == file_of(task.key) and text == str(task)}
+    replaced = finished - {one.key for one in uses}
+    return 0 < len(replaced) <= sum(_is_behind(state, one) for one in uses)
+
+
 def _is_behind(state: State, task: Task) -> bool:
     """Tell whether all tables of a step have passed its place in the files."""
-    positions = [state.records[place].position if place in state.records else Position() for place in task.places]
+    positions = [_position_of(state, place) for place in task.places]
     return all(task.file < (one.finished if task.is_after else one.applied) for one in positions)
+
+
+def _position_of(state: State, place: Place) -> Position:
+    if place in state.records:
+        return state.records[place].position
+    return state.folder.position if place.name in state.folder.dropped else Position()
 
 
 def _is_cancelled(folder: Folder, task: Task) -> bool:

@@ -11,7 +11,7 @@ from typing import Literal
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.dependence import depends_on
 from pytikv.model.migrations.runner.effects import announced
-from pytikv.model.migrations.runner.history import check_history, is_ahead, is_superseded
+from pytikv.model.migrations.runner.history import check_history, is_ahead, is_later_use, is_superseded
 from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, with_losses_last
 from pytikv.model.migrations.runner.records import file_of
 from pytikv.model.migrations.runner.state import State
@@ -31,7 +31,7 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
     if command == "finish":
         # The release of a file that is not applied cannot be running.
         applies = min(applies, state.folder.position.applied)
-    pending = pending_tasks(folder, state, applies, skip)
+    pending = pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip))
     finishes = _files_to_finish(folder, state, pending) if command == "apply" else applies
 
     tasks = with_losses_last(state, list(_in_order(state, pending, applies, finishes)))
@@ -43,7 +43,13 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
     return [*tasks, *upkeep_tasks(folder, state, purges=finishes > 0)]
 
 
-def pending_tasks(folder: Folder, state: State, files: int, skip: Collection[str] = ()) -> list[Task]:
+def _keys_to_skip(folder: Folder, state: State, command: Command, skip: Collection[str]) -> set[str]:
+    named = [task for task in folder.tasks if skip_name(task) in skip]
+    # A store that accepts a corrected function with `apply` still needs it for what the old release writes.
+    return {task.key for task in named if command == "finish" or not is_later_use(folder, state, task)}
+
+
+def pending_tasks(folder: Folder, state: State, files: int, skipped_keys: Collection[str] = ()) -> list[Task]:
     """Return what the first `files` have not done, in the order of the folder."""
     tasks = []
     for task in folder.tasks:
@@ -52,7 +58,7 @@ def pending_tasks(folder: Folder, state: State, files: int, skip: Collection[str
         if isinstance(task.step, CreateTable):
             tasks += _creation(folder, state, task)
         elif state.is_pending(task):
-            is_skipped = skip_name(task) in skip or is_cancelled(folder, state, task, files)
+            is_skipped = task.key in skipped_keys or is_cancelled(folder, state, task, files)
             tasks.append(task.with_kind(Kind.SKIP) if is_skipped else task)
     return sorted(tasks, key=lambda task: (task.file, task.is_after))
 
