@@ -100,7 +100,9 @@ class Draw(random.Random):
             case "parent" | "owner":
                 return self._parent_id(table, field)
             case "code" | "code.casefold()":
-                return None if self.chance(0.2) else f"{self.choice('cccC')}{self.randrange(3 * table.ids)}"
+                has_ties = any(index.is_unique and index.name.startswith("twin") for index in table.indexes)
+                count = table.ids // 3 + 1 if has_ties else 3 * table.ids
+                return None if self.chance(0.2) else f"{self.choice('cccC')}{self.randrange(count)}"
             case "tags":
                 return [self.skewed(VALUES["tag"]) for _ in range(self.randrange(4))]
             case "meta":

@@ -81,9 +81,13 @@ def _along_two_paths(draw: Draw, conditions: Conditions) -> Query:
     return Query(table, (either,), _either_direction(draw, order))
 
 
+def ordered_union(draw: Draw, table: Table) -> Query:
+    return _along_two_paths(draw, Conditions(draw, table))
+
+
 def first_of_union(draw: Draw, table: Table) -> Query:
     """Take the lowest keys of a `|` over two paths, as a worker does that claims jobs."""
-    return _along_two_paths(draw, Conditions(draw, table)).but(order=(), limit=draw.randint(1, 3))
+    return ordered_union(draw, table).but(order=(), limit=draw.randint(1, 3))
 
 
 def merged_query(draw: Draw, table: Table, parts: Sequence[str]) -> Query:

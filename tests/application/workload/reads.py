@@ -15,6 +15,7 @@ from tests.application.workload.queries import (
     draw_form,
     draw_projection,
     draw_query,
+    ordered_union,
     overlapping_queries,
     with_relatives,
 )
@@ -169,7 +170,7 @@ def without_class(draw: Draw, table: Table) -> Call:
 
 
 def pages(draw: Draw, table: Table) -> Call:
-    query = draw_query(draw, table).but(limit=draw.choice([1, 2, 3, 7]))
+    query = draw.kind({draw_query: 3, ordered_union: 1})(draw, table).but(limit=draw.choice([1, 2, 3, 7]))
     if draw.chance(0.15):
         query = query.but(form=with_relatives(draw, table))
     return page(query, draw.randint(1, 5))

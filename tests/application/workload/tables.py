@@ -103,7 +103,8 @@ def _reference_indexes(draw: Draw, references: tuple[Reference, ...], key: tuple
 
 
 def _indexes(draw: Draw) -> Iterator[Index]:
-    for number, fields in enumerate(draw.some(UNIQUE, 0, 2)):
+    unique = draw.some(UNIQUE, 0, 2)
+    for number, fields in enumerate(unique):
         yield Index(f"u{number}", draw.directed(fields), True, _covering(draw, fields), draw.chance(0.2))
     wanted = [draw.some(_indexable(draw, SORTABLE), 1, draw.choice([1, 2, 3])) for _ in range(draw.randint(1, 5))]
     if draw.has("index of elements"):
@@ -117,9 +118,10 @@ def _indexes(draw: Draw) -> Iterator[Index]:
         yield Index(f"i{number}", draw.directed(fields), False, _covering(draw, fields), draw.chance(0.1), is_new)
     # A union over these two has an order, like that of the messages that somebody has sent or received.
     if draw.has("twin indexes", 0.3):
-        order = draw.directed(draw.some(["size", "price"], 1, 2))
-        for field in draw.some(["status", "owner", "tenant"], 2, 2):
-            yield Index(f"twin_{field}", (field, *order))
+        # If no other rule keeps the codes apart, a row of a unique twin can tie with rows of the other twin.
+        order = draw.directed(draw.some(["size", "price"], 1, 2) if unique else ["code"])
+        for at, field in enumerate(draw.some(["status", "owner", "tenant"], 2, 2)):
+            yield Index(f"twin_{field}", (field, *order), is_unique=not unique and at == 0)
 
 
 def _has_nested_index(draw: Draw) -> bool:
