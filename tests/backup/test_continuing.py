@@ -49,6 +49,7 @@ def read_parts(monkeypatch):
     return names
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("executor", [None, Elsewhere()], ids=["threads", "workers"])
 def test_a_continued_backup_reads_neither_its_files_nor_their_pairs(data, keyspaces, folder, read_parts, executor):
     source, counts = data.filled(keyspaces(), raw=0), []
@@ -61,6 +62,7 @@ def test_a_continued_backup_reads_neither_its_files_nor_their_pairs(data, keyspa
     assert len(list(folder.iterdir())) == verify(folder, source).parts + 2, "only the plan and the manifest stay"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("damage", ["overwritten", "cut long ago", "deleted", "ledger"])
 def test_a_continued_backup_does_not_believe_its_ledger_about_a_changed_file(data, folder, damage):
     source = data.filled(raw=0)
@@ -159,6 +161,7 @@ def test_a_killed_run_repeats_no_step_and_reads_few_pairs_again(data, run, kill,
     assert reserved(target) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("run", "change"),
     [("restore", "value"), ("copy", "new key"), ("restore", "collected delete"), ("copy", "range delete")],

@@ -214,6 +214,7 @@ def test_pruning_asks_first(save, tmp_path, monkeypatch, answer, left):
     assert names(list_backups(tmp_path)) == left
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     "words",
     [["--prune"], ["--keep", 1], ["--dry-run"], ["--prune", "--keep", 0], ["--max-age", "26"], ["--max-age", ""]],

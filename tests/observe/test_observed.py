@@ -276,6 +276,7 @@ def test_a_failing_sink_does_not_affect_calls(recorder: RecordingSink, caplog: p
     assert "FailingSink failed" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("error")
 def test_calls_that_never_start_leave_no_record(recorder: RecordingSink) -> None:
     db = pytikv.TransactionClient.connect("embedded://:memory:")

@@ -6,6 +6,8 @@ import ast
 import re
 from collections.abc import Iterator
 
+import pytest
+
 from tests.support.paths import ROOT
 
 SOURCES = sorted(p for p in (ROOT / "src").rglob("*.py") if "_pb2" not in p.name)
@@ -33,6 +35,7 @@ def breaches_of(text: str) -> Iterator[str]:
             yield f"{node.name} has {lines} lines"
 
 
+@pytest.mark.long
 def test_sizes_and_docstrings() -> None:
     assert [f"{path.relative_to(ROOT)}: {text}" for path in SOURCES for text in breaches_of(path.read_text())] == []
 

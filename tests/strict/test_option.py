@@ -16,6 +16,7 @@ def implied(config):
     return config.isolation, config.atomic, config.retry_lost_writes
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("kind", [RawClient, TransactionClient])
 def test_every_source_of_options_makes_a_client_strict(kind, tmp_path, monkeypatch):
     def config_of(url, **options):

@@ -263,6 +263,7 @@ def test_a_reader_with_the_class_of_the_writers_writes_nothing_and_asks_once(db,
     assert running(db, one).select().all(db) == [one.cls(1)]
 
 
+@pytest.mark.long
 def test_an_upgrade_of_python_locks_out_neither_release(db, monkeypatch):
     running(db, trimming())
     accept(db, [lowering()], ["t"])

@@ -41,6 +41,7 @@ def test_thread_that_is_about_to_end_is_awaited() -> None:
     assert guard.finish() == []
 
 
+@pytest.mark.long
 def test_leaked_socket(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pytikv.testing.leaks._PATIENCE_SECONDS", 0.04)
     guard = LeakGuard()

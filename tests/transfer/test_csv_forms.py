@@ -259,6 +259,7 @@ def test_a_separator_inside_a_name_is_no_sign_of_padding(header, is_padded):
     assert find_head([header], PEOPLE).is_padded == is_padded
 
 
+@pytest.mark.long
 @given(st.lists(st.text(',;\t| "a', min_size=1, max_size=3), min_size=1, max_size=2), st.sampled_from(DELIMITERS))
 @example(["a,"], ";")
 @example([" ", " "], ",")

@@ -52,6 +52,7 @@ def test_calls_that_are_cancelled_together_close_the_breaker_in_their_second_rou
     play(script)
 
 
+@pytest.mark.long
 def test_a_store_that_is_still_silent_gets_only_the_probes(play):
     async def script(scene):
         kv = await client_after_outage(scene, 3, {"bulkhead": 64})

@@ -80,6 +80,7 @@ def test_a_request_over_a_range_may_use_the_time_of_its_call(world, rt, name, re
     assert slow.attempts == (1 if name == "RawDeleteRange" else attempts)
 
 
+@pytest.mark.long
 def test_a_compare_and_swap_may_use_the_time_of_its_call(world, rt) -> None:
     start_fleet(world)
 

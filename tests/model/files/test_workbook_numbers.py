@@ -63,6 +63,7 @@ def test_calculated_amounts_have_no_binary_error(db, path):
     assert report.notes == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_float_keeps_all_digits_and_nothing_is_rounded_to_an_int(db, path):
     found, report = loaded(db, path, [float, Any, D, int], [[1 / 3, 1 / 3, 1 / 3, 1], [1, 1, 1, 434.9999999999]])
     assert found == [(1 / 3, 1 / 3, D("0.333333333333333"), 1)]

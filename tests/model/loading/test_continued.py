@@ -66,6 +66,7 @@ def interrupt(db, source, rows, **options):
     return {item.id for item in stored(db)}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("way", WAYS),
     pytest.mark.parametrize("format", FORMATS),
@@ -90,6 +91,7 @@ def test_a_continued_load_converts_no_earlier_mapping(strict, tmp_path, made):
     assert (set(made), stored(strict)) == (set(range(90)) - earlier, ITEMS)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("way", WAYS),
     pytest.mark.parametrize("repeated", [0, 31, 59]),
@@ -166,6 +168,7 @@ LINES = [
 ]
 
 
+@pytest.mark.long
 @given(st.lists(st.sampled_from(LINES), max_size=16), st.sampled_from([",", "\t"]), st.booleans())
 def test_a_reader_with_a_bookmark_gives_the_rows_of_one_without(tmp_path_factory, lines, delimiter, is_packed):
     data = "".join(["id,name\n", *lines]).replace(",", delimiter).encode("cp1252")
@@ -200,6 +203,7 @@ def test_a_continued_export_reads_only_the_rows_that_are_left(db, tmp_path, made
 # --- rate -------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", ["records", "files", "workers", "export", "export with workers", "standard output"])
 def test_a_rate_limits_the_whole_job(db, tmp_path, monkeypatch, capfd, way):
     monkeypatch.setattr(parallel_load, "STEP_ROWS", 1000)

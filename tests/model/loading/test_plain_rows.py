@@ -123,6 +123,7 @@ def test_plain_rows_change_nothing_about_a_load(number, max_errors, plain, monke
     assert quick == outcome(TABLES[number], rows, max_errors=max_errors)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("max_errors", [1, 100])
 @pytest.mark.parametrize("end", ["", "{"])
 def test_rows_of_a_file_are_checked_in_runs_as_they_are_one_by_one(tmp_path, max_errors, end, plain, monkeypatch):
@@ -142,6 +143,7 @@ def test_rows_of_a_file_are_checked_in_runs_as_they_are_one_by_one(tmp_path, max
     assert quick == outcome(TABLES[1], path, max_errors=max_errors)
 
 
+@pytest.mark.long
 @given(st.lists(ROWS | st.builds(Row, st.booleans() | st.integers(), weight=st.floats()), min_size=1, max_size=3))
 def test_records_are_encoded_together_only_as_they_are_alone(records) -> None:
     codec = TABLES[0].rows.codec

@@ -46,6 +46,7 @@ def write(tmp_path, bad=()):
     return path
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS)
 def test_max_errors_counts_the_bad_rows_of_all_runs(strict, tmp_path, way):
     source = write(tmp_path, bad={2, 12, 25})
@@ -57,6 +58,7 @@ def test_max_errors_counts_the_bad_rows_of_all_runs(strict, tmp_path, way):
     assert events.select().allow_scan().count(strict) == 27
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS)
 def test_a_load_that_starts_again_accepts_its_own_rows_and_no_others(strict, tmp_path, way):
     source = write(tmp_path)
@@ -72,6 +74,7 @@ def test_a_load_that_starts_again_accepts_its_own_rows_and_no_others(strict, tmp
     assert ((before.at - after.at).seconds, after.token, after.parts) == (3600, before.token, before.parts)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS)
 def test_an_option_that_changes_the_keys_is_refused(strict, tmp_path, way):
     table, source = Table("restarted_time", Event, key="at"), write(tmp_path)

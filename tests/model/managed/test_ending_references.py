@@ -42,6 +42,7 @@ def filled(db, path, on_delete):
     return folder
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("old", "new", "left"),
     [
@@ -67,6 +68,7 @@ def test_the_new_release_does_not_follow_the_old_rule(db, tmp_path, old, new, le
     assert essays.select().values("author").all(db) == left
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("old", "new"), [("cascade", "set_null"), ("set_null", "cascade")])
 def test_a_begun_step_does_not_bring_the_old_rule_back(db, tmp_path, monkeypatch, old, new):
     folder, (writers, essays) = filled(db, tmp_path, old), release(new)
@@ -82,6 +84,7 @@ def test_a_begun_step_does_not_bring_the_old_rule_back(db, tmp_path, monkeypatch
     assert essays.select().values("author").all(db) == [1, 3]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_declarations_are_not_described_again_for_each_delete(db, tmp_path, monkeypatch):
     filled(db, tmp_path, "cascade").write(2, "", 'DropReference("essay", "author")').apply(db)
     tables = release("cascade")
@@ -90,6 +93,7 @@ def test_the_declarations_are_not_described_again_for_each_delete(db, tmp_path, 
     assert tables[0].delete(db, 3)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_new_restrict_holds_for_a_renamed_field(db, tmp_path):
     renamed = dataclass("Essay", id=int, owner=int | None, editor=int | None)
     folder, (writers, essays) = filled(db, tmp_path, "cascade"), release("restrict", renamed, "owner")
@@ -99,6 +103,7 @@ def test_a_new_restrict_holds_for_a_renamed_field(db, tmp_path):
         writers.delete(db, 1)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("program", ["old release", "without the child", "after an undo"])
 def test_other_programs_still_cascade(db, tmp_path, program):
     folder = filled(db, tmp_path, "cascade").write(2, "", 'DropReference("essay", "author")')

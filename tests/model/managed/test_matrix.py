@@ -269,6 +269,7 @@ def entries(world):
     return set(filter(rows.schema.is_entry, found)), expected
 
 
+@pytest.mark.long(on_tikv=True)
 @matrix
 def test_each_write_keeps_the_schema(world):
     db, before = world.db, stored(world.db, world.first, 1)

@@ -142,6 +142,7 @@ class Color(enum.Enum):
     RED = "red"
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 def test_a_table_from_a_schema_has_typed_values_and_changes_no_others(db, codec):
     day = PAST.date()

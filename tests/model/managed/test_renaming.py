@@ -61,6 +61,7 @@ def test_both_paths_agree(shape, steps, name):
             assert body.may_have_omitted(stored)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("shape", ["record", "optional", "list", "dict"])
 @pytest.mark.parametrize("name", ["json", "msgpack"])
 def test_ordinary_rows_take_the_fast_path(shape, name):

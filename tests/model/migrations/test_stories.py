@@ -69,6 +69,7 @@ def test_a_script_cannot_write_what_the_service_cannot_read(db, deploy):
     assert trips.select().all(db) == [trip]
 
 
+@pytest.mark.long
 def test_no_service_deletes_the_field_of_another(db, migrations, deploy):
     billing, profiles = deploy(table(credit=(int, 0))), table(nick=(str, ""))
     billing.put(db, billing.cls(1, 500))
@@ -129,6 +130,7 @@ after = [Backfill("t", to_rgb)]
 """
 
 
+@pytest.mark.long
 def test_a_store_that_skips_a_conversion_loses_no_value(db, migrations, deploy):
     first, third = deploy(table(shade=(int, 1))), table(rgb=(str, "ccc"))
     first.put(db, first.cls(1, 7))
@@ -145,6 +147,7 @@ def test_a_store_that_skips_a_conversion_loses_no_value(db, migrations, deploy):
     assert third.get(db, 1).rgb == "777"
 
 
+@pytest.mark.long
 def test_stray_classes_leave_no_trace_that_could_stop_the_next_release(db, deploy):
     users = deploy(table(age=int, options={"index": ["age"]}))
     users.put(db, users.cls(1, 30))

@@ -90,6 +90,7 @@ class Shelf(msgspec.Struct, omit_defaults=True):
     load: int = 0
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("hint", "stored", "shown"),
     [

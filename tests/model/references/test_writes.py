@@ -271,6 +271,7 @@ def test_a_program_that_has_not_imported_the_child_leaves_no_orphans(db, on_dele
     assert list(users.query(db)) == [Row(1)]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_release_without_the_reference_keeps_it_from_the_catalog(db):
     users, posts = family()
     users.put(db, Row(1))
@@ -340,6 +341,7 @@ def test_every_declaration_of_a_parent_cascades(db, twin):
     assert list(posts.query(db)) == [Row(2, 2)]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_parent_keeps_its_child_when_a_copy_of_that_is_collected(db):
     users = Table("user", Row, key="id", prefix=b"copied")
     posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref("user", "cascade")}, prefix=b"copied")

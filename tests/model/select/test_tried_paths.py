@@ -56,6 +56,7 @@ def test_a_range_that_a_losing_path_has_read_first_is_still_checked(db, orders, 
         txn.commit()
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("ending", ["exists", "all", "count"])
 @pytest.mark.parametrize(
     ("key", "index"), [("id", ["customer", "status"]), ("id", ["status", "customer"]), (("customer", "id"), ["status"])]

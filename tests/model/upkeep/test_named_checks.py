@@ -78,6 +78,7 @@ def in_order(report):
     return dataclasses.replace(report, problems=sorted(report.problems, key=lambda problem: problem.key))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("how", ["alone", "jobs", "threads", "repeated turns"])
 def test_the_report_covers_all_calls_and_counts_each_problem_once(db, damaged, how):
     whole = damaged.check(db)
@@ -105,6 +106,7 @@ def test_a_check_without_a_name_writes_nothing_and_always_checks_everything(db, 
     assert (table.check(db).found, list(db.snapshot().scan(None, None))) == (1, before)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("change", ["finished", "repair", "index", "truncate"])
 def test_the_check_starts_again_if_its_earlier_findings_do_not_answer_the_call(db, table, change):
     interrupt(db, table, 2)

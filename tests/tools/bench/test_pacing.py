@@ -54,6 +54,7 @@ def test_open_loop_begins_at_the_intended_times() -> None:
     assert pacer.missed(100) == 0
 
 
+@pytest.mark.long
 def test_a_stall_counts_in_the_response_time_only() -> None:
     # 100 operations a second of 1 ms each; between 5 s and 6 s the store does not respond.
     def service_s(began_s: float) -> float:

@@ -183,6 +183,7 @@ def test_the_demo_on_a_cluster_names_its_extra_too(run: Run, monkeypatch: pytest
     assert 'the demo needs rocksdict: run pip install "pytikv[demo]"' in run("demo", "--cluster").err
 
 
+@pytest.mark.long
 @needs_data
 def test_without_rocksdict_the_demo_runs_in_memory_and_says_so(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "rocksdict", None)
@@ -213,6 +214,7 @@ def test_demo_prints_the_queries_before_it_sells_seats(run: Run, monkeypatch: py
     assert "flights.select(carrier=" in done.out
 
 
+@pytest.mark.long
 @needs_data
 def test_demo_exits_1_on_a_mismatch(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     honest = Table.get
@@ -268,6 +270,7 @@ def _lose_entry(db: pytikv.TransactionClient) -> None:
         txn.delete(key)
 
 
+@pytest.mark.long(after=1)
 @needs_data
 @pytest.mark.parametrize("fault", [_lose, _change, _add, _lose_entry])
 def test_demo_finds_damage_in_the_store(

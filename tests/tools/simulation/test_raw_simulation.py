@@ -97,6 +97,7 @@ def test_server_that_returns_unflushed_data_is_found(monkeypatch: pytest.MonkeyP
     assert "get(" in first_violation(SEED_OF_AN_UNFLUSHED_READ)
 
 
+@pytest.mark.long
 def test_server_that_reads_stale_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(1)
     answers: dict[bytes, Any] = {}
@@ -135,6 +136,7 @@ def remake_kinds(monkeypatch: pytest.MonkeyPatch, kind_of: Callable[[str], Kind 
             monkeypatch.setattr(rpcs, name, dataclasses.replace(rpc, kind=kind))
 
 
+@pytest.mark.long
 def test_client_that_repeats_a_compare_and_swap_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only compare-and-swaps are repeated after a lost response. Puts are not, so they cannot cause the violation."""
 

@@ -134,6 +134,7 @@ def test_a_rule_that_would_refuse_the_fill_goes_first(folder, rule):
     assert folder.make(table({}), drops=["made.n"])[1] == ['DropField("made", "n", fill=0)']
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("old", "new", "types"),
     [
@@ -157,6 +158,7 @@ def test_another_type_waits_for_finish(folder, old, new, types):
     assert folder.make(table({"x": new})) == ([], [f'AlterField("made", "x", {one})' for one in types])
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("old", "new", "reason"),
     [
@@ -333,6 +335,7 @@ def test_a_note_names_what_could_surprise(folder, fields, name, note):
     assert note in folder.text.replace("\n    #", "")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("around", "is_noted"),
     [

@@ -58,6 +58,7 @@ def test_the_rows_of_all_kinds_of_class(folder, db, commit):
     adopt(folder, db, [one for one, _ in released_rows.tables()])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("commit", ["e7ed9f8", "447a041"])
 def test_the_first_catalogs(folder, db, commit):
     stored = json.loads((ROOT / "tests/model/rows/released_tables.json").read_text())[commit]
@@ -110,6 +111,7 @@ def test_text_keys_that_another_program_has_written(folder, db):
     adopt(folder, db, [users(keys="text", unique=["email"])])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("stored", "file", "reason"),
     [

@@ -36,6 +36,7 @@ def seed(db):
 """
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("keys", ["tuple", "text"])
 def test_a_release_from_make_to_finish(folder, db, keys):
     old = users(keys=keys)
@@ -154,6 +155,7 @@ def test_a_dry_run_and_a_current_store_write_nothing(shop, db):
     assert pairs(db) == before
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("after", "later"),
     [
@@ -227,6 +229,7 @@ def test_a_waiting_step_can_be_edited(shop, db):
         checked(3).get(db, 1)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("correction", ["", f"{BACKFILL}, %s"])
 def test_the_deployed_copy_of_a_corrected_file_can_still_be_applied(shop, db, correction):
     check = 'AddCheck("user", "some", c.credit > 0)'
@@ -239,6 +242,7 @@ def test_the_deployed_copy_of_a_corrected_file_can_still_be_applied(shop, db, co
         deployed.finish(db)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("cancels", "found"), [("0003_step", 1), ("", 0)])
 def test_an_index_that_comes_back_cancels_its_drop_if_its_field_stays(shop, db, cancels, found):
     index = 'AddIndex("user", "credit")'

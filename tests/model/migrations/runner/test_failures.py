@@ -38,6 +38,7 @@ def interrupt(call, db):
         call(db, batch=2, on_progress=stop)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("rule", RULES)
 def test_a_rule_that_rows_break_is_taken_back_until_they_are_corrected(shop, db, rule):
     break_rules(db, 71, 72)
@@ -55,6 +56,7 @@ def test_a_rule_that_rows_break_is_taken_back_until_they_are_corrected(shop, db,
         break_rules(db, 71, 72)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("rule", "when"), [("index", "before"), *((rule, "after") for rule in RULES)])
 def test_a_later_file_cancels_a_rule(shop, db, rule, when):
     break_rules(db, 71, 72)
@@ -66,6 +68,7 @@ def test_a_later_file_cancels_a_rule(shop, db, rule, when):
     break_rules(db, 73)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("rule", RULES)
 def test_an_interrupted_rule_is_taken_back_when_its_file_loses_it(shop, db, rule):
     orders().put(db, Order(1, 1))
@@ -85,6 +88,7 @@ def test_a_file_whose_first_step_has_failed_can_be_replaced(shop, db):
     assert users(index=["credit"]).select(credit=9).count(db) == 2
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("batch", [2, 100])
 def test_a_corrected_backfill_changes_each_row_once(shop, db, batch, caplog):
     with pytest.raises(ZeroDivisionError) as raised:

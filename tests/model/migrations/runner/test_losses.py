@@ -132,6 +132,7 @@ def test_a_conversion_holds_up_no_drop_in_another_table(shop, db):
     assert shop.write(3).write(4, "", 'DropTable("order")').deploy(db) == ["drop the table order"]
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("second", ["", 'AddIndex("user", "cents")'])
 def test_the_first_file_that_uses_the_new_field_marks_the_second_release_too(shop, db, second):
     shop.write(2, 'AddField("user", "cents", int | None)', BACKFILL, RAISE).deploy(db)

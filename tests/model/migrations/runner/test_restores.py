@@ -48,6 +48,7 @@ def test_only_the_steps_of_a_restored_table_run_again(shop, db, saved):
     assert rows(db)[1] == {"id": 1, "credit": 11}
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", ["all", "table", "prepared table", "copy"])
 def test_a_backfill_continues_in_another_store(shop, db, saved, new_place, way):
     interrupt(shop.write(2, "", BACKFILL, RAISE).deploy, db)
@@ -86,6 +87,7 @@ def test_apply_repeats_the_finished_backfill_of_the_last_file(shop, db, saved):
     assert (column(db), shop.finish(db)) == ([1, 2, 3, 4, 5], [])
 
 
+@pytest.mark.long
 def test_apply_does_not_drop_what_a_restore_has_rescued(shop, db, saved):
     orders().put(db, Order(1, 1))
     backup(db, saved, kind="txn")
@@ -111,6 +113,7 @@ def test_a_step_over_several_tables_is_refused_for_one_of_them(shop, db, saved):
     assert shop.deploy(db) == []
 
 
+@pytest.mark.long
 def test_a_table_from_before_its_adoption_is_adopted_again(folder, db, saved):
     fill(db)
     backup(db, saved, kind="txn")
@@ -135,6 +138,7 @@ def test_apply_checks_the_references_to_a_restored_table(shop, db, saved, caplog
         users().delete(db, 1)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("keys", ["tuple", "text"])
 def test_a_copy_under_another_name_has_the_schema_and_can_come_back(folder, db, saved, keys):
     folder.write(1, USER.replace("credit", "points") % f", unique=['email'], keys={keys!r}")

@@ -71,6 +71,7 @@ def test_no_command_lets_an_undone_expiry_delete_rows(folder, db, first, last, f
     assert tables(expires=last)[1].exists(db, 1)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_advice_for_a_mistaken_expiry_that_replaces_another_keeps_the_rows(folder, db):
     start(folder, db, tables(expires="end"), "due")
     folder.make(tables(expires="due"), "mistake")

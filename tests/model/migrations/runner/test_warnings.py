@@ -28,6 +28,7 @@ def said(caplog, monkeypatch):
     return call
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("last", [0, 20])
 def test_a_validator_that_changes_indexed_values(folder, db, said, last, monkeypatch):
     monkeypatch.setattr("pytikv.model.migrations.runner.declarations._PAGE_ROWS", 3)
@@ -66,6 +67,7 @@ def created(folder, db, table, *rows):
     return table
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"shards": 4}])
 def test_a_validator_that_changes_the_key(folder, db, said, options):
     old = Table("user", model("User", name=str, age=(int, 0)), key="name", **options)
@@ -118,6 +120,7 @@ def test_validators_are_tried_on_few_rows_if_these_are_large(folder, db):
     assert 5 < len(seen) < 12
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("before", "after", "reason"),
     [
@@ -185,6 +188,7 @@ def move_to_before(path):
     path.write_text(path.read_text() + "before, after = before + after, []")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_moved", [False, True])
 def test_a_reference_that_waits_for_finish(shop, db, said, is_moved):
     parents = users()
@@ -205,6 +209,7 @@ def test_a_reference_that_waits_for_finish(shop, db, said, is_moved):
         orders().put(db, Order(2, 99))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("on_delete", ["cascade", "restrict"])
 def test_a_removed_reference_that_acts_until_finish(shop, db, said, on_delete):
     shop.write(2, f'AddReference("order", "user", "user", on_delete="{on_delete}")').deploy(db)
