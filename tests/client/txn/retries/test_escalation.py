@@ -120,3 +120,21 @@ async def test_a_write_of_many_rows_gives_no_deadlock_to_others(sim, write, firs
     await sim.rt.gather(lock_two_pages(), sim.after(0.02, WRITES[write](pages, db)))
     assert [page.is_hidden for page in await pages.select().all(db)] == ([] if "delete" in write else [True] * 8)
     await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_a_write_of_many_rows_grows_more_patient(sim, monkeypatch):
+    monkeypatch.setattr(escalation, "_LOST_WRITES", 0)
+    db, rival = await sim.connect(timeout=5), await sim.connect()
+
+    async def work(txn):
+        await txn.put(b"a", b"")
+        with as_rival():
+            holder = await rival.begin(pessimistic=True)
+            await holder.lock_keys([b"b"])
+            sim.rt.spawn(sim.after(0.4, holder.rollback()), name="holder")
+        await txn.put(b"b", b"")
+
+    counted = Counted(work)
+    await run_escalating(db, counted, has_many_rows=True)
+    assert counted.attempts == 2

@@ -23,6 +23,9 @@ Locks are its last resort, because they hold up the other writers of all its row
 """
 _LATE_ATTEMPTS: Final = 3
 """Once the call has used half of its time, it takes locks after this many lost attempts."""
+_FIRST_WAIT_S: Final = 0.25
+"""It holds its locks for so long while another row stays locked, and twice as long in each further attempt."""
+_LONGEST_WAIT_S: Final = 2.0
 
 _asking: Final[weakref.WeakSet[AsyncTransaction]] = weakref.WeakSet()
 
@@ -52,13 +55,14 @@ async def run_escalating(
     db: Runner, work: Callable[..., Awaitable[T]], *args: object, has_many_rows: bool = False, **given: object
 ) -> T:
     """Like `db.run`, for work that locks what it reads if its transaction is pessimistic."""
-    tries, has_asked = db._attempts(None), False
+    tries, has_asked, wait_s = db._attempts(None), False, _FIRST_WAIT_S
 
     async def attempt(txn: AsyncTransaction, *args: object) -> T:
-        nonlocal has_asked
+        nonlocal has_asked, wait_s
         # The program did not choose the order of these locks, so they must not give its transactions a deadlock.
         if txn._writes.locks is not None and not has_asked:
-            txn._writes.locks.gives_way = True
+            txn._writes.locks.gives_way_after_s = wait_s
+            wait_s = min(2 * wait_s, _LONGEST_WAIT_S)
         try:
             return await work(txn, *args)
         finally:

@@ -14,7 +14,7 @@ raises KeyLocked at once, unless the owner is dead. When the time is over, the c
 `lock_places` keeps these waits from using up the client's limits.
 
 *Giving way.* A store fails whichever transaction closes a cycle of queued requests. So a transaction that must not fail
-others (`gives_way`) queues only for its first lock. It polls for further locks, and soon raises LockTimeout.
+others queues only for its first lock. It polls for further locks, and raises LockTimeout after `gives_way_after_s`.
 
 *Fair locking* (force-lock mode, single keys): the store grants the lock despite a newer version and returns the
 version's timestamp, which becomes the for_update_ts. This saves a round trip, and waiting transactions are served in
@@ -72,7 +72,6 @@ from pytikv.rt.shared import SharedFuture, settle_with
 _ALIVE_MS: Final = 300
 _FIRST_WAIT_S: Final = 0.1
 _QUICK_S: Final = 0.02
-_GIVE_WAY_S: Final = 0.25
 _POLL_S: Final = 0.005
 _NO_WAIT: Final = -1
 _MARGIN_S: Final = 0.1
@@ -152,7 +151,7 @@ class LockRequests:
         self._abandoned: list[tuple[Any, SharedFuture[Any]]] = []
         """The task and the response of each request that has outlived the last call."""
         self.beat: Beat | None = None
-        self.gives_way = False
+        self.gives_way_after_s = math.inf
 
     async def catch_up(self, call: Call) -> None:
         """Replace a for_update_ts that came from a store by one from PD. The client often has such a one already."""
@@ -218,7 +217,7 @@ class LockRequests:
 
     async def _send_batch(self, region: Any, batch: Sequence[bytes], taking: Taking, call: Call) -> None:
         rt, holder = self._backend.rt, object()
-        polls_until = rt.now() + _GIVE_WAY_S
+        polls_until = rt.now() + self.gives_way_after_s
         try:
             place = self._find_place(holder, batch, taking)
             while True:
@@ -244,7 +243,7 @@ class LockRequests:
             self._places.leave(holder)
 
     def _must_poll(self) -> bool:
-        return self.gives_way and bool(self._locked_at)
+        return self.gives_way_after_s < math.inf and bool(self._locked_at)
 
     def _find_place(self, holder: object, batch: Sequence[bytes], taking: Taking) -> Place:
         if batch[0] in taking.contended:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 import pytikv
+from pytikv.client.txn.retries.turns.fences import Fences
 from pytikv.client.txn.retries.turns.store_locks import MAX_LOCKS
 from tests.support.crowds import Counted, add_one, in_simulation
 from tests.support.rivals import as_rival
@@ -100,3 +101,26 @@ async def test_a_call_with_a_fence_waits_only_briefly_for_a_further_row(sim):
     counted = Counted(cart)
     await db.run(counted)
     assert times[4] - times[3] < 0.5
+
+
+@in_simulation
+async def test_a_call_that_loses_despite_its_fences_locks_at_most_one_row(sim, monkeypatch):
+    db, rival, rows, held = await sim.connect(), await sim.connect(), [b"a", b"b", b"c"], []
+
+    async def lose_at_the_opening(fences):
+        planned = sorted(fences.planned)
+        await fences.release()
+        held.append(len(planned))
+        for row in [row for row in rows if row not in planned][:1] or planned[:1]:
+            await overtake(rival, row)
+
+    monkeypatch.setattr(Fences, "open", lose_at_the_opening)
+
+    async def work(txn):
+        await txn.batch_put(dict.fromkeys(rows, b"0"))
+        if not held:
+            await overtake(rival, b"a")
+
+    with pytest.raises(pytikv.WriteConflict):
+        await db.run(work, attempts=10)
+    assert max(held[held.index(3) + 1 :]) <= 1

@@ -5,6 +5,9 @@ turns. The commit would wait for its own fences, and so opens them first.
 
 Every writer of the row waits for a fence. So only short attempts get fences, and all those of one call together last no
 longer than one lock. A row that the attempt only reads gets none, because a reader must never make a writer fail.
+
+Among equal rivals, fences fail, because each takes the row that another has just opened. Several fences would then only
+slow all calls down, so a call that has lost at a fenced row gets another fence only if one is enough.
 """
 
 from __future__ import annotations
@@ -32,11 +35,19 @@ class Fences:
         self.planned: set[bytes] = set()
         """The rows to lock before the next attempt."""
         self.left_s = TTL_MS / 1000
+        self._max_rows = MAX_LOCKS
+
+    def note_conflict(self, key: bytes | None) -> set[bytes]:
+        """End the plan of an attempt that has lost at `key`. Return the rows of that plan."""
+        fenced, self.planned = self.planned, set()
+        if key in fenced:
+            self._max_rows = 1
+        return fenced
 
     def plan(self, rows: Sequence[bytes], written: Container[bytes], attempt_s: float) -> None:
         """Choose the written rows to lock. Choose none if the first row is not written, or if a limit is exceeded."""
         planned = {row for row in rows if row in written}
-        if rows[0] in planned and attempt_s < min(_LONGEST_ATTEMPT_S, self.left_s) and len(planned) <= MAX_LOCKS:
+        if rows[0] in planned and attempt_s < min(_LONGEST_ATTEMPT_S, self.left_s) and len(planned) <= self._max_rows:
             self.planned = planned
             self.left_s -= attempt_s
 

@@ -132,7 +132,7 @@ class Place:
         reads, stretches = ([], []) if writes.log is None else writes.log.used()
         footprint = footprint_of(writes, stretches)
         self._note_changes(footprint)
-        fenced, self._fences.planned = self._fences.planned, set()
+        fenced = self._fences.note_conflict(error.key)
         cause = stopped_at or cause_of(error, footprint, reads)
         if cause is None:
             self.give_up_turn()
