@@ -99,3 +99,17 @@ def test_a_model_that_keeps_the_values_of_enums_gets_one_for_its_default_too(db,
     new = Table("user", User, key="id")
     applied(db, tmp_path, new)
     assert new.get(db, 1).status == "new"
+
+
+def test_a_pydantic_dataclass_that_keeps_the_values_of_enums_gets_one_too(db, tmp_path):
+    @pydantic.dataclasses.dataclass(config={"use_enum_values": True})
+    class User:
+        id: int
+        status: Status = Status.NEW
+
+    old = Table("user", model("User", id=int), key="id")
+    applied(db, tmp_path, old)
+    old.put(db, old.cls(id=1))
+    new = Table("user", User, key="id")
+    applied(db, tmp_path, new)
+    assert new.get(db, 1).status == "new"

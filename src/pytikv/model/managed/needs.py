@@ -6,6 +6,7 @@ import enum
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from pytikv.introspection.libraries import pydantic_config
 from pytikv.model.description.field_types import LIMITS
 from pytikv.model.managed import json_keys
 from pytikv.model.records.classes import Records
@@ -46,8 +47,8 @@ def constant_fields(records: Records[Any]) -> set[str]:
 
 
 def _untyped_fields(records: Records[Any]) -> set[str]:
-    models = filter(is_model, reachable(records.cls))
-    reads_enum_values = any(model.model_config.get("use_enum_values") for model in models)
+    configs = [cls.model_config if is_model(cls) else pydantic_config(cls) for cls in reachable(records.cls)]
+    reads_enum_values = any(config and config.get("use_enum_values") for config in configs)
     return {one.name for one in _class_fields(records) if _is_untyped(one, reads_enum_values)}
 
 

@@ -273,3 +273,20 @@ def test_a_corrected_function_can_be_skipped_after_one_of_its_tables_was_dropped
     shop.write(3, "", 'DropTable("order")').deploy(db)
     shop.write(2, "", step, "def move(db): 1 / 0").apply(db, skip=["0002_step.move"])
     assert (shop.states(db), shop.deploy(db)) == (["finished"] * 3, [])
+
+
+@pytest.mark.long
+def test_a_function_that_was_added_for_a_dropped_table_must_be_skipped(shop, db):
+    shop.write(2).write(3, "", 'DropTable("order")').deploy(db)
+    with pytest.raises(SchemaError, match=r"--skip 0002_step\.look"):
+        shop.write(2, "", 'Backfill("order", look)', "def look(row): pass").apply(db)
+    shop.apply(db, skip=["0002_step.look"])
+    assert shop.deploy(db) == []
+
+
+@pytest.mark.long
+def test_a_corrected_conversion_still_needs_its_second_release(shop, db):
+    shop.write(2, "", BACKFILL, RAISE).deploy(db)
+    shop.write(2, "", BACKFILL, RAISE.replace("+ 1", "+ 10")).apply(db, skip=["0002_step.add_one"])
+    with pytest.raises(SchemaError, match="First deploy the release with 0003"):
+        shop.write(3).write(4, "", 'DropField("user", "credit")').apply(db)

@@ -214,3 +214,12 @@ def test_the_advice_for_a_table_that_got_another_name_works(shop, db):
     for table in (users(), orders(), Table("coupon", Order, key="id")):
         in_client(db, drop_table, table.rows)
     assert "create the table voucher" in shop.deploy(db)
+
+
+def test_apply_warns_if_it_repeats_a_function_that_must_not_run_beside_the_old_release(shop, db, saved, caplog):
+    backup(db, saved, kind="txn")
+    shop.write(2, "", BACKFILL, RAISE).deploy(db)
+    assert "runs again" not in caplog.text
+    restore(saved, db, tables=["user"], replace=True)
+    shop.apply(db)
+    assert "runs again now" in caplog.text

@@ -35,6 +35,7 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
     if command == "apply":
         yield from _left_for_finish(folder, state, tasks)
         yield from _functions_behind_drops(folder, state)
+        yield from _functions_after_restore(folder, state, tasks)
     yield from _repeated_backfills(folder, state)
     for task in tasks:
         if task.kind is not Kind.STEP or not task.job:
@@ -76,11 +77,24 @@ def _functions_behind_drops(folder: Folder, state: State) -> Iterator[str]:
             )
 
 
+def _functions_after_restore(folder: Folder, state: State, planned: Sequence[Task]) -> Iterator[str]:
+    """The store does not know whether the programs were rolled back together with the table."""
+    for task in planned:
+        is_repeated = task.is_after and task.file < state.folder.position.finished and task.place in state.existing
+        if task.kind is Kind.STEP and task.is_data and is_repeated:
+            name = folder.names[task.file]
+            yield (
+                f"`{task}` of {name} runs again now, because a restore has undone it, and finish will not repeat it. "
+                f"It misses what a release without {name} writes from now on. If such a release runs, correct those "
+                "rows with a step in the `after` of a new file"
+            )
+
+
 def _repeated_backfills(folder: Folder, state: State) -> Iterator[str]:
     """Warn if one file cancels a backfill and adds another, which would convert the changed rows a second time."""
     backfills = [task for task in folder.tasks if task.job and task.place in state.records]
     for new, old in itertools.product(filter(state.is_pending, backfills), backfills):
-        has_run = old.key in state.records[old.place].done or _has_changed_rows(state, old)
+        has_run = state.has_run(old, old.place) or _has_changed_rows(state, old)
         canceller = folder.canceller_of(old) if has_run and old.place == new.place else None
         if canceller is not None and canceller.file == new.file:
             yield (

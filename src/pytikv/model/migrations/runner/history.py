@@ -53,7 +53,9 @@ def check_history(folder: Folder, state: State, skip: Collection[str] = ()) -> N
         if history := state.history_of(place):
             # A later table of this name may have another prefix.
             tasks = [task for task in folder.tasks if task.step and place.name in task.step.tables]
-            for task, edit in [*_edited_steps(folder, tasks, history), *_new_steps(folder, tasks, history)]:
+            own = tasks if place in state.records else _before_drop(tasks, history)
+            new = _new_steps(folder, own, history, _position_of(state, place))
+            for task, edit in [*_edited_steps(folder, tasks, history), *new]:
                 if not is_later_use(folder, state, task):
                     _check_skipped(folder, state, task, edit, skip)
             _check_backfills(tasks, history)
@@ -132,9 +134,16 @@ def _edited(file: str, step: str, reset: str = _RESET) -> SchemaError:
     )
 
 
-def _new_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> Iterator[tuple[Task, str]]:
+def _before_drop(tasks: list[Task], record: TableRecord) -> list[Task]:
+    """Return the steps of a dropped table, without those of a later table of its name."""
+    return tasks[: max((at for at, task in enumerate(tasks) if task.key in record.done), default=0)]
+
+
+def _new_steps(
+    folder: Folder, tasks: list[Task], record: TableRecord, position: Position
+) -> Iterator[tuple[Task, str]]:
     """Yield each step that was added too late to run in its place, with that edit."""
-    _, applied, finished = record.position
+    _, applied, finished = position
     for task in tasks:
         is_overtaken = task.file < finished or (not task.is_after and task.file < applied - 1)
         if is_overtaken and not record.has_passed(task.key) and not _is_cancelled(folder, task):
@@ -157,12 +166,10 @@ def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Co
 
 def is_later_use(folder: Folder, state: State, task: Task) -> bool:
     """Tell whether a step in `after` has never run, but its function was corrected since it ran in `before`."""
-    record = state.records.get(task.place) if task.is_data and task.is_after else None
-    if record is None or _is_behind(state, task):
+    if not (task.is_data and task.is_after) or _is_behind(state, task):
         return False
     uses = [one for one in folder.tasks if one.file == task.file and str(one) == str(task)]
-    finished = {key for key, text in record.done.items() if file_of(key) == file_of(task.key) and text == str(task)}
-    replaced = finished - {one.key for one in uses}
+    replaced = state.finished_uses(task, task.place) - {one.key for one in uses}
     return 0 < len(replaced) <= sum(_is_behind(state, one) for one in uses)
 
 

@@ -112,9 +112,9 @@ def _function_behind_loss(folder: Folder, state: State, loss: Task, function: Ta
 
 def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
     """The release that converts a field still reads it, so it must not run beside one that no longer writes it."""
-    done = state.records[drop.place].done if drop.place in state.records else {}
     for task in reversed(folder.tasks):
-        for skipped in awaited_releases(folder, state, task) if task.key in done else ():
+        has_run = task.is_data and state.has_run(task, drop.place)
+        for skipped in awaited_releases(folder, state, task) if has_run else ():
             if skipped < drop.file:
                 raise _skipped_release(folder, state, task, skipped, drop)
 

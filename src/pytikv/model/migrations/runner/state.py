@@ -43,6 +43,15 @@ class State:
         """Tell whether one of its tables still needs a step."""
         return len(self.passed_by(task)) < len(task.places)
 
+    def finished_uses(self, task: Task, place: Place) -> set[str]:
+        """Return the keys with which the function of a step has run on a table, also before it was corrected."""
+        done = self.records[place].done if place in self.records else {}
+        return {key for key, text in done.items() if file_of(key) == file_of(task.key) and text == str(task)}
+
+    def has_run(self, task: Task, place: Place) -> bool:
+        """Tell whether a step is done on a table, or was skipped because an earlier form of its function is."""
+        return bool(self.finished_uses(task, place)) and self.records[place].has_passed(task.key)
+
     def is_running(self, task: Task) -> bool:
         """Tell whether a task has begun. Its program may have died since."""
         records = [self.records.get(place) for place in task.places]
