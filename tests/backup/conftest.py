@@ -91,7 +91,8 @@ class Data:
         return self._new_place(f"embedded v{version}", unsplit=unsplit, any_safe_point=True).url
 
     def filled(self, url=None, *, txn=200, raw=60):
-        url = url or self.new()
+        # The regions of earlier tests would add empty parts to a backup.
+        url = url or self.new(unsplit=True)
         if txn:
             self.put(url, {b"key_%04d" % n: b"value %d" % n for n in range(txn)} | {b"empty": b"", b"\xff" * 3: b"\0"})
         if raw:

@@ -29,8 +29,7 @@ def target(request, data):
 
 @pytest.fixture
 def source(data, folder):
-    # The regions of earlier tests would give empty parts, whose damage loses nothing.
-    url = data.filled(data.new(unsplit=True), txn=80, raw=0)
+    url = data.filled(txn=80, raw=0)
     backup(url, folder, kind="txn")
     return url
 
