@@ -6,7 +6,6 @@ import enum
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from pytikv.introspection.libraries import pydantic_config
 from pytikv.model.description.field_types import LIMITS
 from pytikv.model.managed import json_keys
 from pytikv.model.records.classes import Records
@@ -14,6 +13,7 @@ from pytikv.model.records.extras import may_have_extras
 from pytikv.model.records.fields import Field as ClassField
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import class_of, is_model, reachable
+from pytikv.model.records.pydantic_schemas import settings_of
 from pytikv.model.schemas.fields import Field, records_in
 from pytikv.model.schemas.fit import FieldFit, Fit, RecordFit
 from pytikv.model.schemas.schema import Schema
@@ -47,8 +47,9 @@ def constant_fields(records: Records[Any]) -> set[str]:
 
 
 def _untyped_fields(records: Records[Any]) -> set[str]:
-    configs = [cls.model_config if is_model(cls) else pydantic_config(cls) for cls in reachable(records.cls)]
-    reads_enum_values = any(config and config.get("use_enum_values") for config in configs)
+    settings = [settings_of(cls) for cls in reachable(records.cls)]
+    # A class of another library may have a field that is called `model_config`.
+    reads_enum_values = any(isinstance(one, dict) and one.get("use_enum_values") for one in settings)
     return {one.name for one in _class_fields(records) if _is_untyped(one, reads_enum_values)}
 
 
