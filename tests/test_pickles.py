@@ -13,6 +13,7 @@ import typing
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 import pytikv
 from pytikv._moved import MOVED, MOVED_NAMES
@@ -135,9 +136,9 @@ def errors_of(commit):
 
 
 @pytest.mark.long
-def test_each_error_of_the_last_release_is_where_its_pickles_look():
-    _, commit = RELEASES[0]
-    paths = errors_of(commit)
+@pytest.mark.parametrize("version", [version for version, _ in RELEASES if Version(version) >= Version("0.4")])
+def test_each_error_of_a_release_is_where_its_pickles_look(version):
+    paths = errors_of(dict(RELEASES)[version])
     assert "pytikv.errors:WriteConflict" in paths
     for path in paths:
         assert issubclass(pkgutil.resolve_name(path), pytikv.TikvError), path
