@@ -121,6 +121,18 @@ def leader_of_the_data(cluster):
     return cluster.leader(region["id"])
 
 
+def post_credentials(shop, path):
+    """Repeat the request while it changes nothing. On a busy machine, hashing the password can use up its deadline."""
+    responses = []
+
+    def is_served():
+        responses.append(shop.post(path, json=ADA))
+        return responses[-1].status_code != 503
+
+    until(is_served, PATIENCE_S)
+    return responses[-1].raise_for_status().json()
+
+
 class Buyers:
     """Threads that buy lamps, and repeat each request until they know its result."""
 
@@ -146,8 +158,8 @@ def test_stock_and_orders_add_up_although_a_leader_is_killed_under_load(real_bin
         LocalCluster(api_version="2", binaries=real_binaries) as cluster,
         serving(tmp_path, workers=2, PYTIKV_URL=cluster.url, PROMETHEUS_MULTIPROC_DIR=str(metrics)) as (shop, log),
     ):
-        shop.post("/customers", json=ADA).raise_for_status()
-        shop.headers["Authorization"] = "Bearer " + shop.post("/logins", json=ADA).json()["token"]
+        post_credentials(shop, "/customers")
+        shop.headers["Authorization"] = "Bearer " + post_credentials(shop, "/logins")["token"]
         buyers = Buyers(shop)
         with ThreadPoolExecutor(4) as pool:
             threads = [pool.submit(buyers.run, quantity) for quantity in (1, 1, 2, 3)]
