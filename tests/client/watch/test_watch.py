@@ -91,7 +91,8 @@ def test_an_unordered_watch_does_not_wait_for_a_lock_and_lag_names_the_lock(db, 
         assert told(found) == [(b"a", b"1", None), (b"a", b"2", b"1")]
         assert found[-1].resume_ts < found[0].commit_ts
         assert ordered.poll(0.02) is None
-        assert f"{int(locked)} has locked b'held'" in ordered.lag.detail
+        # One lock stops a whole group of regions, and the watch may search the other regions first.
+        until(lambda: f"{int(locked)} has locked b'held'" in ordered.lag.detail)
         assert ordered.lag.seconds > 0.02
         with pytest.raises(pytikv.InvalidArgument, match="ordered=False"):
             at_once.transactions()
