@@ -44,7 +44,8 @@ from tests.support.waiting import until
 
 @pytest.fixture
 def place(new_place):
-    return new_place("served v2", stores=3)
+    # A step ends at the border of a region, so the regions of earlier tests would change the counts.
+    return new_place("served v2", stores=3, unsplit=True)
 
 
 @pytest.fixture
