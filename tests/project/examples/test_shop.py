@@ -122,7 +122,7 @@ def leader_of_the_data(cluster):
 
 
 def post_credentials(shop, path):
-    """Repeat the request while it changes nothing. On a busy machine, hashing the password can use up its deadline."""
+    """Retry after status 503, because on a busy machine the password hash can outlast the request's deadline."""
     responses = []
 
     def is_served():
