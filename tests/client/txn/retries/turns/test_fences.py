@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 import pytikv
@@ -124,3 +126,57 @@ async def test_a_call_that_loses_despite_its_fences_locks_at_most_one_row(sim, m
     with pytest.raises(pytikv.WriteConflict):
         await db.run(work, attempts=10)
     assert max(held[held.index(3) + 1 :]) <= 1
+
+
+class Overtaken:
+    """A function for `run` that writes some rows, and loses at one of those that it has not locked."""
+
+    def __init__(self, sim, rival, rows, *, seed, attempt_s=0.0):
+        self._sim, self._rival, self._attempt_s = sim, rival, attempt_s
+        self._rows = [b"%d" % at for at in range(rows)]
+        self._rng = random.Random(seed)
+        self.has_locked = []
+        """For each attempt, whether the rival has met a lock."""
+
+    async def __call__(self, txn):
+        await self._sim.after(self._attempt_s, txn.batch_put(dict.fromkeys(self._rows, b"0")))
+        order = self._rng.sample(self._rows, len(self._rows))
+        # The first two attempts lose at different rows.
+        if len(self.has_locked) < 2:
+            order = [self._rows[len(self.has_locked)]]
+        self.has_locked.append(False)
+        for row in order:
+            if await overtake(self._rival, row):
+                return
+            self.has_locked[-1] = True
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("rows", [2, 3, 4])
+@in_simulation
+async def test_a_call_that_loses_at_changing_rows_locks_them_only_after_many_attempts(sim, rows, seed):
+    db, work = await sim.connect(), Overtaken(sim, await sim.connect(), rows, seed=seed)
+    await db.run(work)
+    assert work.has_locked.index(True) >= 12
+    await sim.assert_nothing_is_left()
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("attempts", range(8, 20))
+@in_simulation
+async def test_a_call_locks_changing_rows_before_its_attempts_run_out(sim, attempts):
+    db, work = await sim.connect(), Overtaken(sim, await sim.connect(), 2, seed=attempts)
+    await db.run(work, attempts=attempts)
+    assert work.has_locked[-1]
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("room", [8, 11, 14, 17, 30])
+@pytest.mark.parametrize("attempt_s", [0.05, 0.3, 0.8])
+@in_simulation
+async def test_a_call_locks_changing_rows_before_its_time_runs_out(sim, attempt_s, room):
+    db, work = await sim.connect(), Overtaken(sim, await sim.connect(), 2, seed=room, attempt_s=attempt_s)
+    with pytikv.deadline(room * attempt_s):
+        await db.run(work)
+    assert work.has_locked[-1]

@@ -7,13 +7,17 @@ Every writer of the row waits for a fence. So only short attempts get fences, an
 longer than one lock. A row that the attempt only reads gets none, because a reader must never make a writer fail.
 
 Among equal rivals, fences fail, because each takes the row that another has just opened. Several fences would then only
-slow all calls down, so a call that has lost at a fenced row gets another fence only if one is enough.
+slow all calls down. Two rules prevent that:
+
+* A call that loses at changing rows probably has equal rivals, and will soon win by chance. It gets its first fences
+  only when it is urgent (`policy`).
+* A call that has lost at a fenced row gets another fence only if one is enough.
 """
 
 from __future__ import annotations
 
 import operator
-from collections.abc import Awaitable, Container, Sequence
+from collections.abc import Awaitable, Container, Iterable, Sequence
 from typing import Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -35,14 +39,21 @@ class Fences:
         self.planned: set[bytes] = set()
         """The rows to lock before the next attempt."""
         self.left_s = TTL_MS / 1000
-        self._max_rows = MAX_LOCKS
+        self._max_rows = 1
+        self._has_failed = False
+        self._was_used = False
 
-    def note_conflict(self, key: bytes | None) -> set[bytes]:
+    def note_conflict(self, key: bytes | None, is_urgent: bool) -> set[bytes]:
         """End the plan of an attempt that has lost at `key`. Return the rows of that plan."""
         fenced, self.planned = self.planned, set()
-        if key in fenced:
-            self._max_rows = 1
+        self._was_used |= bool(fenced)
+        self._has_failed |= key in fenced
+        self._max_rows = MAX_LOCKS if (self._was_used or is_urgent) and not self._has_failed else 1
         return fenced
+
+    def were_put_off(self, rows: Iterable[bytes], written: Container[bytes]) -> bool:
+        """Tell whether the call has had no fence yet, and needs several."""
+        return not self._was_used and len({row for row in rows if row in written}) > 1
 
     def plan(self, rows: Sequence[bytes], written: Container[bytes], attempt_s: float) -> None:
         """Choose the written rows to lock. Choose none if the first row is not written, or if a limit is exceeded."""

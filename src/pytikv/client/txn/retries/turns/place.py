@@ -6,7 +6,8 @@
 4. A holder that fails has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
 5. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
    then locks the rows at which it has failed (`fences`), if it writes them.
-6. If none of this helps, the call retries after pauses, and holds up nobody.
+6. If none of this helps, the call retries after pauses, and holds up nobody. If it has put its fences off, it queues
+   once more for them when it becomes urgent.
 """
 
 from __future__ import annotations
@@ -69,6 +70,8 @@ class Place:
         """The turns that the running attempt has alone, and at which it has not tried to commit a change."""
         self._unused_limit = 1
         self._lacks_lock = False
+        self._was_too_slow = False
+        """Whether quicker calls have taken the call's latest turn away."""
         self._quick_retries = _QUICK_RETRIES
         self._last_key: bytes | None = None
         """The key that the last conflict has named."""
@@ -126,13 +129,13 @@ class Place:
 
     # --- after a conflict ---------------------------------------------------------------------------------------------
 
-    def note_conflict(self, error: WriteConflict, writes: TransactionWrites, attempt_s: float) -> bool:
+    def note_conflict(self, error: WriteConflict, writes: TransactionWrites, attempt_s: float, is_urgent: bool) -> bool:
         """Choose the turns for the next attempt. Return whether it must pause first, because they will not help."""
         stopped_at, self._stopped_at = self._stopped_at, None
         reads, stretches = ([], []) if writes.log is None else writes.log.used()
         footprint = footprint_of(writes, stretches)
         self._note_changes(footprint)
-        fenced = self._fences.note_conflict(error.key)
+        fenced = self._fences.note_conflict(error.key, is_urgent)
         cause = stopped_at or cause_of(error, footprint, reads)
         if cause is None:
             self.give_up_turn()
@@ -151,11 +154,19 @@ class Place:
         held = self._held_turn(cause, footprint, is_new)
         row = self._lost_row(error, held or cause, footprint)
         if self._ticket is not None:
+            self._was_too_slow = self._ticket.was_too_slow
             is_overtaken = held is not None and is_changed and self._note_failed_turn(self._ticket, held, attempt_s)
             if row is not None and (fenced or is_overtaken):
                 self._plan_fences([row, *fenced], writes, attempt_s)
             if held is not None or self._fences.planned:
                 return self._retry_in_turn(self._ticket)
+        elif row is not None and self._has_put_off_fences(row, writes):
+            self._plan_fences([row], writes, attempt_s)
+        return self._queue_or_pause(error, cause, footprint)
+
+    def _queue_or_pause(self, error: WriteConflict, cause: Turn, footprint: Needs) -> bool:
+        """Queue for the turn that the call has lacked, unless that is hopeless. Return whether the call must pause."""
+        is_changed = cause in footprint.alone
         # A call that writes other rows in each attempt, such as a random shard, would only block its turns.
         if (
             is_changed
@@ -163,7 +174,7 @@ class Place:
             and 0 < len(self._unused) == len(self._needs.alone)
         ):
             self._quick_retries = 0
-        if not self._quick_retries:
+        if not self._quick_retries and not self._fences.planned:
             self.give_up_turn()
             return True
         if self._ticket is not None:
@@ -205,11 +216,15 @@ class Place:
 
     def _plan_fences(self, rows: list[bytes], writes: TransactionWrites, attempt_s: float) -> None:
         """Let the next attempt lock some rows, and those of earlier failures that the last attempt has written too."""
-        assert self._ticket is not None
         # A pessimistic transaction needs no fence, because it can lock the rows itself.
-        if writes.locks is None and not self._ticket.was_too_slow:
-            earlier = [turn.start for turn in self._failures[1:] if turn.end is None]
-            self._fences.plan(rows + earlier, writes.buffer, attempt_s)
+        if writes.locks is None and not self._was_too_slow:
+            self._fences.plan(rows + self._earlier_rows(), writes.buffer, attempt_s)
+
+    def _has_put_off_fences(self, row: bytes, writes: TransactionWrites) -> bool:
+        return not self._quick_retries and self._fences.were_put_off([row, *self._earlier_rows()], writes.buffer)
+
+    def _earlier_rows(self) -> list[bytes]:
+        return [turn.start for turn in self._failures[1:] if turn.end is None]
 
     def _retry_in_turn(self, ticket: Ticket) -> bool:
         """Keep the turn after a failure in it, unless that is hopeless. Return whether the call must pause."""
