@@ -119,3 +119,12 @@ def test_a_message_drops_no_name_in_silence(db, source):
 def test_the_number_of_notes_is_limited(db):
     report = load(db, table_of("dataclass", Home), [{"id": 1, "value": dict.fromkeys(map(str, range(500)))}])
     assert len(report.notes) == 101
+
+
+@pytest.mark.parametrize("kind", ["dataclass", "struct"])
+def test_a_field_called_model_config_is_not_taken_for_the_settings_of_pydantic(db, kind):
+    run = record_class(kind, model_config=(str, "small"))
+    table = table_of(kind, run)
+    report = load(db, table, [{"id": 1, "value": {"model_config": "large", **TYPO}}])
+    assert report.notes == [NOTE]
+    assert table.get(db, 1).value == run(model_config="large")

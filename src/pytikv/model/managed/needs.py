@@ -47,9 +47,8 @@ def constant_fields(records: Records[Any]) -> set[str]:
 
 
 def _untyped_fields(records: Records[Any]) -> set[str]:
-    settings = [settings_of(cls) for cls in reachable(records.cls)]
-    # A class of another library may have a field that is called `model_config`.
-    reads_enum_values = any(isinstance(one, dict) and one.get("use_enum_values") for one in settings)
+    settings = [settings_of(cls) or {} for cls in reachable(records.cls)]
+    reads_enum_values = any(one.get("use_enum_values") for one in settings)
     return {one.name for one in _class_fields(records) if _is_untyped(one, reads_enum_values)}
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.introspection.libraries import (
     has_pydantic_init,
     has_pydantic_schema,
+    is_model,
     is_pydantic_complete,
     pydantic_config,
     pydantic_decorators,
@@ -123,7 +124,8 @@ def may_leave_type(cls: Any, field: str) -> bool:
 
 def settings_of(cls: Any) -> dict[str, object] | None:
     """Return the settings of a model, a dataclass or a typed dict. None: it inherits those of the class around it."""
-    return getattr(cls, "model_config", pydantic_config(cls))
+    # A class of another library may have a field that is called `model_config`.
+    return cls.model_config if is_model(cls) else pydantic_config(cls)
 
 
 def _is_own_validator(node: Schema) -> bool:

@@ -11,11 +11,12 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from pytikv.introspection.code_texts import attributes_of, is_library, is_of_records_library
-from pytikv.introspection.libraries import pydantic_config, pydantic_decorators, pydantic_fields
+from pytikv.introspection.libraries import pydantic_decorators, pydantic_fields
 from pytikv.model.description.field_types import CODE, LIMITS
 from pytikv.model.inferred.description.fingerprints import TYPES, fingerprint, helper_text, partial_fingerprint
 from pytikv.model.records.hints import is_model, member_hints, notes_of
 from pytikv.model.records.known import is_read_method, is_read_setting
+from pytikv.model.records.pydantic_schemas import settings_of
 
 _LIMITS: Final = (
     *("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "tz"),
@@ -115,14 +116,10 @@ def extra_setting(cls: Any, inherited: str) -> str:
     """
     if hasattr(cls, "__struct_config__"):
         return "forbid" if cls.__struct_config__.forbid_unknown_fields else "ignore"
-    config = _config(cls)
+    config = settings_of(cls)
     if config is None:
         return inherited
     return str(config.get("extra") or "ignore")
-
-
-def _config(cls: Any) -> Any:
-    return cls.model_config if is_model(cls) else pydantic_config(cls)
 
 
 def field_code(cls: Any, name: str) -> dict[str, str]:
@@ -139,7 +136,7 @@ def class_code(cls: Any) -> dict[str, str]:
     parts = _decorated(cls, _OF_RECORDS, None)
     for name, method in _read_methods(cls):
         parts.setdefault(name, []).append(method)
-    for name, value in (_config(cls) or {}).items():
+    for name, value in (settings_of(cls) or {}).items():
         is_documenting = name in _DOCUMENTING_SETTINGS or name.startswith("json_schema") or "title" in name
         if is_read_setting(name) and not is_documenting:
             parts[f"setting {name}"] = [value]
