@@ -35,7 +35,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_LOST_WRITES": (0, 1),
         **dict.fromkeys(["MAX_TURNS", "MAX_RANGES", "MAX_LOCKS", "COHORT", "MAX_WARM", "_QUICK_RETRIES"], _COUNT),
         **dict.fromkeys(["_LARGE_CROWD", "MAX_TICKETS", "MAX_ROW_QUEUES", "MAX_RANGE_QUEUES"], _COUNT),
-        **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG", "_KEY_PARTS"], _COUNT),
+        **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG", "_KEY_PARTS", "_COUNTED_ROWS"], _COUNT),
     },
     "client.txn.serializable": {
         "KEPT_BYTES": (0, 100, 200, 1000),
@@ -139,6 +139,7 @@ FIXED: dict[str, dict[str, str]] = {
     "it measures time or patience, which the faults vary": {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
         "client.txn.retries": "_SPREAD _MORE_EVIDENCE BUSY_PATIENCE _HEAD_START _LAST_LOOK _PAUSE_FACTOR _POLLS",
+        "client.txn.retries.turns.losses": "_QUICKER",
         "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
         "model": "*_S _ATTEMPTS _LOST_COMMITS _LOOP_TURNS",
         "model.migrations.runner": "_REPAIRS",

@@ -138,3 +138,22 @@ async def test_a_write_of_many_rows_grows_more_patient(sim, monkeypatch):
     counted = Counted(work)
     await run_escalating(db, counted, has_many_rows=True)
     assert counted.attempts == 2
+
+
+@in_simulation
+async def test_a_write_of_many_rows_holds_its_locks_briefly_if_patience_has_not_helped(sim, monkeypatch):
+    monkeypatch.setattr(escalation, "_LOST_WRITES", 0)
+    db, rival, held_s = await sim.connect(timeout=10), await sim.connect(), []
+    holder = await rival.begin(pessimistic=True)
+    await holder.lock_keys([b"b"])
+
+    async def work(txn):
+        await txn.put(b"a", b"")
+        began = sim.rt.now()
+        try:
+            await txn.put(b"b", b"")
+        finally:
+            held_s.append(sim.rt.now() - began)
+
+    await sim.rt.gather(run_escalating(db, work, has_many_rows=True), sim.after(8, holder.rollback()))
+    assert sum(seconds for seconds in held_s if seconds > 0.4) < 3

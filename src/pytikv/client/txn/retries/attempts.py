@@ -244,8 +244,7 @@ class Attempts:
         """Decide which turns the next attempt waits for. Return whether it must pause."""
         if isinstance(error, WriteConflict) and self._takes_turns(writes):
             self._place = self._place or Place(self._backend)
-            is_urgent = self._policy().is_urgent(self.made, self._backend.rt.now(), self._attempt_s)
-            return self._place.note_conflict(error, writes, self._attempt_s, is_urgent)
+            return self._place.note_conflict(error, writes, self._attempt_s)
         if self._place is not None:
             self._place.give_up_turn()
         return True

@@ -23,9 +23,11 @@ Locks are its last resort, because they hold up the other writers of all its row
 """
 _LATE_ATTEMPTS: Final = 3
 """Once the call has used half of its time, it takes locks after this many lost attempts."""
-_FIRST_WAIT_S: Final = 0.25
-"""It holds its locks for so long while another row stays locked, and twice as long in each further attempt."""
-_LONGEST_WAIT_S: Final = 2.0
+_WAITS_S: Final = (0.25, 0.5, 1.0, 1.0)
+"""In its first attempts with locks, it holds them for so long while another row stays locked.
+
+After that it waits only briefly, because the other row's owner is probably waiting for it.
+"""
 
 _asking: Final[weakref.WeakSet[AsyncTransaction]] = weakref.WeakSet()
 
@@ -55,14 +57,13 @@ async def run_escalating(
     db: Runner, work: Callable[..., Awaitable[T]], *args: object, has_many_rows: bool = False, **given: object
 ) -> T:
     """Like `db.run`, for work that locks what it reads if its transaction is pessimistic."""
-    tries, has_asked, wait_s = db._attempts(None), False, _FIRST_WAIT_S
+    tries, has_asked, waits_s = db._attempts(None), False, iter(_WAITS_S)
 
     async def attempt(txn: AsyncTransaction, *args: object) -> T:
-        nonlocal has_asked, wait_s
+        nonlocal has_asked
         # The program did not choose the order of these locks, so they must not give its transactions a deadlock.
         if txn._writes.locks is not None and not has_asked:
-            txn._writes.locks.gives_way_after_s = wait_s
-            wait_s = min(2 * wait_s, _LONGEST_WAIT_S)
+            txn._writes.locks.gives_way_after_s = next(waits_s, _WAITS_S[0])
         try:
             return await work(txn, *args)
         finally:

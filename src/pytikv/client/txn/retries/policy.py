@@ -16,9 +16,6 @@ _MOST_DOUBLINGS: Final = 20
 _RESERVED_ATTEMPTS: Final = 3
 _SPREAD: Final = 1.1
 _COMMIT_S: Final = 0.05
-_PATIENT_ATTEMPTS: Final = 12
-_URGENT_ATTEMPTS: Final = 6
-"""Locks may need this many attempts to help, because a conflict names only one row."""
 
 
 class Policy(NamedTuple):
@@ -32,12 +29,6 @@ class Policy(NamedTuple):
     def allows_another(self, made: int, now: float) -> bool:
         """Return whether an attempt may follow those that were made."""
         return made != self.attempts and self.until - now >= BASE_S
-
-    def is_urgent(self, made: int, now: float, attempt_s: float) -> bool:
-        """Tell whether a call has failed so often, or is so near a limit, that it cannot wait for a lucky attempt."""
-        has_few_attempts = self.attempts is not None and self.attempts - made <= _URGENT_ATTEMPTS
-        has_little_time = self.until - now <= _URGENT_ATTEMPTS * attempt_s + CAP_S
-        return made >= _PATIENT_ATTEMPTS or has_few_attempts or has_little_time
 
     def pause_s(self, made: int, now: float, chance: float) -> float:
         """Return the pause before the next attempt. `chance` is a random number from 0 to 1."""

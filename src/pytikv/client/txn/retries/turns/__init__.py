@@ -6,6 +6,7 @@
     queues       the queues of one client
     commits      the running commits, of which the first in a crowd gets the turn
     store_locks  the locks that extend a turn to other clients
+    losses       where a call has lost, and whether it is starving. Pure
     fences       the locks on rows, against writers that take no turns
     waiting      how one call gets its turns and their locks, and gives them back
     place        what one call does about turns: when it stops, queues and does without them

@@ -9,15 +9,15 @@ longer than one lock. A row that the attempt only reads gets none, because a rea
 Among equal rivals, fences fail, because each takes the row that another has just opened. Several fences would then only
 slow all calls down. Two rules prevent that:
 
-* A call that loses at changing rows probably has equal rivals, and will soon win by chance. It gets its first fences
-  only when it is urgent (`policy`).
-* A call that has lost at a fenced row gets another fence only if one is enough.
+* A call that loses at changing rows probably has equal rivals, and will soon win by chance. It gets fences
+  only when it is starving (`losses`).
+* A call that has lost at a fenced row gets only one fence from then on.
 """
 
 from __future__ import annotations
 
 import operator
-from collections.abc import Awaitable, Container, Iterable, Sequence
+from collections.abc import Awaitable, Sequence
 from typing import Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -39,37 +39,33 @@ class Fences:
         self.planned: set[bytes] = set()
         """The rows to lock before the next attempt."""
         self.left_s = TTL_MS / 1000
-        self._max_rows = 1
         self._has_failed = False
-        self._was_used = False
 
-    def note_conflict(self, key: bytes | None, is_urgent: bool) -> set[bytes]:
-        """End the plan of an attempt that has lost at `key`. Return the rows of that plan."""
+    def note_conflict(self, key: bytes | None) -> bool:
+        """End the plan of an attempt that has lost at `key`. Return whether it had one."""
         fenced, self.planned = self.planned, set()
-        self._was_used |= bool(fenced)
         self._has_failed |= key in fenced
-        self._max_rows = MAX_LOCKS if (self._was_used or is_urgent) and not self._has_failed else 1
-        return fenced
+        return bool(fenced)
 
-    def were_put_off(self, rows: Iterable[bytes], written: Container[bytes]) -> bool:
-        """Tell whether the call has had no fence yet, and needs several."""
-        return not self._was_used and len({row for row in rows if row in written}) > 1
-
-    def plan(self, rows: Sequence[bytes], written: Container[bytes], attempt_s: float) -> None:
-        """Choose the written rows to lock. Choose none if the first row is not written, or if a limit is exceeded."""
-        planned = {row for row in rows if row in written}
-        if rows[0] in planned and attempt_s < min(_LONGEST_ATTEMPT_S, self.left_s) and len(planned) <= self._max_rows:
-            self.planned = planned
+    def plan(self, rows: Sequence[bytes], attempt_s: float, is_starving: bool) -> None:
+        """Choose the first few of some rows, unless the rules above forbid fences."""
+        most = MAX_LOCKS if is_starving and not self._has_failed else 1
+        if attempt_s < min(_LONGEST_ATTEMPT_S, self.left_s) and (is_starving or len(rows) == 1):
+            self.planned = set(rows[:most])
             self.left_s -= attempt_s
 
     async def take(self, until: float, patience_s: float) -> None:
         """Lock the planned rows, as far as that is possible in time. Raises no TikvError."""
         # All calls lock in this order, so that none waits for another in a circle.
         for row in sorted(self.planned):
-            end = min(until, self._backend.rt.now() + _FURTHER_WAIT_S) if self._locks else until
+            began, is_further = self._backend.rt.now(), bool(self._locks)
+            end = min(until, began + _FURTHER_WAIT_S) if is_further else until
             locks = StoreLocks(self._backend, [Turn(row)], operator.attrgetter("start"))
             self._locks.append(locks)
             await locks.take(end, patience_s, lambda: True)
+            # The earlier rows were locked during this wait.
+            if is_further:
+                self.left_s -= self._backend.rt.now() - began
 
     def open(self) -> Awaitable[None] | None:
         """Return an awaitable that releases all fences before a commit, or None if the call holds no fence."""

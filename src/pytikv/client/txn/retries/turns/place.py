@@ -6,8 +6,8 @@
 4. A holder that fails has a rival elsewhere. It keeps its turn, and takes the turn's lock (`store_locks`).
 5. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
    then locks the rows at which it has failed (`fences`), if it writes them.
-6. If none of this helps, the call retries after pauses, and holds up nobody. If it has put its fences off, it queues
-   once more for them when it becomes urgent.
+6. If none of this helps, the call retries after pauses, and holds up nobody. Once it is starving (`losses`), it queues
+   again for fences, until their time is used up.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.retries.turns.commits import Commit, Commits
 from pytikv.client.txn.retries.turns.fences import Fences
 from pytikv.client.txn.retries.turns.footprint import cause_of, footprint_of
+from pytikv.client.txn.retries.turns.losses import Losses
 from pytikv.client.txn.retries.turns.needs import MAX_TURNS, Needs, Turn, needs_after
 from pytikv.client.txn.retries.turns.queues import Queues
 from pytikv.client.txn.retries.turns.store_locks import Rivals
@@ -75,6 +76,7 @@ class Place:
         self._quick_retries = _QUICK_RETRIES
         self._last_key: bytes | None = None
         """The key that the last conflict has named."""
+        self._losses = Losses()
         self._fences = Fences(backend)
         self.has_queued = False
         """Whether the last wait was behind other calls."""
@@ -129,13 +131,13 @@ class Place:
 
     # --- after a conflict ---------------------------------------------------------------------------------------------
 
-    def note_conflict(self, error: WriteConflict, writes: TransactionWrites, attempt_s: float, is_urgent: bool) -> bool:
+    def note_conflict(self, error: WriteConflict, writes: TransactionWrites, attempt_s: float) -> bool:
         """Choose the turns for the next attempt. Return whether it must pause first, because they will not help."""
         stopped_at, self._stopped_at = self._stopped_at, None
         reads, stretches = ([], []) if writes.log is None else writes.log.used()
         footprint = footprint_of(writes, stretches)
         self._note_changes(footprint)
-        fenced = self._fences.note_conflict(error.key, is_urgent)
+        was_fenced = self._fences.note_conflict(error.key)
         cause = stopped_at or cause_of(error, footprint, reads)
         if cause is None:
             self.give_up_turn()
@@ -153,15 +155,16 @@ class Place:
             return False
         held = self._held_turn(cause, footprint, is_new)
         row = self._lost_row(error, held or cause, footprint)
+        is_overtaken = False
         if self._ticket is not None:
             self._was_too_slow = self._ticket.was_too_slow
             is_overtaken = held is not None and is_changed and self._note_failed_turn(self._ticket, held, attempt_s)
-            if row is not None and (fenced or is_overtaken):
-                self._plan_fences([row, *fenced], writes, attempt_s)
-            if held is not None or self._fences.planned:
-                return self._retry_in_turn(self._ticket)
-        elif row is not None and self._has_put_off_fences(row, writes):
-            self._plan_fences([row], writes, attempt_s)
+        if row is not None and self._may_fence(row, writes):
+            self._losses.note(row, error, attempt_s)
+            if was_fenced or is_overtaken or self._needs_last_resort(row):
+                self._fences.plan(self._losses.rows_among(writes.buffer), attempt_s, self._losses.is_starving())
+        if self._ticket is not None and (held is not None or self._fences.planned):
+            return self._retry_in_turn(self._ticket)
         return self._queue_or_pause(error, cause, footprint)
 
     def _queue_or_pause(self, error: WriteConflict, cause: Turn, footprint: Needs) -> bool:
@@ -193,8 +196,13 @@ class Place:
         if not is_new or cause.end is not None or cause not in footprint.alone:
             return None
         rows = [turn for turn in self._needs.alone if turn.end is None and turn in footprint.alone]
-        # A row that no other call wants cannot be that counter.
+        # That counter is a row which other calls want.
         wanted = self._rivals.among(rows, self._backend.rt.now()) or list(filter(self._queues.has_several, rows))
+        has_moved = self._last_key is not None and Turn(self._last_key) not in footprint.alone
+        # Rivals that never lose do not show what they want, so a starving call suspects one row after the other.
+        if not wanted and has_moved and self._losses.is_starving():
+            steady = [turn for turn in self._footprint.alone if turn.end is None and turn in footprint.alone]
+            wanted = sorted(steady, key=lambda turn: self._losses.count_at(turn.start))
         return wanted[0] if wanted else None
 
     def _lost_row(self, error: WriteConflict, turn: Turn, footprint: Needs) -> bytes | None:
@@ -214,17 +222,13 @@ class Place:
         self._rivals.note([held], self._backend.rt.now())
         return ticket.locks is not None
 
-    def _plan_fences(self, rows: list[bytes], writes: TransactionWrites, attempt_s: float) -> None:
-        """Let the next attempt lock some rows, and those of earlier failures that the last attempt has written too."""
+    def _may_fence(self, row: bytes, writes: TransactionWrites) -> bool:
         # A pessimistic transaction needs no fence, because it can lock the rows itself.
-        if writes.locks is None and not self._was_too_slow:
-            self._fences.plan(rows + self._earlier_rows(), writes.buffer, attempt_s)
+        return row in writes.buffer and writes.locks is None and not self._was_too_slow
 
-    def _has_put_off_fences(self, row: bytes, writes: TransactionWrites) -> bool:
-        return not self._quick_retries and self._fences.were_put_off([row, *self._earlier_rows()], writes.buffer)
-
-    def _earlier_rows(self) -> list[bytes]:
-        return [turn.start for turn in self._failures[1:] if turn.end is None]
+    def _needs_last_resort(self, row: bytes) -> bool:
+        """Tell whether a call that turns have not helped should queue again, and lock this row."""
+        return not self._quick_retries and self._losses.is_starving() and self._losses.count_at(row) > 1
 
     def _retry_in_turn(self, ticket: Ticket) -> bool:
         """Keep the turn after a failure in it, unless that is hopeless. Return whether the call must pause."""
