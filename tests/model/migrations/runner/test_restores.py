@@ -223,3 +223,16 @@ def test_apply_warns_if_it_repeats_a_function_that_must_not_run_beside_the_old_r
     restore(saved, db, tables=["user"], replace=True)
     shop.apply(db)
     assert "runs again now" in caplog.text
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize(("before", "after"), [(BACKFILL, BACKFILL), (BACKFILL, ""), ("", BACKFILL)])
+def test_a_deployed_replica_starts_after_a_restore_and_a_corrected_backfill(shop, db, saved, before, after):
+    backup(db, saved, kind="txn")
+    shop.write(2, before, after, RAISE).deploy(db)
+    deployed = shop.release(2)
+    restore(saved, db, tables=["user"], replace=True)
+    shop.write(2, before, after, RAISE.replace("+", "+ 10 +")).apply(db)
+    corrected = rows(db, "user")
+    deployed.apply(db)
+    assert rows(db, "user") == corrected

@@ -29,7 +29,7 @@ def is_superseded(folder: Folder, state: State) -> bool:
     """
     if folder.version not in state.folder.versions[:-1]:
         return False
-    if any(not task.is_after and state.is_pending(task) for task in folder.tasks):
+    if any(not task.is_after and _is_needed(task, state) for task in folder.tasks):
         return False
     begun = {key for record in state.records.values() for key in record.done}
     begun.update(record.running.key for record in state.records.values() if record.running)
@@ -38,6 +38,12 @@ def is_superseded(folder: Folder, state: State) -> bool:
     # The correction may only have removed a step.
     pending = [task for task in folder.tasks if state.is_pending(task) and task.place in state.records]
     return any(task.file < state.records[task.place].position.finished for task in pending)
+
+
+def _is_needed(task: Task, state: State) -> bool:
+    """Tell whether a step is pending, and no corrected form of its function has run in its place."""
+    is_replaced = task.is_data and all(state.finished_uses(task, place) for place in task.places)
+    return state.is_pending(task) and not is_replaced
 
 
 def check_history(folder: Folder, state: State, skip: Collection[str] = ()) -> None:
