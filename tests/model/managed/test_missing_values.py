@@ -1,7 +1,9 @@
 """A row that lacks a field shows the schema's missing value, also where the default of its class would not do."""
 
+import dataclasses
 import decimal
 import enum
+import typing
 from typing import Annotated, Literal
 
 import pydantic
@@ -113,3 +115,18 @@ def test_a_pydantic_dataclass_that_keeps_the_values_of_enums_gets_one_too(db, tm
     new = Table("user", User, key="id")
     applied(db, tmp_path, new)
     assert new.get(db, 1).status == "new"
+
+
+def test_a_generic_dataclass_that_keeps_the_values_of_enums_gets_one_too(db, tmp_path):
+    Item = typing.TypeVar("Item")
+
+    def table_of(*fields):
+        box = dataclasses.make_dataclass("Box", [("item", Item), *fields], bases=(typing.Generic[Item],))
+        box = pydantic.with_config(use_enum_values=True)(box)
+        return Table("order", pydantic.create_model("Order", id=int, box=box[int]), key="id")
+
+    old, new = table_of(), table_of(("status", Status, Status.NEW))
+    applied(db, tmp_path, old)
+    old.put(db, old.cls(id=1, box={"item": 1}))
+    applied(db, tmp_path, new)
+    assert new.get(db, 1).box.status == "new"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import typing
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
@@ -47,7 +48,7 @@ def constant_fields(records: Records[Any]) -> set[str]:
 
 
 def _untyped_fields(records: Records[Any]) -> set[str]:
-    settings = [settings_of(cls) or {} for cls in reachable(records.cls)]
+    settings = [settings_of(typing.get_origin(arm) or arm) or {} for arm in reachable(records.cls)]
     reads_enum_values = any(one.get("use_enum_values") for one in settings)
     return {one.name for one in _class_fields(records) if _is_untyped(one, reads_enum_values)}
 
