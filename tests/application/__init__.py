@@ -4,6 +4,7 @@ truth/       tables and queries in plain Python, and the replay of a history. It
 workload/    draws tables, releases, calls and jobs. A call is Python source, with a function for its true answer
 limits       the inner limits of pytikv that a seed makes tiny
 program      the record classes and the other names that the drawn source uses
+nested       the records that some classes have in place of a dict
 client       runs calls in transactions, and records the history
 witness      finds the transactions of calls that do not show them, such as jobs
 repository   the programs and the migration files of each release

@@ -16,11 +16,12 @@ from pytikv.model import Migrations
 from pytikv.model.storage.tuples import encode
 from tests.application import limits
 from tests.application.client import CONFLICTS, Client, Runtime
-from tests.application.program import RECORD_CLASSES, Program, running_tables
+from tests.application.program import NESTED_CLASSES, RECORD_CLASSES, Program, running_tables
 from tests.application.repository import Repository
 from tests.application.truth.database import time_at
 from tests.application.truth.query import Query
 from tests.application.truth.replay import Event, Replay
+from tests.application.truth.schema import Table
 from tests.application.witness import Witness
 from tests.application.workload.changes import draw_releases
 from tests.application.workload.draw import Draw
@@ -49,6 +50,11 @@ def _without_advice() -> Iterator[None]:
         yield
 
 
+def _can_be_truncated(table: Table) -> bool:
+    """Tell whether the rules surely let the rows of a tree refer to no row, or else to themselves."""
+    return "c.owner != c.size" not in table.checks or all(index.where != "c.owner == None" for index in table.unique)
+
+
 class Application:
     def __init__(
         self, seed: int, prefix: bytes, expected_errors: tuple[type[Exception], ...], *, with_releases: bool = True
@@ -62,7 +68,7 @@ class Application:
         self.history: list[Event] = []
         self._prefix = prefix
         self.expected_errors = expected_errors
-        self._record_class = draw.choice(RECORD_CLASSES)
+        self._record_class = draw.choice(NESTED_CLASSES if draw.has("nested records", 0.3) else RECORD_CLASSES)
         self._builds = index_builds(draw)
         self._is_managed = is_managed(draw)
         self._work_left = _PIECES_OF_WORK
@@ -150,6 +156,22 @@ class Application:
         for table in self.schema.tables.values():
             await client.single(all_of(Query(table)))
             await client.job(Job(table, f"check({table.name}, txn)"))
+
+    async def truncate_everything(self, client: Client) -> None:
+        """Empty the tables, children first. Nothing of a table may remain, and its parents must not change."""
+        if self.releases or not client.draw.has("truncation"):
+            return
+        left = list(self.schema.tables.values())
+        while left and _can_be_truncated(left[-1]):
+            table = left.pop()
+            expected = [*await self._rows_of(left, client), []]
+            await self._program.run(f"{table.name}.truncate(txn, batch={client.draw.choice([1, 3, 256])})", client.db)
+            assert await self._rows_of([*left, table], client) == expected, f"after the truncation of {table.name}"
+            await self._program.run(f"check({table.name}, txn)", client.db)
+            self.counts["truncations"] += 1
+
+    async def _rows_of(self, tables: list[Table], client: Client) -> list[object]:
+        return [await self._program.run(all_of(Query(table)).source, client.db) for table in tables]
 
     def judge(self, stored_commits: Mapping[int, int]) -> None:
         """Raise `Disagreement` if the history differs from the truth."""

@@ -16,6 +16,7 @@ import msgspec
 
 from pytikv import model
 from pytikv.model import bulk
+from tests.application import nested
 from tests.application.truth.answers import Record
 from tests.application.workload.draw import FIELDS
 from tests.application.workload.releases import with_names
@@ -75,7 +76,19 @@ class StructRow(msgspec.Struct, Properties):
     __annotations__ = PlainRow.__annotations__
 
 
+@dataclasses.dataclass
+class NestedRow(PlainRow):
+    meta: nested.Position
+    make_meta = nested.Position
+
+
+class UnionRow(StructRow):
+    meta: nested.Outside | nested.OnLevel | nested.OnFloor
+    make_meta = staticmethod(nested.member_of_union)
+
+
 RECORD_CLASSES = ("PlainRow", "PlainRow", "StructRow", "ValidatedRow")
+NESTED_CLASSES = ("NestedRow", "UnionRow")
 
 
 def is_open(row: PlainRow) -> bool:
@@ -145,20 +158,27 @@ class Program:
         self._ids = {name: id_ for id_, name in ({id_: id_ for id_ in FIELDS} | self._field_names).items()}
         self.names = globals() | {name: getattr(model, name) for name in model.__all__}
         self.names |= {"bulk": bulk, "prefix": prefix, "nan": math.nan, "inf": math.inf}
+        self._is_nested = any(f"Row = {name}" in declarations for name in NESTED_CLASSES)
         # Without the future import of this module, the hints of a declared class are evaluated here.
-        exec(compile(with_names(declarations, self._field_names), "<string>", "exec", dont_inherit=True), self.names)
+        exec(compile(self._own(declarations), "<string>", "exec", dont_inherit=True), self.names)
 
     async def run(self, source: str, txn: Any) -> Any:
         """Await an expression, and return its result in the terms of the truth."""
         _running.set(self)
         try:
-            return self._plain(await eval(with_names(source, self._field_names), self.names | {"txn": txn}))
+            return self._plain(await eval(self._own(source), self.names | {"txn": txn}))
         finally:
             # The task of a killed client ends in the context of another, which must keep its program.
             if not isinstance(sys.exception(), GeneratorExit):
                 _running.set(None)
 
+    def _own(self, source: str) -> str:
+        """Adapt drawn source to this program's class."""
+        return nested.with_records(source) if self._is_nested else with_names(source, self._field_names)
+
     def _plain(self, value: Any) -> Any:
+        if self._is_nested:
+            value = nested.without_record(value)
         if isinstance(value, self.names["Row"]):
             return Record({id_: self._plain(getattr(value, name)) for name, id_ in self._ids.items()})
         if isinstance(value, dict):

@@ -139,7 +139,9 @@ class _AppRun(TxnRun):
 
     async def finish(self, here: SimRuntime) -> None:
         async with await self.connect(here, timeout=PATIENT_S) as db:
-            await self.app.read_everything(self.app.client("last", db, here))
+            last = self.app.client("last", db, here)
+            await self.app.read_everything(last)
+            await self.app.truncate_everything(last)
         records = commit_records(self.engines(), self.codec.decode_key)
         self.app.judge({start_ts: max(by_key.values()) for start_ts, by_key in records.items()})
 
