@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 
 import pytest
 
 import pytikv
 from pytikv.client.txn.retries.turns.fences import Fences
+from pytikv.client.txn.retries.turns.needs import Turn
 from pytikv.client.txn.retries.turns.store_locks import MAX_LOCKS
 from tests.support.crowds import Counted, add_one, in_simulation
 from tests.support.rivals import as_rival
@@ -231,3 +233,24 @@ async def test_a_slower_call_that_takes_the_next_number_locks_the_counter(sim, p
 
     await db.run(work, attempts=6 + len(others))
     await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_the_search_for_the_counter_does_not_compare_all_rows_with_each_other(sim, monkeypatch):
+    db, rival, rows = await sim.connect(), await sim.connect(), [b"row%d" % at for at in range(300)]
+    comparisons = itertools.count()
+
+    def is_equal(turn, other):
+        next(comparisons)
+        return tuple.__eq__(turn, other)
+
+    async def work(txn):
+        entry = b"entry%d" % counted.attempts
+        await sim.after(0.4, txn.batch_put(dict.fromkeys([entry, *rows], b"0")))
+        if counted.attempts < 3:
+            await overtake(rival, entry)
+
+    monkeypatch.setattr(Turn, "__eq__", is_equal)
+    counted = Counted(work)
+    await db.run(counted)
+    assert next(comparisons) < 50 * len(rows)

@@ -201,7 +201,8 @@ class Place:
         has_moved = self._last_key is not None and Turn(self._last_key) not in footprint.alone
         # Rivals that never lose do not show what they want, so a starving call suspects one row after the other.
         if not wanted and has_moved and self._losses.is_starving():
-            steady = [turn for turn in self._footprint.alone if turn.end is None and turn in footprint.alone]
+            changed = set(footprint.alone)
+            steady = [turn for turn in self._footprint.alone if turn.end is None and turn in changed]
             wanted = sorted(steady, key=lambda turn: self._losses.count_at(turn.start))
         return wanted[0] if wanted else None
 
