@@ -91,7 +91,7 @@ class Database:
         return self._store(table, [row | changes(row) for row in rows], [])
 
     def delete(self, table: Table, rows: list[Row]) -> list[Row]:
-        before = self.stored
+        before, errors = self.stored, []
         self._cascade(table, rows)
         self.tolerated.update(rule.error for rule in self._rules.ending() if self._lost_parents(rule, before))
         for rule in self._rules.references():
@@ -104,10 +104,13 @@ class Database:
                 self.tolerated.update(
                     one.error for one in self._rules.uncertain() if self._is_broken(one, child, orphans)
                 )
+                errors += self._duplicates(child)
             elif self._rules.is_certain[rule]:
-                raise Refused(rule.error)
+                errors.append(rule.error)
             else:
                 self.tolerated.add(rule.error)
+        if errors:
+            raise Refused(*errors)
         return rows
 
     def write_pairs(self, pairs: dict[bytes, bytes | None]) -> None:
@@ -126,6 +129,11 @@ class Database:
             cascades = rule.reference.parent == table.name and rule.reference.on_delete == "cascade"
             if cascades and (orphans := rule.broken_by(self.rows(child), self.stored)):
                 self._cascade(child, orphans)
+
+    def _duplicates(self, table: Table) -> list[str]:
+        """A field that is set to None can bring a duplicate into a unique index with a condition."""
+        rules = [rule for rule, is_certain in self._rules.is_certain.items() if is_certain and isinstance(rule, Unique)]
+        return [rule.error for rule in rules if self._is_broken(rule, table, [])]
 
     def _lost_parents(self, rule: HasParent, before: Stored) -> bool:
         """Tell whether a delete has removed the parent of a row, which it may have removed too."""
