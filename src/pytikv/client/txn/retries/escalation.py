@@ -24,9 +24,9 @@ Locks are its last resort, because they hold up the other writers of all its row
 _LATE_ATTEMPTS: Final = 3
 """Once the call has used half of its time, it takes locks after this many lost attempts."""
 _WAITS_S: Final = (0.25, 0.5, 1.0, 1.0)
-"""In its first attempts with locks, it holds them for so long while another row stays locked.
+"""How long each of the first pessimistic attempts waits for a locked row before it releases its own locks.
 
-After that it waits only briefly, because the other row's owner is probably waiting for it.
+Later attempts use the shortest wait, because the row's owner is probably waiting for one of those locks.
 """
 
 _asking: Final[weakref.WeakSet[AsyncTransaction]] = weakref.WeakSet()

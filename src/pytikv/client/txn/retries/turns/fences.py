@@ -42,13 +42,13 @@ class Fences:
         self._has_failed = False
 
     def note_conflict(self, key: bytes | None) -> bool:
-        """End the plan of an attempt that has lost at `key`. Return whether it had one."""
+        """End the plan of an attempt that has lost at `key`. Return whether that attempt had planned fences."""
         fenced, self.planned = self.planned, set()
         self._has_failed |= key in fenced
         return bool(fenced)
 
     def plan(self, rows: Sequence[bytes], attempt_s: float, is_starving: bool) -> None:
-        """Choose the first few of some rows, unless the rules above forbid fences."""
+        """Choose the rows to lock before the next attempt, if any. `rows` has those with the most conflicts first."""
         most = MAX_LOCKS if is_starving and not self._has_failed else 1
         if attempt_s < min(_LONGEST_ATTEMPT_S, self.left_s) and (is_starving or len(rows) == 1):
             self.planned = set(rows[:most])

@@ -10,10 +10,11 @@ from pytikv.types import LOGICAL_BITS
 
 _COUNTED_ROWS: Final = 32
 _UNLUCKY_ATTEMPTS: Final = 16
+"""A call with this many conflicts is starving. That is rare among equally fast rivals."""
 _UNLUCKY_ROW_ATTEMPTS: Final = 5
-"""Among equal rivals, a call seldom loses so often in all, or at one row."""
+"""A call with this many conflicts at one row is starving too."""
 _QUICKER: Final = 4
-"""Rivals that are so many times as quick win nearly every race."""
+"""Rivals that are faster by this factor nearly always commit first."""
 _CLOCK_ERROR_S: Final = 0.1
 """PD's clock moves in steps of 50 ms (`tso-update-physical-interval`), so a few short durations prove nothing."""
 
@@ -43,7 +44,7 @@ class Losses:
         return self._by_row.get(row, 0)
 
     def is_starving(self) -> bool:
-        """Tell whether the call is unlikely to win by chance."""
+        """Tell whether the call will probably keep losing unless it locks its rows."""
         is_outpaced = self._own_s > _QUICKER * self._winners_s + _CLOCK_ERROR_S
         most_at_one_row = max(self._by_row.values(), default=0)
         return is_outpaced or most_at_one_row >= _UNLUCKY_ROW_ATTEMPTS or self._count >= _UNLUCKY_ATTEMPTS

@@ -7,7 +7,7 @@
 5. If it still fails at a row, the rival does not look at that lock: it takes no turns, or has never lost. The holder
    then locks the rows at which it has failed (`fences`), if it writes them.
 6. If none of this helps, the call retries after pauses, and holds up nobody. Once it is starving (`losses`), it queues
-   again for fences, until their time is used up.
+   again and locks its rows, until it reaches the time limit for fences.
 """
 
 from __future__ import annotations
@@ -168,7 +168,7 @@ class Place:
         return self._queue_or_pause(error, cause, footprint)
 
     def _queue_or_pause(self, error: WriteConflict, cause: Turn, footprint: Needs) -> bool:
-        """Queue for the turn that the call has lacked, unless that is hopeless. Return whether the call must pause."""
+        """Join the queue for `cause`, unless turns do not help this call. Return whether it must pause instead."""
         is_changed = cause in footprint.alone
         # A call that writes other rows in each attempt, such as a random shard, would only block its turns.
         if (
