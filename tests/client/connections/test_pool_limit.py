@@ -20,6 +20,7 @@ from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.shared import SharedFuture
 from pytikv.testing.sim import Link, World
 from pytikv.tools.simulation.fleet import URL, Fleet, store_name
+from pytikv.wire.channel import ClientChannel
 from tests.client.watch.conftest import QUICK
 from tests.support.serving import Serving
 
@@ -105,6 +106,27 @@ def test_a_connection_passes_to_the_next_call_without_a_reconnect(fakes) -> None
     with blocking_pool(2) as (rt, pool), ThreadPoolExecutor(6) as threads:
         list(threads.map(lambda _: rt.run(ask(rt, pool, cluster.endpoints[0])), range(60)))
     assert len(cluster.members[0].connections) <= 2
+
+
+def test_two_threads_that_serve_one_waiter_take_only_one_idle_connection() -> None:
+    both_look = threading.Barrier(2)
+
+    def pop_idle(owner):
+        # The barrier breaks if the threads take turns, as they should.
+        with contextlib.suppress(threading.BrokenBarrierError):
+            both_look.wait(0.1)
+        return idle.pop()
+
+    with contextlib.closing(CallerRuntime()) as rt, ThreadPoolExecutor(2) as threads:
+        address, owner = "127.0.0.1:20160", Owner()
+        connector = Connector(rt, PoolSettings(max_connections=2), None, pop_idle)
+        idle = [ClientChannel(rt, address=address) for _ in range(2)]
+        for channel in idle:
+            connector.slots.occupy(connector.slots.join(address, owner).slot, channel)
+        waiter = connector.slots.join(address, owner)
+        list(threads.map(lambda _: connector.serve_waiters(), range(2)))
+    assert isinstance(waiter.slot, ClientChannel)
+    assert len(idle) == 1
 
 
 def test_an_event_loop_reaches_more_stores_than_it_has_connections(fakes) -> None:

@@ -281,9 +281,7 @@ class Connector:
 
     def serve_waiters(self) -> None:
         """Hand idle connections to the calls in the queue."""
-        owner = Owner()
-        while self.slots.waiters and (channel := self._pop_idle(owner)) is not None:
-            self._pass_on(channel)
+        self.slots.serve_waiters(self._pop_idle)
 
     def _pass_on(self, slot: Slot) -> None:
         """Give a slot, and the idle connection that occupies it, to the next call. Free the slot if no call waits."""

@@ -19,6 +19,7 @@ from __future__ import annotations
 import dataclasses
 import weakref
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 from pytikv.client.resilience.admission import StillQueued
@@ -130,6 +131,14 @@ class Slots:
             self._served_at[waiter.address] = now
             self._grant(waiter, channel)
             return True
+
+    def serve_waiters(self, pop_idle: Callable[[Owner], ClientChannel | None]) -> None:
+        """Give the connections that `pop_idle` returns to waiting calls, as long as a call waits."""
+        owner = Owner()
+        # Without the lock, two threads could each take a connection for the same call.
+        with self._lock:
+            while self.waiters and (channel := pop_idle(owner)) is not None:
+                self.hand_over(channel)
 
     def set_dedicated(self, channel: ClientChannel, is_dedicated: bool) -> None:
         """Mark a connection as dedicated, or remove the mark."""
