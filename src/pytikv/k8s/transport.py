@@ -32,6 +32,8 @@ Stream = tuple[httpx2.Response, AsyncIterator[bytes]]
 
 _RETRY_S: Final = 1.0
 _CONNECT_S: Final = 5.0
+# These are events of httpcore2's `trace` extension.
+_FAILED_HANDSHAKES: Final = (".start_tls.failed", ".setup_socks5_connection.failed")
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -172,12 +174,25 @@ def read(access: Access, decode: Callable[[bytes | msgspec.Raw], T], data: bytes
         raise ServerError(message) from None
 
 
+async def _close_after_failed_handshake(request: httpx2.Request) -> None:
+    """Have a request close its new connection if a handshake fails. httpcore2 does not, if the task is cancelled."""
+    opened: list[Any] = []
+
+    async def trace(event: str, details: dict[str, Any]) -> None:
+        if event.endswith(".connect_tcp.complete"):
+            opened.append(details["return_value"])
+        elif opened and event.endswith(_FAILED_HANDSHAKES):
+            await opened.pop().aclose()
+
+    request.extensions = {**request.extensions, "trace": trace}
+
+
 class AsyncHttp(Http):
     """`Http` for asyncio. An instance belongs to the event loop that first uses it."""
 
     def __init__(self, access: Access) -> None:
         super().__init__(access)
-        self.client = httpx2.AsyncClient(**settings(access))
+        self.client = httpx2.AsyncClient(**settings(access), event_hooks={"request": [_close_after_failed_handshake]})
 
     @contextlib.asynccontextmanager
     async def _stream(self, options: dict[str, Any]) -> AsyncIterator[Stream]:
