@@ -16,7 +16,7 @@ from pytikv.model.patterns import GroupCommit
 from tests.application.program import Program
 from tests.application.truth.answers import UNKNOWN, Call, Refusal
 from tests.application.truth.database import Database
-from tests.application.truth.rules import Excluded, Rules, rules_of
+from tests.application.truth.rules import Excluded, HasParent, Rules, rules_of
 from tests.application.truth.schema import Table
 from tests.application.witness import Activity, Witness
 from tests.application.workload.aiming import fruitful_read, read_and_rival, write_against
@@ -220,6 +220,8 @@ class Client:
         if self.rules is None:
             return
         yield from (rule.error for rule in self.rules.uncertain() if not isinstance(rule, Excluded))
+        if any(isinstance(rule, HasParent) and rule.table == job.table.name for rule in self.rules.uncertain()):
+            yield "OrphansFound"
         references = {*self.rules.references(), *self.rules.ending()}
         if "delete_in_steps" in job.source and not references <= set(rules_of(self.draw.schema)):
             yield from ("ReferenceViolation", "InvalidArgument")
