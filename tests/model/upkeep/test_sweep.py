@@ -410,9 +410,9 @@ def test_a_sweeper_stops_without_a_warning_if_another_program_has_its_lease(monk
     table, past = logins(), datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
     async def main(rt, one, other):
-        await table.put(one, Login(1, None, past))
+        await table.put_many(one, [Login(0, None, past), Login(1, None, past)])
         lease = Lease("sweep login", ttl_s=99)
-        async with Sweeper(one, [table], every_s=1):
+        async with Sweeper(one, [table], every_s=1, batch=1):
             await rt.sleep(30.5)
             assert not await lease.acquire(other)
             await rt.sleep(1)

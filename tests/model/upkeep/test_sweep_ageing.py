@@ -80,6 +80,18 @@ def test_the_sweep_after_an_interrupted_one_passes_only_what_that_has_deleted(db
     assert (table.sweep(db, batch=3).changed, skipped.take()) == (7, 3)
 
 
+@pytest.mark.parametrize("options", LAYOUTS, ids=str)
+def test_an_interrupted_full_sweep_leaves_back_dated_rows_to_the_next_sweep(db, at, options):
+    table = logins(**options)
+    table.put(db, Login(9))
+    table.sweep(db)
+    table.put_many(db, [Login(key, None, at(-9 * HOUR)) for key in range(4)])
+    with pytest.raises(InterruptedError):
+        table.sweep(db, full=True, batch=1, on_progress=interrupt)
+    table.sweep(db)
+    assert stored_ids(db, table) == [9]
+
+
 def test_a_sweeper_continues_at_the_position_of_another(skipped):
     table, sweeps = logins(), []
 
@@ -114,7 +126,7 @@ def test_generated_histories(db, at, skipped, seed):
         at.now += rng.choice([1, 11, 60])
         if rng.random() < 0.3:
             with pytest.raises(InterruptedError):
-                table.sweep(db, batch=1, on_progress=interrupt)
+                table.sweep(db, full=rng.random() < 0.5, batch=1, on_progress=interrupt)
         skipped.take()
         table.sweep(db, batch=rng.choice([1, 2, 256]))
         assert skipped.take() <= 20

@@ -4,7 +4,8 @@ Deleted entries slow down every scan across them until a compaction removes them
 *position*, and the next one scans only the times since then. Three things bring the entries behind the position back
 into view:
 
-* A writer leaves a *late note* for entries whose time has passed or is near (`rows.expiry.late_notes`).
+* A writer leaves a *late note* for entries whose time has passed or is near (`rows.expiry.late_notes`). A sweep deletes
+  a note only when each of its entries is settled, or is not due yet and so is ahead of every sweep.
 * The first sweep of each hour goes back two hours. It finds what slow transactions and releases without expiry have
   written with a recent time.
 * The first sweep after a build of the index starts at the beginning, and so does a sweep 1, 2, 4, 8... hours later.
@@ -22,7 +23,7 @@ import dataclasses
 import datetime
 import functools
 import json
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final, TypeVar, TypeVarTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -71,6 +72,13 @@ def expiry_index(rows: Rows[Any]) -> str:
     return rows.schema.expiry_index
 
 
+def _within(spans: Sequence[Span], entries: Iterable[bytes]) -> list[bytes]:
+    """Return the entries in some spans, which differ only in their shard."""
+    heads, first = {one.head for one in spans}, spans[0]
+    cut = len(first.head)
+    return [entry for entry in entries if entry[:cut] in heads and first.start <= entry[cut:] < first.end]
+
+
 async def _delete_first(keys: list[bytes], txn: AsyncTransaction, size: int) -> list[bytes]:
     """Delete the first `size` keys, and return the others."""
     await write_all(txn, dict.fromkeys(keys[:size]))
@@ -117,12 +125,10 @@ class Sweep(TableJob):
         last = await self._last_position(snapshot, positions)
         after, position = last.advanced(now, built)
         after = 0 if full else after
-        spans = self._spans(after, now)
-        # The notes come first: the scan then sees all entries whose notes were deleted.
-        await self._follow_notes(after, spans[0])
-        ranges = [(one.head + one.start, one.head + one.end) for one in spans]
+        ranges = [(one.head + one.start, one.head + one.end) for one in self._spans(after, now)]
         async for _, found in batches(self._db, ranges, self._pace.batch):
             await self._settle([entry for entry, _ in found])
+        await self._follow_notes(after, now)
         await self._keep(positions, position, went_back=after < last.swept or not after)
         return self._report(None)
 
@@ -167,28 +173,30 @@ class Sweep(TableJob):
         low, high = time_at(after) + _MICROSECOND if after else None, time_at(upto) + _MICROSECOND
         return self._layout.spans(self._name, *self._layout.encoding.between(index, (), low, high))
 
-    async def _follow_notes(self, swept: int, ahead: Span) -> None:
-        """Settle the noted entries that the scan from `ahead` on will not reach, and delete the notes."""
-        ranges = self._layout.late_ranges(self._name, max(0, swept - Timestamp.compose(LATE_S * 1000)))
+    async def _follow_notes(self, after: int, upto: int) -> None:
+        """Settle the noted entries that are due, and delete the notes. Later writers are left to the next sweep."""
+        recent = self._layout.late_ranges(self._name, max(0, after - Timestamp.compose(LATE_S * 1000)))
+        later = self._layout.late_ranges(self._name, upto + 1)
+        ranges = [(start, end) for (start, _), (end, _) in zip(recent, later, strict=True)]
         note_steps = Steps(self._db, _NOTES)
-        async for _, notes in batches(self._db, ranges, _NOTES):
-            # A scan from the beginning reaches all entries.
-            noted = {entry for _, value in notes for entry in noted_entries(value)} if swept else ()
-            behind = sorted(entry for entry in noted if entry[len(ahead.head) :] < ahead.start)
-            await self._settle(behind)
+        async for snapshot, notes in batches(self._db, ranges, _NOTES):
+            noted = {entry for _, value in notes for entry in noted_entries(value)}
+            if due := _within(self._spans(0, snapshot.ts or upto), noted):
+                await self._settle(sorted(await snapshot.batch_get(due)), are_noted=True)
             keys = [key for key, _ in notes]
             while keys:
                 keys = await self._run_step(note_steps, functools.partial(_delete_first, keys), len(keys))
                 await self._paused()
 
-    async def _settle(self, entries: Sequence[bytes]) -> None:
+    async def _settle(self, entries: Sequence[bytes], *, are_noted: bool = False) -> None:
         """Run `_step` until all entries are done."""
         done = 0
         while done < len(entries):
             some = entries[done : done + self._pace.batch]
             taken, deleted = await self._run_step(self._steps, functools.partial(self._step, some), len(some))
             done += taken
-            self._seen += taken
+            # The scan may already have counted a noted entry that stays, such as that of an unreadable row.
+            self._seen += deleted if are_noted else taken
             self._deleted += deleted
             self._report(entries[done - 1])
             await self._paused()
