@@ -186,3 +186,21 @@ def test_a_row_of_a_unique_index_can_tie_with_the_rows_of_other_terms(db, new_pr
     rows = tasks.put_many(db, [Task(id, at % 4, rng.randrange(2), at // 4) for at, id in enumerate(ids)])
     for team, order in itertools.product([1, 2], ["day", Desc("day")]):
         check_union(db, tasks, rows, key, [{"team": [team]}, {"owner": [1]}], [order])
+
+
+@dataclasses.dataclass
+class UndatedTask(Task):
+    day: int | None
+
+
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize("seed", range(12))
+def test_unique_entries_with_and_without_none_keep_an_order_that_reaches_the_key(db, new_prefix, only_unions, seed):
+    rng = random.Random(seed)
+    key = ["owner", rng.choice(["id", Desc("id")])]
+    indexes = {"unique": [("team", "day")], "index": [("owner", "day")]}
+    tasks = Table("task", UndatedTask, key=tuple(key), prefix=new_prefix(), **indexes)
+    ids = rng.sample(range(20), 20)
+    rows = tasks.put_many(db, [UndatedTask(id, at % 4, rng.randrange(3), at // 4 or None) for at, id in enumerate(ids)])
+    for team, day, more in itertools.product([1, 2], ["day", Desc("day")], [[], key[:1], key]):
+        check_union(db, tasks, rows, key, [{"team": [team]}, {"owner": [1]}], [day, *more])

@@ -46,8 +46,8 @@ def ranks_of(page: RowBatch, order: Sequence[Part]) -> Sequence[bytes]:
     marks = [layout.encoding.values_in(plan.index, stored[plan.head_size :], fields) for stored, _ in page.pairs]
     if fixed := {field: forms[0] for field, forms in plan.fixed_among(order).items()}:
         marks = [fixed | mark for mark in marks]
-    if len(marks[0]) < len(fields):
-        # A unique entry has the row's key in its value.
+    if min(map(len, marks)) < len(fields):
+        # A unique entry has the row's key in its value, unless one of its fields is None. A page can have both kinds.
         keys = [layout.encoding.values_in(None, key, fields) for key in page.encoded_keys()]
         marks = [mark | key for mark, key in zip(marks, keys, strict=True)]
     return [rank_of(layout, order, mark, key) for mark, key in zip(marks, page.encoded_keys(), strict=True)]
