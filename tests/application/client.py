@@ -13,10 +13,10 @@ from pytikv import AsyncTransaction, AsyncTransactionClient, errors
 from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
 from pytikv.model.catalog import leases
 from pytikv.model.patterns import GroupCommit
-from tests.application.program import Program
+from tests.application.program import ProblemsFound, Program
 from tests.application.truth.answers import UNKNOWN, Call, Refusal
 from tests.application.truth.database import Database
-from tests.application.truth.rules import Excluded, HasParent, Rules, rules_of
+from tests.application.truth.rules import Excluded, Rules, rules_of
 from tests.application.truth.schema import Table
 from tests.application.witness import Activity, Witness
 from tests.application.workload.aiming import fruitful_read, read_and_rival, write_against
@@ -208,20 +208,23 @@ class Client:
             with self.witness.following(activity):
                 await self.program.run(job.source, self.db)
         except Exception as error:
-            if type(error).__name__ not in (*job.refusals, *self._errors_of_other_rules(job)):
+            if not self._may_end(job, error):
                 error.add_note(activity.event.title)
                 raise
         else:
             self.counts["jobs"] += 1
             self.witness.succeed(activity)
 
+    def _may_end(self, job: Job, error: Exception) -> bool:
+        if isinstance(error, ProblemsFound):
+            return self.rules is not None and all(self.rules.may_explain(job.table.name, one) for one in error.args)
+        return type(error).__name__ in (*job.refusals, *self._errors_of_other_rules(job))
+
     def _errors_of_other_rules(self, job: Job) -> Iterator[str]:
         """Yield what may end a job because of rules that are being added, or of references that only others declare."""
         if self.rules is None:
             return
         yield from (rule.error for rule in self.rules.uncertain() if not isinstance(rule, Excluded))
-        if any(isinstance(rule, HasParent) and rule.table == job.table.name for rule in self.rules.uncertain()):
-            yield "OrphansFound"
         references = {*self.rules.references(), *self.rules.ending()}
         if "delete_in_steps" in job.source and not references <= set(rules_of(self.draw.schema)):
             yield from ("ReferenceViolation", "InvalidArgument")

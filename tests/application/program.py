@@ -139,15 +139,14 @@ async def write_batch(db: Any, table: model.Table[Any], rows: list[Any], **optio
             await batch.put(table, row)
 
 
-class OrphansFound(AssertionError):
-    """A check has found rows without a parent, and nothing else. That is right until their reference is in force."""
+class ProblemsFound(AssertionError):
+    """A check has found the problems in `args`. That is right for rows that break a rule which is not yet in force."""
 
 
 async def check(table: model.Table[Any], db: Any, **options: Any) -> None:
     report = await table.check(db, **options)
-    if {problem.kind for problem in report.problems} == {"orphan"}:
-        raise OrphansFound(report)
-    assert not report.problems, report
+    if report.problems:
+        raise ProblemsFound(*report.problems)
 
 
 def running_tables() -> list[model.Table[Any]]:

@@ -95,6 +95,13 @@ class Rules:
     def uncertain(self) -> list[Rule]:
         return [rule for rule, is_certain in self.is_certain.items() if not is_certain]
 
+    def may_explain(self, table: str, problem: Any) -> bool:
+        """Tell whether a problem that `check` reports is of a kind that an uncertain rule of the table allows."""
+        kinds = {type(rule) for rule in self.uncertain() if rule.table == table}
+        if problem.kind == "orphan":
+            return HasParent in kinds
+        return Check in kinds and problem.kind == "unreadable" and problem.reason.startswith("check ")
+
     def ending(self) -> list[HasParent]:
         """Return the given-up rules that the store may still have. A delete that would need one may be refused."""
         return [rule for rule in self.given_up if rule in self.is_certain]
