@@ -1,5 +1,6 @@
 """Until `finish`, a release that has given up a cascade can neither delete children by it, nor leave orphans."""
 
+import datetime
 import gc
 
 import pytest
@@ -116,3 +117,28 @@ def test_other_programs_still_cascade(db, tmp_path, program):
         folder.write(3, "", 'AddReference("essay", "author", "writer", on_delete="cascade")').apply(db)
     tables[0].delete(db, 1)
     assert [row["id"] for row in rows(db, "essay")] == [2]
+
+
+@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.parametrize("old", ["cascade", "set_null"])
+def test_only_live_children_refuse_the_delete(db, tmp_path, old):
+    draft = dataclass("Draft", id=int, author=int | None, until=datetime.datetime | None)
+
+    def deploy(name, on_delete):
+        writers = Table("writer", Writer, key="id")
+        refs = {"author": Ref(writers, on_delete=on_delete)} if on_delete else {}
+        drafts = Table("draft", draft, key="id", index=["author"], refs=refs, expires="until")
+        folder.make([writers, drafts], name)
+        folder.apply(db)
+        return writers, drafts
+
+    folder, past = Folder(tmp_path), datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
+    deploy("first", old)
+    writers, drafts = deploy("next", None)
+    gc.collect()
+    writers.put_many(db, [Writer(id=1), Writer(id=2)])
+    drafts.put_many(db, [draft(id=1, author=1, until=past), draft(id=2, author=2, until=past)])
+    drafts.put(db, draft(id=3, author=2, until=None))
+    assert writers.delete(db, 1)
+    with pytest.raises(ReferenceViolation, match="pytikv schema finish"):
+        writers.delete(db, 2)

@@ -102,7 +102,7 @@ def rows_of(schema: Schema, *, is_for_deletes: bool = False) -> Rows[Any]:
         rows = _StructRows(records, declared.replace(indexes=schema.indexes), stored, view, bindings)
         rows.origin = lambda: (functools.partial(rows_of, is_for_deletes=is_for_deletes), (schema,))
         if is_for_deletes and stored.announced.ending_refs:
-            rows.writer.add(EndingReferences(stored))
+            rows.writer.add(EndingReferences(stored, rows))
         return _with_references(rows, {})
 
     def bind_or_abort(stored: Schema | None) -> Rows[Any]:

@@ -7,7 +7,7 @@ rule yet either, since the old one might meet orphans or None. So its delete is 
 from __future__ import annotations
 
 import weakref
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from pytikv.jobs.source_modules import source_of
@@ -16,13 +16,16 @@ from pytikv.model.errors import ReferenceViolation, shown
 from pytikv.model.references.declaration import AnyTable
 from pytikv.model.references.parents import Parent, parent_at, violation
 from pytikv.model.references.relations import declared_tables
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import Write
+from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import in_names_of
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.stored_rows import StoredRow
 
 
 def program_tables() -> list[AnyTable]:
@@ -35,16 +38,23 @@ class EndingReferences(Participant):
 
     sees_records = False
 
-    def __init__(self, schema: Schema) -> None:
+    def __init__(self, schema: Schema, rows: Rows[Any]) -> None:
         self._schema = schema
+        self._rows = rows
         self._declared = weakref.WeakKeyDictionary[AnyTable, tuple[Reference, ...]]()
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        """See `Participant`. It reads nothing, but needs the deletes that the call has decided so far."""
+        """See `Participant`. It needs the deletes that the call has decided so far."""
         for link in self._given_up(write) if pending.writes else ():
-            for parent in _parents(write, link):
+            for parent in _parents(write, link, await self._live_rows(write, pending)):
                 if pending.writes.get(parent.row_key, b"") is None:
                     raise _refusal(parent)
+
+    async def _live_rows(self, write: Write[Any], pending: Pending) -> list[StoredRow]:
+        # The deletes of a cascade do not set `is_expired`.
+        old = [row.old for row in write.rows if row.old is not None]
+        expired = await self._rows.expired(pending.read, old, await time_of(pending.txn))
+        return [row for row in old if row.row_key not in expired]
 
     def _given_up(self, write: Write[Any]) -> list[Link]:
         stored = self._schema
@@ -60,14 +70,12 @@ class EndingReferences(Participant):
         return self._declared[table]
 
 
-def _parents(write: Write[Any], link: Link) -> Iterator[Parent]:
-    """Yield the parents that the live rows of a write have had so far."""
+def _parents(write: Write[Any], link: Link, rows: Iterable[StoredRow]) -> Iterator[Parent]:
+    """Yield the parents that some rows of a write have had so far."""
     decoder = write.encoder.entry_rows
     key_of = decoder.records.key_picker(link.fields)
-    for row in write.rows:
-        if row.old is None or row.is_expired:
-            continue
-        if parent := parent_at(link, key_of(decoder.codec.decode_one(row.old.values[0]))):
+    for row in rows:
+        if parent := parent_at(link, key_of(decoder.codec.decode_one(row.values[0]))):
             yield parent
 
 
