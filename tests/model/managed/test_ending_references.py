@@ -1,12 +1,15 @@
 """Until `finish`, a release that has given up a cascade can neither delete children by it, nor leave orphans."""
 
+import contextlib
 import datetime
 import gc
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.managed import ending_references
+from pytikv.model.references.cascade import Cascade
 from pytikv.model.upkeep.orphans import LinkCheck
 from tests.model.managed.stores import dataclass
 from tests.model.migrations.runner.shop import Folder, rows
@@ -142,3 +145,28 @@ def test_only_live_children_refuse_the_delete(db, tmp_path, old):
     assert writers.delete(db, 1)
     with pytest.raises(ReferenceViolation, match="pytikv schema finish"):
         writers.delete(db, 2)
+
+
+@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.parametrize("pessimistic", [False, True])
+@pytest.mark.parametrize("step", ["_guard", "_searches", "_follow", "_change"])
+@pytest.mark.parametrize(("old", "new"), [("cascade", None), ("cascade", "set_null"), ("set_null", None)])
+def test_a_delete_that_finish_overtakes_does_not_follow_the_old_rule(
+    db, tmp_path, monkeypatch, old, new, step, pessimistic
+):
+    folder, (writers, essays) = filled(db, tmp_path, old), release(new)
+    folder.make([writers, essays], "next")
+    folder.apply(db)
+    original = getattr(Cascade, step)
+
+    def finish_first(*arguments):
+        monkeypatch.setattr(Cascade, step, original)
+        with ThreadPoolExecutor(1) as other:
+            other.submit(folder.finish, db).result()
+        return original(*arguments)
+
+    monkeypatch.setattr(Cascade, step, finish_first)
+    with contextlib.suppress(ReferenceViolation):
+        db.run(writers.delete, 1, pessimistic=pessimistic)
+    writers.delete(db, 1)
+    assert essays.select().order_by("id").values("author").all(db) == [None if new else 1, 3]

@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.for_tables.access import Reader, has_written, note_presence
 from pytikv.client.txn.retries.escalation import ask_for_locks
-from pytikv.errors import TransactionTooLarge
-from pytikv.model.catalog.links import CASCADE, RESTRICT
+from pytikv.errors import TransactionAborted, TransactionTooLarge
+from pytikv.model.catalog.links import CASCADE, RESTRICT, Link
 from pytikv.model.catalog.referrers import Referrer, referrers
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, shown
@@ -143,6 +143,20 @@ class Cascade:
             self._check_size(rows, len(hits))
         for at in range(0, len(hits), _PAGE):
             await self._change(search, rows, hits[at : at + _PAGE])
+        if hits and search.referrer.is_managed:
+            await self._require_same_rule(search.referrer.link, rows)
+
+    async def _require_same_rule(self, link: Link, rows: Rows[Any]) -> None:
+        """Raise TransactionAborted if the children were written under a catalog row that lacks the followed rule.
+
+        These writes refuse a rule that the program has given up (`managed.ending_references`), but only if they see it.
+        """
+        present = link.among((await rows.catalog.duty(self._txn)).links)
+        if present is None or present.on_delete != link.on_delete:
+            raise TransactionAborted(
+                f"the reference of {link.name!r} in table {link.child.name!r} was changed while the transaction ran: "
+                "retry it"
+            )
 
     async def _restrict(self, search: _Search) -> None:
         """Raise ReferenceViolation at the first child that is not expired."""
