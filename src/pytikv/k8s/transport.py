@@ -11,6 +11,7 @@ response to a write was lost, `outcome` is UNDETERMINED.
 from __future__ import annotations
 
 import contextlib
+import sys
 import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Mapping
@@ -141,7 +142,7 @@ def translated(access: Access, request: Request) -> Generator[None, None, None]:
     outcome = Outcome.UNDETERMINED if request.is_write else Outcome.NOT_APPLIED
     try:
         yield
-    except (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.PoolTimeout, httpx2.ProxyError) as error:
+    except _connect_errors() as error:
         raise ConnectionFailed(f"cannot reach the Kubernetes API at {access.server}: {_reason(error)}") from error
     except httpx2.TimeoutException as error:
         message = f"{access.server} did not answer {request.method} {request.path} within {request.timeout:g} s"
@@ -149,6 +150,13 @@ def translated(access: Access, request: Request) -> Generator[None, None, None]:
     except httpx2.HTTPError as error:
         message = f"the connection to the Kubernetes API at {access.server} broke: {_reason(error)}"
         raise ConnectionFailed(message, outcome=outcome) from error
+
+
+def _connect_errors() -> tuple[type[Exception], ...]:
+    errors = (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.PoolTimeout, httpx2.ProxyError)
+    # httpx2 does not convert the errors of socksio, which need not be installed.
+    socksio = sys.modules.get("socksio")
+    return errors if socksio is None else (*errors, socksio.SOCKSError)
 
 
 def _reason(error: Exception) -> str:

@@ -1,4 +1,4 @@
-"""A request to the API leaves no socket open, whenever it is cancelled."""
+"""A request to the API that ends while it connects leaves no socket open, and raises no error of another library."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import socket
 
 import pytest
 
+from pytikv.errors import ConnectionFailed
 from pytikv.k8s.kubeconfig import Access
 from pytikv.k8s.port_forward import PortForwarder
 from pytikv.k8s.transport import AsyncHttp, Request
@@ -57,3 +58,17 @@ def test_a_port_forward_is_closed_during_the_tls_handshake(silent) -> None:
         assert connection.recv(1 << 16)
         forwarder.close()
         assert connection.recv(1) == b""
+
+
+def test_a_socks_proxy_that_hangs_up_fails_the_connection(silent) -> None:
+    def hang_up() -> None:
+        with silent.accept()[0] as connection:
+            connection.recv(1 << 16)
+
+    async def main() -> None:
+        http = AsyncHttp(access_to(silent, "socks5://"))
+        with pytest.raises(ConnectionFailed, match="cannot reach"):
+            await asyncio.gather(asyncio.to_thread(hang_up), http.send(Request(path="/version", timeout=20)))
+        await http.close()
+
+    asyncio.run(main())
