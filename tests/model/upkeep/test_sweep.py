@@ -457,3 +457,13 @@ def test_the_next_sweep_finds_a_transaction_that_took_ten_seconds(db, at):
         at.now = 9.995
         table.sweep(db)
     assert table.sweep(db).changed == 1
+
+
+def test_a_sweep_deletes_a_damaged_late_note_with_a_warning(db, at, caplog):
+    table = logins()
+    table.put(db, Login(1, None, at(-HOUR)))
+    (note,) = sweep_keys(db, table)
+    write_pairs(db, {note: b"[]"})
+    assert table.sweep(db).changed == 1
+    assert note not in sweep_keys(db, table)
+    assert "full=True" in caplog.text

@@ -23,6 +23,7 @@ import dataclasses
 import datetime
 import functools
 import json
+import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final, TypeVar, TypeVarTuple
 
@@ -43,6 +44,8 @@ from pytikv.model.upkeep.sweep_positions import Position, Positions
 from pytikv.model.upkeep.table_job import TableJob
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp
+
+logger: Final = logging.getLogger("pytikv")
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -180,13 +183,20 @@ class Sweep(TableJob):
         ranges = [(start, end) for (start, _), (end, _) in zip(recent, later, strict=True)]
         note_steps = Steps(self._db, _NOTES)
         async for snapshot, notes in batches(self._db, ranges, _NOTES):
-            noted = {entry for _, value in notes for entry in noted_entries(value)}
+            noted = {entry for _, value in notes for entry in self._entries_of(value)}
             if due := _within(self._spans(0, snapshot.ts or upto), noted):
                 await self._settle(sorted(await snapshot.batch_get(due)), are_noted=True)
             keys = [key for key, _ in notes]
             while keys:
                 keys = await self._run_step(note_steps, functools.partial(_delete_first, keys), len(keys))
                 await self._paused()
+
+    def _entries_of(self, note: bytes) -> tuple[bytes, ...]:
+        try:
+            return noted_entries(note)
+        except InvalidArgument:
+            logger.warning("table %r has a damaged late note: a sweep with full=True finds its rows", self._schema.name)
+            return ()
 
     async def _settle(self, entries: Sequence[bytes], *, are_noted: bool = False) -> None:
         """Run `_step` until all entries are done."""
