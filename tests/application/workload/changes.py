@@ -71,6 +71,11 @@ class _Changes:
             optional = [index.name for index in _optional_indexes(table)]
             for name in (*optional, *table.checks):
                 self._release.users[table.name, name] = self._some_of(PROGRAMS)
+            # `make` joins the equal indexes of different services, but an adoption needs each of their names.
+            first_names: dict[tuple[str, ...], str] = {}
+            for index in _optional_indexes(table):
+                twin = first_names.setdefault(index.parts, index.name)
+                self._release.users[table.name, index.name] = self._release.users[table.name, twin]
 
     def make_some(self, *, has_free_name: bool) -> None:
         if has_free_name and self._draw.chance(0.7):

@@ -273,6 +273,14 @@ def test_a_changed_index_is_built_beside_the_old_one(folder, keys):
     assert [fitted(one, folder.applied).indexes for one in (old, new)] == [{"nick": "nick"}, {"nick": "nick-2"}]
 
 
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize(("names", "made"), [("ab", 2), ("ba", 2), ("b", 1)])
+def test_equal_indexes_are_joined_unless_one_declaration_has_both(folder, order, names, made):
+    tables = [table({"n": int}, index=[Index("n", name=name) for name in some]) for some in ("a", names)]
+    folder.make(*tables[::order])
+    assert len(folder.finished["made"].indexes) == made
+
+
 def test_rules_on_new_fields_hold_at_once_and_those_on_old_fields_wait(folder):
     folder.make(table({"boss": int | None, "ends": TIME}, index=["boss"]))
     fields = {"boss": int | None, "ends": TIME, "team": int | None, "rev": (int, 0)}

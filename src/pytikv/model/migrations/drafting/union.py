@@ -26,16 +26,11 @@ def union_of(first: Schema, second: Schema) -> Schema:
     second = in_names_of(second, both)
     if difference := layout_difference(second, both):
         raise first.error(f"its declarations differ: {difference}")
-    indexes = dict(first.indexes)
-    for index in second.indexes.values():
-        if not rules.same_index(index, indexes):
-            named = with_free_name(index, indexes)
-            indexes[named.name] = named
     refs = ({", ".join(ref.fields): ref for ref in one.refs} for one in (first, second))
     options = ({name: getattr(one, name) for name in OPTIONS if getattr(one, name)} for one in (first, second))
     return both.replace(
         version=max(first.version, second.version),
-        indexes=indexes,
+        indexes=_indexes(first, second),
         checks=_agreed(first, "the check", first.checks, second.checks),
         refs=tuple(sorted(_agreed(first, "the reference of", *refs).values())),
         **_agreed(first, "the option", *options),
@@ -48,6 +43,18 @@ def with_free_name(index: IndexSchema, taken: Collection[str]) -> IndexSchema:
     numbered = (f"{index.name:.60}-{number}" for number in itertools.count(2))
     name = next(name for name in itertools.chain([index.name], numbered) if name not in taken)
     return dataclasses.replace(index, name=name)
+
+
+def _indexes(first: Schema, second: Schema) -> dict[str, IndexSchema]:
+    both = dict(first.indexes)
+    for index in second.indexes.values():
+        others = {name: other for name, other in second.indexes.items() if other is not index}
+        # If one declaration has two equal indexes, its table stores both, and an adoption needs both names.
+        needs_name = index.name not in both and rules.same_index(index, others)
+        if needs_name or not rules.same_index(index, both):
+            named = with_free_name(index, both)
+            both[named.name] = named
+    return both
 
 
 def _agreed(table: Schema, what: str, first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
