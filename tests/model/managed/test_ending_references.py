@@ -3,11 +3,12 @@
 import contextlib
 import datetime
 import gc
+import itertools
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from pytikv.model import Ref, ReferenceViolation, Table
+from pytikv.model import Ref, ReferenceViolation, SchemaError, Table
 from pytikv.model.managed import ending_references
 from pytikv.model.references.cascade import Cascade
 from pytikv.model.upkeep.orphans import LinkCheck
@@ -170,3 +171,28 @@ def test_a_delete_that_finish_overtakes_does_not_follow_the_old_rule(
         db.run(writers.delete, 1, pessimistic=pessimistic)
     writers.delete(db, 1)
     assert essays.select().order_by("id").values("author").all(db) == [None if new else 1, 3]
+
+
+@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.parametrize("field", ["author", "owner"])
+@pytest.mark.parametrize(("old", "new"), list(itertools.permutations(["cascade", "set_null", "restrict"], 2)))
+def test_a_release_that_runs_before_apply_does_not_follow_the_old_rule(db, tmp_path, old, new, field):
+    filled(db, tmp_path, old)
+    writers, _essays = release(new, dataclass("Essay", id=int, editor=int | None, **{field: int | None}), field)
+    with pytest.raises((SchemaError, ReferenceViolation), match=r"pytikv schema apply|refers to it"):
+        writers.delete(db, 1)
+    assert [row["author"] for row in rows(db, "essay")] == [1, 3]
+
+
+@pytest.mark.long(on_tikv=True)
+def test_a_restrict_does_not_hold_for_the_field_that_once_had_its_name(db, tmp_path):
+    folder = filled(db, tmp_path, "cascade")
+    folder.write(2, 'RenameField("essay", "author", "owner")').deploy(db)
+    writers = Table("writer", Writer, key="id")
+    refs = {"owner": Ref(writers, "cascade"), "editor": Ref(writers, "cascade"), "author": Ref(writers)}
+    cls = dataclass("Essay", id=int, **dict.fromkeys(refs, (int | None, None)))
+    essays = Table("essay", cls, key="id", index=list(refs), refs=refs)
+    folder.make([writers, essays], "next")
+    folder.deploy(db)
+    writers.delete(db, 1)
+    assert essays.select().values("id").all(db) == [2]

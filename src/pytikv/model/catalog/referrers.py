@@ -7,7 +7,7 @@ the delete commits only while they show no other link.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -18,7 +18,7 @@ from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.catalog.leases import LeasedCondition, Leases, View, is_alone, lease
-from pytikv.model.catalog.links import RESTRICT, UNDATED, Link, encode_parts
+from pytikv.model.catalog.links import UNDATED, Link, encode_parts
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import is_empty
@@ -78,7 +78,8 @@ def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: b
     `is_copy`: the parent was restored under another name.
     """
     if row.schema:
-        return dict.fromkeys(_managed_links(child, row, parent), True)
+        # The links of a managed child need no declaration.
+        return {link: True for link in row.links_of(child) if link.target.place == parent.schema.place}
     declaration = parent.child_at(child)
     declared = [] if declaration is None else declaration.declared_links(row)
     if child not in parent.children:
@@ -87,16 +88,6 @@ def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: b
     declared = [link for link in declared if not row.is_detached(link, is_parent_copy=is_copy)]
     links = {link: False for link in row.links_of(child) if not link.among(declared)} | dict.fromkeys(declared, True)
     return {link: is_declared for link, is_declared in links.items() if link.target.place == parent.schema.place}
-
-
-def _managed_links(child: Place, row: CatalogRow, parent: Declaration) -> Iterator[Link]:
-    """Yield the stored links of a managed child, which need no declaration."""
-    declared = parent.children.get(child)
-    restricting = [link for link in declared.parents if link.on_delete == RESTRICT] if declared else []
-    for link in row.links_of(child):
-        if link.target.place == parent.schema.place:
-            # A program that counts on a refusal must not delete children, even before its migration is finished.
-            yield link._replace(on_delete=RESTRICT) if link.among(restricting) else link
 
 
 class _NoOtherLinks(LeasedCondition):

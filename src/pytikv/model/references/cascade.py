@@ -109,12 +109,29 @@ class Cascade:
             # The fields may have been renamed since the link was stored.
             present = referrer.link.among((await rows.catalog.duty(self._txn)).links) or referrer.link
             link = referrer.link._replace(fields=present.fields)
+            if declared := table.children.get(place):
+                link = await self._allowed_by(declared.rows, link)
             return _Search(dataclasses.replace(referrer, link=link), rows, keys)
         child = (table.children.get(place) or declared_at(place)) if referrer.is_declared else None
         if child is None:
             return _Search(referrer, None, keys)
         await self._require_index(child.rows, referrer.index)
         return _Search(referrer, child.rows, keys)
+
+    async def _allowed_by(self, declared: Rows[Any], link: Link) -> Link:
+        """Return the stored link of a managed child, with the rule that a program with these rows may follow.
+
+        Raises SchemaError if they may declare another rule for it, in a migration that is not applied yet.
+        """
+        own = [one for one in declared.catalog.declaration.parents if one.target.place == link.target.place]
+        rules = {one.fields: one.on_delete for one in own}
+        # A program that counts on a refusal must not delete children, even before its migration is finished.
+        if RESTRICT in (link.on_delete, rules.get(link.fields)):
+            return link._replace(on_delete=RESTRICT)
+        if rules.get(link.fields) != link.on_delete:
+            # Once the class fits the schema, `managed.ending_references` knows whether the rule ends.
+            await declared.bindings.on(self._txn)
+        return link
 
     async def _require_index(self, rows: Rows[Any], index: str | None) -> None:
         """Raise SchemaError if an upgrade changes the index. Its entries then do not tell which parent a row has."""
