@@ -459,11 +459,12 @@ def test_the_next_sweep_finds_a_transaction_that_took_ten_seconds(db, at):
     assert table.sweep(db).changed == 1
 
 
-def test_a_sweep_deletes_a_damaged_late_note_with_a_warning(db, at, caplog):
+@pytest.mark.parametrize("value", [b"[]", b"\x15\x01"], ids=["no tuple", "a number"])
+def test_a_sweep_deletes_a_damaged_late_note_with_a_warning(db, at, caplog, value):
     table = logins()
     table.put(db, Login(1, None, at(-HOUR)))
     (note,) = sweep_keys(db, table)
-    write_pairs(db, {note: b"[]"})
+    write_pairs(db, {note: value})
     assert table.sweep(db).changed == 1
     assert note not in sweep_keys(db, table)
     assert "full=True" in caplog.text

@@ -20,6 +20,7 @@ from typing import Any, Final
 from pytikv._dates import datetime
 from pytikv.client.txn.for_tables.access import Reader, has_written, is_serializable, note_expiry, read_ts
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.rows.changes import Write
 from pytikv.model.rows.new_rows import NewRow
@@ -94,8 +95,11 @@ def late_notes(layout: Layout, start_ts: int, entries: Iterable[Entry]) -> dict[
 
 
 def noted_entries(note: bytes) -> tuple[bytes, ...]:
-    """Return the stored keys of the entries in a late note."""
-    return decode(note)
+    """Return the stored keys of the entries in a late note. Raises InvalidArgument if it is damaged."""
+    entries = decode(note)
+    if not all(isinstance(entry, bytes) for entry in entries):
+        raise InvalidArgument("a late note has a value that is no key")
+    return entries
 
 
 class Expiry(Participant):
