@@ -47,6 +47,18 @@ def filled(db, path, on_delete):
     return folder
 
 
+def finish_before(step, folder, db, monkeypatch):
+    original = getattr(Cascade, step)
+
+    def finish_first(*arguments):
+        monkeypatch.setattr(Cascade, step, original)
+        with ThreadPoolExecutor(1) as other:
+            other.submit(folder.finish, db).result()
+        return original(*arguments)
+
+    monkeypatch.setattr(Cascade, step, finish_first)
+
+
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("old", "new", "left"),
@@ -158,15 +170,7 @@ def test_a_delete_that_finish_overtakes_does_not_follow_the_old_rule(
     folder, (writers, essays) = filled(db, tmp_path, old), release(new)
     folder.make([writers, essays], "next")
     folder.apply(db)
-    original = getattr(Cascade, step)
-
-    def finish_first(*arguments):
-        monkeypatch.setattr(Cascade, step, original)
-        with ThreadPoolExecutor(1) as other:
-            other.submit(folder.finish, db).result()
-        return original(*arguments)
-
-    monkeypatch.setattr(Cascade, step, finish_first)
+    finish_before(step, folder, db, monkeypatch)
     with contextlib.suppress(ReferenceViolation):
         db.run(writers.delete, 1, pessimistic=pessimistic)
     writers.delete(db, 1)
@@ -196,3 +200,19 @@ def test_a_restrict_does_not_hold_for_the_field_that_once_had_its_name(db, tmp_p
     folder.deploy(db)
     writers.delete(db, 1)
     assert essays.select().values("id").all(db) == [2]
+
+
+@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.parametrize("pessimistic", [True, False])
+@pytest.mark.parametrize("step", ["_guard", "_searches", "_change"])
+@pytest.mark.parametrize(("rule", "left"), [("cascade", [3]), ("set_null", [None, 3]), ("restrict", [1, 3])])
+def test_a_delete_finds_the_children_if_finish_replaces_their_index(
+    db, tmp_path, monkeypatch, rule, left, step, pessimistic
+):
+    folder = filled(db, tmp_path, rule)
+    folder.write(2, 'AddIndex("essay", ("author", "editor"))', 'DropIndex("essay", "author")').apply(db)
+    writers = Table("writer", Writer, key="id")
+    finish_before(step, folder, db, monkeypatch)
+    with pytest.raises(ReferenceViolation) if rule == "restrict" else contextlib.nullcontext():
+        db.run(writers.delete, 1, pessimistic=pessimistic)
+    assert [row["author"] for row in rows(db, "essay")] == left

@@ -1,7 +1,7 @@
 """What a delete needs to know about the tables that refer to its table: their links, and where the children are.
 
 It comes from the catalog rows of the children, so it needs no class. These rows are leased like the table's own, and
-the delete commits only while they show no other link.
+the delete commits only while they show no other link, and still have the indexes that it has searched.
 """
 
 from __future__ import annotations
@@ -90,6 +90,12 @@ def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: b
     return {link: is_declared for link, is_declared in links.items() if link.target.place == parent.schema.place}
 
 
+def _has_lost_path(referrer: Referrer, old: CatalogRow, new: CatalogRow) -> bool:
+    """Tell whether the index of a referrer was dropped or rebuilt, so that a search may have missed children."""
+    since = old.paths(referrer.link).get(referrer.index)
+    return since is not None and since != new.paths(referrer.link).get(referrer.index)
+
+
 class _NoOtherLinks(LeasedCondition):
     """The condition of a delete's commit, for one child table."""
 
@@ -113,7 +119,7 @@ class _NoOtherLinks(LeasedCondition):
 
     async def renew(self) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
-        kept = [one.link for one in self.referrers]
+        kept = [one.link for one in self.referrers if not _has_lost_path(one, self._view.row, view.row)]
         if not all(one.link.among(kept) for one in await self._find(view)):
             raise self._too_old()
         self._view = view

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.client.pages import Pages, Paging
 from pytikv.client.txn.for_tables.access import ParallelReads, backend_of, note_later_read, now_ts, snapshot_at
+from pytikv.errors import TransactionAborted
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.referrers import Referrer
 from pytikv.model.rows.by_key import Rows
@@ -140,6 +141,11 @@ async def children_at(pending: Pending, rows: Rows[Any], referrer: Referrer, hit
     """
     layout = (await rows.catalog.duty(pending.txn)).layout
     if referrer.index is not None and referrer.index not in layout.schema.indexes:
+        if referrer.is_managed:
+            raise TransactionAborted(
+                f"index {referrer.index!r} of table {rows.schema.name!r} was dropped while the transaction ran: "
+                "retry it"
+            )
         # The index is another release's, and this one has just taken it out of use.
         raise link_refusals.no_index(referrer.link)
     parent_of = {_row_key(layout, referrer.index, hit): hit.parent for hit in hits}
