@@ -104,6 +104,9 @@ def _reference_indexes(draw: Draw, references: tuple[Reference, ...], key: tuple
 
 def _indexes(draw: Draw) -> Iterator[Index]:
     unique = draw.some(UNIQUE, 0, 2)
+    # The positions of such an index have only the first field of a key.
+    if draw.has("unique index that ends in the tenant", 0.3):
+        unique = tuple(fields[::-1] if fields[0] == "tenant" else fields for fields in unique)
     for number, fields in enumerate(unique):
         yield Index(f"u{number}", draw.directed(fields), True, _covering(draw, fields), draw.chance(0.2))
     wanted = [draw.some(_indexable(draw, SORTABLE), 1, draw.choice([1, 2, 3])) for _ in range(draw.randint(1, 5))]

@@ -204,3 +204,16 @@ def test_unique_entries_with_and_without_none_keep_an_order_that_reaches_the_key
     rows = tasks.put_many(db, [UndatedTask(id, at % 4, rng.randrange(3), at // 4 or None) for at, id in enumerate(ids)])
     for team, day, more in itertools.product([1, 2], ["day", Desc("day")], [[], key[:1], key]):
         check_union(db, tasks, rows, key, [{"team": [team]}, {"owner": [1]}], [day, *more])
+
+
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize("seed", range(12))
+def test_a_cursor_with_a_part_of_the_key_keeps_the_ties_of_other_paths(db, new_prefix, seed):
+    rng = random.Random(seed)
+    team, day = (rng.choice([field, Desc(field)]) for field in ("team", "day"))
+    indexes = {"unique": [(day, team)], "index": [rng.choice(["owner", ("owner", day)])]}
+    tasks = Table("task", Task, key=(team, "id"), prefix=new_prefix(), **indexes, **rng.choice([{}, {"shards": 2}]))
+    rows = tasks.put_many(db, [Task(id, id % 240, id % 240 // 3, id // 240) for id in range(720)])
+    for order in "day", Desc("day"):
+        query = tasks.select(tasks.c.day >= 0, owner=40).order_by(order).limit(2)
+        assert all_pages(query, db) == in_order([row for row in rows if row.owner == 40], [order, team])

@@ -6,6 +6,7 @@ Ranks are the same for all paths. A *mark* is what a position tells about its ro
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Mapping, Sequence, Set
 from typing import Final
 
@@ -62,7 +63,14 @@ def rank_of(layout: Layout, order: Sequence[Part], mark: Mark, encoded_key: byte
         if part.field not in mark:
             return rank + _AFTER_ALL
         rank += rank_of_value(part, mark[part.field])
-    return rank + (encoded_key or _encoded_key(layout, mark) or _AFTER_ALL)
+    return rank + (encoded_key or _encoded_key(layout, mark) or _after_partial_key(layout, mark))
+
+
+def _after_partial_key(layout: Layout, mark: Mark) -> bytes:
+    """Return the end of the keys that begin like that of a mark. A unique index may have only their first fields."""
+    fields = itertools.takewhile(mark.__contains__, layout.schema.key_fields)
+    _, end = layout.encoding.equals(None, [mark[field] for field in fields])
+    return end
 
 
 def rank_of_value(part: Part, value: object) -> bytes:
