@@ -8,6 +8,7 @@ import pytest
 from pytikv.model import Migrations, Ref, Table
 from pytikv.model.migrations import RenameField
 from pytikv.model.references.cascade import Cascade
+from pytikv.model.upkeep.maintenance import Maintenance
 from tests.model.managed.stores import PAST, change, dataclass, managed, users
 
 ROWS = 4
@@ -87,6 +88,25 @@ def test_a_check_reports_no_false_problem(clients, tmp_path, release, options):
     db, operator = clients
     migrate = deploy(operator, tmp_path, release)
     report = script().check(db, batch=1, on_progress=lambda _: migrate(), **options)
+    assert (report.problems, report.rows) == ([], ROWS)
+
+
+@pytest.mark.parametrize("options", [{}, {"name": "nightly", "repair": True}], ids=["plain", "named"])
+def test_a_check_ignores_an_index_whose_drop_has_begun(clients, tmp_path, monkeypatch, options):
+    db, operator = clients
+    migrate, remove = deploy(operator, tmp_path, "drop of an index"), Maintenance.remove_index
+
+    async def remove_and_die(*arguments):
+        await remove(*arguments)
+        raise ZeroDivisionError
+
+    @functools.cache
+    def begin_drop():
+        with pytest.raises(ZeroDivisionError):
+            migrate()
+
+    monkeypatch.setattr(Maintenance, "remove_index", remove_and_die)
+    report = script().check(db, batch=1, on_progress=lambda _: begin_drop(), **options)
     assert (report.problems, report.rows) == ([], ROWS)
 
 

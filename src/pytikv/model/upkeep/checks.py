@@ -330,7 +330,11 @@ class Check(TableJob):
     async def _confirmed(self, snapshot: AsyncSnapshot, findings: Findings) -> Findings:
         """Return the findings of a step. Raises SchemaChanged if its problems may be the work of a migration."""
         if findings.problems and self._follows_schema:
-            require_own_schema(self._declaration, CatalogRow.decode(await snapshot.get(self._catalog.key)))
+            row = CatalogRow.decode(await snapshot.get(self._catalog.key))
+            require_own_schema(self._declaration, row)
+            # Writers stop maintaining an index when its drop begins, but the schema changes only at the end.
+            dropped = {name for name in self._schema.indexes if self._declaration.state(row, name) != READY}
+            findings.problems = [one for one in findings.problems if one.index not in dropped]
         return findings
 
     async def _find_wrong_rows(
