@@ -347,8 +347,9 @@ def test_an_export_continues_within_a_part_with_other_workers(db, pool, tmp_path
     many = [Item(number, f"n{number}") for number in range(700)]
     load(db, items, many)
     target, executors = f"{tmp_path}/{name}", [pool, None] if is_first else [None, pool]
+    # Workers finish in any order and some pieces are short, so the first run alone must exceed one full piece.
     with pytest.raises(Stop):
-        export(db, items, target, format=format, executor=executors[0], on_progress=stop_at(1))
+        export(db, items, target, format=format, executor=executors[0], on_progress=stop_at(101))
     items.put(db, Item(699, "later"))
     seen = []
     report = export(db, items, target, format=format, executor=executors[1], on_progress=lambda r: seen.append(r.rows))
