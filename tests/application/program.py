@@ -140,7 +140,7 @@ async def write_batch(db: Any, table: model.Table[Any], rows: list[Any], **optio
 
 
 class ProblemsFound(AssertionError):
-    """A check has found the problems in `args`. That is right for rows that break a rule which is not yet in force."""
+    """`check` has reported the problems in `args`. Some are expected while a migration adds a rule."""
 
 
 async def check(table: model.Table[Any], db: Any, **options: Any) -> None:

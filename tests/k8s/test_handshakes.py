@@ -1,4 +1,4 @@
-"""A request to the API that ends while it connects leaves no socket open, and raises no error of another library."""
+"""A cancelled handshake with the Kubernetes API closes its socket, and a failed one raises ConnectionFailed."""
 
 from __future__ import annotations
 

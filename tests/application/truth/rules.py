@@ -96,7 +96,7 @@ class Rules:
         return [rule for rule, is_certain in self.is_certain.items() if not is_certain]
 
     def may_explain(self, table: str, problem: Any) -> bool:
-        """Tell whether a problem that `check` reports is of a kind that an uncertain rule of the table allows."""
+        """Tell whether `check` may report this problem because a rule of the table is being added or dropped."""
         kinds = {type(rule) for rule in self.uncertain() if rule.table == table}
         if problem.kind == "orphan":
             return HasParent in kinds

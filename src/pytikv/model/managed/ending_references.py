@@ -71,7 +71,7 @@ class EndingReferences(Participant):
 
 
 def _parents(write: Write[Any], link: Link, rows: Iterable[StoredRow]) -> Iterator[Parent]:
-    """Yield the parents that some rows of a write have had so far."""
+    """Yield the parent that each row referred to before the write."""
     decoder = write.encoder.entry_rows
     key_of = decoder.records.key_picker(link.fields)
     for row in rows:

@@ -119,9 +119,9 @@ class Cascade:
         return _Search(referrer, child.rows, keys)
 
     async def _allowed_by(self, declared: Rows[Any], link: Link) -> Link:
-        """Return the stored link of a managed child, with the rule that a program with these rows may follow.
+        """Return the stored link of a managed child, changed to `restrict` if the child's class declares that.
 
-        Raises SchemaError if they may declare another rule for it, in a migration that is not applied yet.
+        Raises SchemaError if the class lacks the stored rule and does not fit the schema, as happens before `apply`.
         """
         own = [one for one in declared.catalog.declaration.parents if one.target.place == link.target.place]
         rules = {one.fields: one.on_delete for one in own}
@@ -164,9 +164,9 @@ class Cascade:
             await self._require_same_rule(search.referrer.link, rows)
 
     async def _require_same_rule(self, link: Link, rows: Rows[Any]) -> None:
-        """Raise TransactionAborted if the children were written under a catalog row that lacks the followed rule.
+        """Raise TransactionAborted if a migration has changed or dropped the rule that this cascade has followed.
 
-        These writes refuse a rule that the program has given up (`managed.ending_references`), but only if they see it.
+        `managed.ending_references` cannot refuse such a cascade, because it checks only rules that are still stored.
         """
         present = link.among((await rows.catalog.duty(self._txn)).links)
         if present is None or present.on_delete != link.on_delete:

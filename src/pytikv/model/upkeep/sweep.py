@@ -76,7 +76,7 @@ def expiry_index(rows: Rows[Any]) -> str:
 
 
 def _within(spans: Sequence[Span], entries: Iterable[bytes]) -> list[bytes]:
-    """Return the entries in some spans, which differ only in their shard."""
+    """Return the entries that lie in one of the spans. The spans must cover the same range in each shard."""
     heads, first = {one.head for one in spans}, spans[0]
     cut = len(first.head)
     return [entry for entry in entries if entry[:cut] in heads and first.start <= entry[cut:] < first.end]
@@ -177,7 +177,7 @@ class Sweep(TableJob):
         return self._layout.spans(self._name, *self._layout.encoding.between(index, (), low, high))
 
     async def _follow_notes(self, after: int, upto: int) -> None:
-        """Settle the noted entries that are due, and delete the notes. Later writers are left to the next sweep."""
+        """Settle the noted entries that are due, and delete the notes. Newer notes wait for the next sweep."""
         recent = self._layout.late_ranges(self._name, max(0, after - Timestamp.compose(LATE_S * 1000)))
         later = self._layout.late_ranges(self._name, upto + 1)
         ranges = [(start, end) for (start, _), (end, _) in zip(recent, later, strict=True)]

@@ -67,7 +67,7 @@ def rank_of(layout: Layout, order: Sequence[Part], mark: Mark, encoded_key: byte
 
 
 def _after_partial_key(layout: Layout, mark: Mark) -> bytes:
-    """Return the end of the keys that begin like that of a mark. A unique index may have only their first fields."""
+    """Return the end of the key range for a mark that has only the first fields of a key, or none of them."""
     fields = itertools.takewhile(mark.__contains__, layout.schema.key_fields)
     _, end = layout.encoding.equals(None, [mark[field] for field in fields])
     return end
