@@ -216,3 +216,19 @@ def test_a_delete_finds_the_children_if_finish_replaces_their_index(
     with pytest.raises(ReferenceViolation) if rule == "restrict" else contextlib.nullcontext():
         db.run(writers.delete, 1, pessimistic=pessimistic)
     assert [row["author"] for row in rows(db, "essay")] == left
+
+
+@pytest.mark.long(on_tikv=True)
+def test_truncate_does_not_stop_halfway_if_a_restrict_waits_for_finish(db, tmp_path):
+    node = dataclass("Node", id=int, parent=int)
+    old = Table("node", node, key="id", index=["parent"], refs={"parent": Ref("node", "cascade")})
+    new = Table("node", node, key="id", index=["parent"], refs={"parent": Ref("node", "restrict")})
+    folder = Folder(tmp_path)
+    folder.make([old], "first")
+    folder.deploy(db)
+    # The first step deletes only leaves, and the root is deleted while it still has children.
+    old.put_many(db, [node(id=number, parent=600) for number in range(1200)])
+    folder.make([new], "next")
+    folder.apply(db)
+    new.truncate(db)
+    assert new.select().count(db) == 0
