@@ -20,7 +20,7 @@ from pytikv.calls.current import end_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import now_ts, own_store, shared_service, snapshot_at
-from pytikv.errors import DeadlineExceeded
+from pytikv.errors import DeadlineExceeded, TransactionAborted
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.types import Timestamp
 
@@ -204,3 +204,36 @@ class LeasedCondition:
     def end_commit(self) -> None:
         """Note that the commit has ended."""
         self._leases.committing.discard(self)
+
+
+class RowCondition(LeasedCondition):
+    """The condition that the catalog row at `key` passes a test. Call `look` or `trust` before the commit.
+
+    `failure` is the message of the TransactionAborted that is raised if the row does not pass.
+    """
+
+    __slots__ = ("_backend", "_failure", "_test")
+
+    def __init__(self, backend: TxnBackend, key: bytes, test: Callable[[View], bool], failure: str) -> None:
+        self._backend = backend
+        self._leases = Leases.of(backend, key)
+        self._test = test
+        self._failure = failure
+
+    def trust(self, view: View) -> None:
+        """Rely on a view that passes the test."""
+        self._view = view
+
+    async def look(self, moment: int) -> None:
+        """Test a view that holds at a timestamp."""
+        view = await self._leases.view(self._backend, moment)
+        if not self._test(view):
+            # The cached view may be older than the change that the test asks for.
+            view = await self._leases.read(self._backend)
+            if not self._test(view):
+                raise TransactionAborted(self._failure)
+        self.trust(view)
+
+    async def renew(self) -> None:
+        """Test a later view."""
+        await self.look(self.holds_until())

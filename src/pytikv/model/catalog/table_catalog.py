@@ -4,6 +4,7 @@ An index is right, or a query that needs it raises SchemaError. Three parts ensu
 
 * A reader uses an index only if a view of the catalog row (`leases`) shows it as ready at the reader's timestamp.
   A reader that upgrades rows also needs a proof that this changes no entry (`upgrade_proofs`).
+  A serializable commit reads the index again, so the index must still be ready then.
 * A writer takes its `Duty` from a view at its first write. It first takes the indexes out of use that it cannot
   maintain. Its commit checks the catalog again if the view has run out (`_Guard`).
 * Whoever changes the row waits for the views of others to run out (`transitions`). Nobody changes it in a copy that
@@ -28,6 +29,7 @@ from pytikv.client.txn.for_tables.access import (
     backend_of,
     conditions_of,
     has_writes,
+    is_serializable,
     read_ts,
     reads_before,
     reads_newest,
@@ -38,7 +40,7 @@ from pytikv.errors import TransactionAborted
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
-from pytikv.model.catalog.leases import LeasedCondition, Leases, View
+from pytikv.model.catalog.leases import LeasedCondition, Leases, RowCondition, View
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import MISSING, CatalogRow
 from pytikv.model.catalog.rules import RecordChecks, Rules
@@ -228,9 +230,23 @@ class Catalog:
         view = await self._view(backend, moment)
         error = await self._refusal(backend, view, index, moment)
         if error is not None and asks_again:
-            error = await self._refusal(backend, await self.load(backend), index, moment)
+            view = await self.load(backend)
+            error = await self._refusal(backend, view, index, moment)
         if error is not None:
             raise error
+        if isinstance(txn, AsyncTransaction) and is_serializable(txn) and (self, index) not in conditions_of(txn):
+            conditions_of(txn)[self, index] = self._stays_ready(backend, view, index)
+
+    def _stays_ready(self, backend: TxnBackend, view: View, index: str) -> RowCondition:
+        """Return the condition that writers have maintained an index ever since a view."""
+        since = self.duty_of(view).usable.get(index)
+        failure = (
+            f"index {index!r} of table {self._schema.name!r} was taken out of use while the transaction ran, so the "
+            "transaction was rolled back: retry it"
+        )
+        condition = RowCondition(backend, self.key, lambda new: self.duty_of(new).usable.get(index) == since, failure)
+        condition.trust(view)
+        return condition
 
     def may_read(self, txn: Reader) -> bool:
         """Tell whether `require_table` is known to pass. Every read by key asks this, so it is kept short."""

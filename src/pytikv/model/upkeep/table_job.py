@@ -10,13 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, ClassVar, Final
 
-from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, conditions_of
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import TransactionAborted
 from pytikv.jobs.crews import check_workers
-from pytikv.model.catalog.leases import LeasedCondition, Leases
+from pytikv.model.catalog.leases import RowCondition
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import Transitions, require_own_schema
@@ -137,25 +135,7 @@ async def delete_pairs(catalog: Catalog, txn: AsyncTransaction, found: Sequence[
 
 async def require(catalog: Catalog, txn: AsyncTransaction, test: Callable[[CatalogRow], bool]) -> None:
     """Let a transaction commit only if the catalog row passes a test. Raises TransactionAborted, now or then."""
-    condition = _StillWanted(backend_of(txn), catalog.key, test)
+    failure = "the indexes of a table changed while a step of a build ran: build again"
+    condition = RowCondition(backend_of(txn), catalog.key, lambda view: test(view.row), failure)
     await condition.look(txn.start_ts)
     conditions_of(txn)[condition] = condition
-
-
-class _StillWanted(LeasedCondition):
-    """The condition of a step's commit."""
-
-    def __init__(self, backend: TxnBackend, key: bytes, test: Callable[[CatalogRow], bool]) -> None:
-        self._backend = backend
-        self._leases = Leases.of(backend, key)
-        self._test = test
-
-    async def look(self, moment: int) -> None:
-        """Test a view that holds at a timestamp."""
-        view = await self._leases.view(self._backend, moment)
-        if not self._test(view.row) and not self._test((view := await self._leases.read(self._backend)).row):
-            raise TransactionAborted("the indexes of a table changed while a step of a build ran: build again")
-        self._view = view
-
-    async def renew(self) -> None:
-        await self.look(self.holds_until())
