@@ -9,6 +9,7 @@ from pytikv.model.storage import walk
 from tests.application import limits
 
 
+@pytest.mark.long
 def test_every_number_is_listed():
     listed = [(package, name) for package, names in limits.TINY.items() for name in names]
     listed += [(package, name) for some in limits.FIXED.values() for package in some for name in some[package].split()]

@@ -182,7 +182,7 @@ def test_put_a_sound_copy_in_place_of_a_damaged_part(source, folder, target, num
     verify(folder, target)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("target", "number", "how"), [("v2", 1, "flip"), ("v1", -1, "flip"), ("v2", 0, "delete")], indirect=["target"]
 )

@@ -69,7 +69,7 @@ def test_run_the_same_command_again(shop):
     shop.check()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("shop", "obstacle"), [("v1", "backup"), ("v2", "file")], indirect=["shop"])
 def test_use_a_new_folder(shop, tmp_path, obstacle):
     shop.backup()
@@ -133,7 +133,7 @@ def test_choose_the_oldest_moment_that_is_left(shop, has_begun):
     shop.check()
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_finish_the_restore_first_and_choose_another_moment(shop, tmp_path):
     shop.backup(folder=tmp_path / "first")
     shop.url = shop.data.new(shop.query)
@@ -155,6 +155,7 @@ def test_compare_as_of_the_timestamp(shop):
     command("verify", shop.folder, "--against", shop.url, "--same-ts")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("query", "held"), [("?api_version=1", "txn"), ("?api_version=1", "raw"), ("?api_version=1&ttl=on", "raw")]
 )
@@ -200,7 +201,7 @@ def test_a_backup_of_nothing_says_so(shop, tmp_path, caplog):
     assert [(record.name, record.levelname) for record in caplog.records] == [("pytikv.backup", "WARNING")]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_the_cron_job_works_as_written_and_fails_for_an_empty_store(shop, tmp_path):
     def night(pod, url, last_code):
         steps = cron_job_commands(pod)

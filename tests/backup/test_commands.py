@@ -33,6 +33,7 @@ def test_each_command_prints_a_summary(data, folder):
     assert run("copy", source, data.new(), "--kind", "raw").stdout.startswith("copied 0 transactional and 60 raw")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_progress_goes_to_logs_as_text_or_json(data, folder, monkeypatch):
     monkeypatch.setattr(commands, "_LOG_EVERY_S", 0)
     source = data.filled()

@@ -183,6 +183,7 @@ def test_a_change_in_any_earlier_step_fails_the_run(data, run, kill, monkeypatch
     assert unfinished(target)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_steps_of_a_run_that_was_given_up_do_not_count_for_the_next(data, run, kill):
     target = data.new()
     kill(target)

@@ -41,7 +41,7 @@ def with_log(data, folder, source=None, days=(b"monday", b"tuesday")):
     return source
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("how", ["a wrong byte", "a wrong format", "missing"])
 def test_the_segments_restore_without_their_head(data, folder, how):
     source, target = with_log(data, folder), data.new()

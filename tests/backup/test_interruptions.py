@@ -137,7 +137,7 @@ def test_the_barrier_of_a_dead_backup_expires(data, folder, monkeypatch):
     assert not collect(source).blocker
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("operation", "pairs"), [(restore, 1), (restore, 262), (copy, 100), (copy, 262)])
 def test_a_half_done_target_is_recognized_and_continued(data, tmp_path, operation, pairs):
     store, target, folder = data.filled(), data.new(), tmp_path / "backup"

@@ -170,7 +170,7 @@ def test_a_stored_backup_of_format_4_opens(data):
     assert verify(HERE / "format-4", data.filled(txn=3, raw=2)).pairs == 7
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("shares_memory", [True, False])
 def test_workers_fetch_a_file_once_for_all_its_turns(data, keyspaces, folder, monkeypatch, reads, shares_memory):
     monkeypatch.setattr(parts, "PART_BYTES", 1 << 20)

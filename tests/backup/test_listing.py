@@ -97,6 +97,7 @@ def test_only_a_young_complete_backup_silences_the_alarm(data, source, save, tmp
     command("backups", tmp_path, "--max-age", "1d4h")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_pruning_keeps_the_newest_of_each_series(data, source, save, tmp_path):
     series = {
         "whole": {},

@@ -78,7 +78,7 @@ def test_an_open_watch_raises_before_it_delivers_a_change_of_the_run(data, db, m
         assert others.poll(30).key == b"other"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("db", "move"), [("v2", "copy"), ("v1", "restore")], indirect=True)
 def test_a_program_may_use_the_source_number_of_restores(db, move):
     move(db)

@@ -157,6 +157,7 @@ def test_spans_behave_like_sets_of_keys(whole, holes):
     assert joined([*rest, *whole.without(rest)]) == [whole]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_backup_excludes_concurrent_writes(data, folder):
     source, target = data.filled(raw=0), data.new()
     before = data.txn(source)

@@ -103,6 +103,7 @@ def test_a_restore_into_the_source_ends_the_positions_of_its_range_on_the_standb
         assert not is_refused(standby, b"key_000", position)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_open_watch_of_the_standby_gets_no_change_of_a_restore(data, folder):
     source, standby = data.filled(txn=20, raw=0), data.new()
     backup(source, folder)

@@ -42,6 +42,7 @@ def interop() -> Iterator[ModuleType]:
     patch.undo()
 
 
+@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("name", "mode"),
@@ -70,6 +71,7 @@ print("both work")
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", [(OURS, THEIRS), (THEIRS, OURS)], ids=["ours first", "theirs first"])
 def test_both_packages_load_in_one_process(order: tuple[str, str]) -> None:
     site = next((PEERS / "lib").glob(f"python{sys.version_info[0]}.{sys.version_info[1]}/site-packages"), None)

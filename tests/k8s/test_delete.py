@@ -59,6 +59,7 @@ def test_v2_retains_the_volumes_first(k8s: OperatorClient) -> None:
     assert k8s.clusters() == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("may_list_claims", [False, True])
 def test_v2_is_not_deleted_if_the_volumes_cannot_be_retained(
     api: ApiServer, k8s: OperatorClient, namespace: str, tmp_path: Path, may_list_claims: bool
@@ -120,6 +121,7 @@ def test_a_new_cluster_warns_of_the_old_data(k8s: OperatorClient, caplog: pytest
     assert "tikv-orders-tikv-4" in caplog.text
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", [".", "..", "", None, "orders/status", "%2e"])
 def test_a_name_never_selects_more_than_one_object(k8s: OperatorClient, api: ApiServer, name: Any) -> None:
     k8s.create_tikv_cluster("orders")
@@ -169,6 +171,7 @@ def test_a_pod_with_a_default_kubeconfig_deletes_nothing(
     assert k8s.clusters() == []
 
 
+@pytest.mark.long
 def test_a_paused_cluster_is_reported_until_it_is_gone(k8s: OperatorClient, api: ApiServer, kubeconfig: Path) -> None:
     k8s.create_tikv_cluster("orders", operator="v2")
     k8s.resources(Cluster).patch("orders", {"metadata": {"finalizers": ["core.pingcap.com/finalizer"]}})
@@ -184,6 +187,7 @@ def test_a_paused_cluster_is_reported_until_it_is_gone(k8s: OperatorClient, api:
         k8s.wait_ready("orders", 30)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("generation", "options", "fate"),
     [("v1", [], "claims are kept"), ("v2", [], "set to Retain"), ("v2", ["--delete-data"], "data will be DELETED")],

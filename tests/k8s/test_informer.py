@@ -86,6 +86,7 @@ def test_asyncio(kubeconfig: Path) -> None:
     asyncio.run(use())
 
 
+@pytest.mark.long
 def test_a_restart_of_the_api_server(api: ApiServer, k8s: OperatorClient, operator: SimulatedOperator) -> None:
     clusters = k8s.resources(TidbCluster)
     for name in ("kept", "deleted"):
@@ -143,6 +144,7 @@ with OperatorClient(kubeconfig=sys.argv[1]) as k8s:
 """
 
 
+@pytest.mark.long
 def test_five_thousand_groups(api: ApiServer, k8s: OperatorClient, kubeconfig: Path, namespace: str) -> None:
     volumes = [{"name": "data", "storage": "100Gi", "mounts": [{"type": "data"}]}]
     template = {"version": "v8.5.7", "config": "[log]\nlevel = 'info'\n" * 20, "volumes": volumes}

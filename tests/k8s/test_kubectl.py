@@ -84,6 +84,7 @@ ENCODINGS: dict[str, Callable[[ApiServer], str | bytes]] = {
 }
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("form", ENCODINGS)
 def test_encodings(api: ApiServer, form: str) -> None:
     assert users(api, ENCODINGS[form](api)) == {"admin"}
@@ -112,6 +113,7 @@ LOGINS: dict[str, tuple[Json, str]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", LOGINS)
 def test_logins(api: ApiServer, form: str) -> None:
     user, name = LOGINS[form]
@@ -137,6 +139,7 @@ class Socks(StreamServer):
         await join(reader, writer, self._target)
 
 
+@pytest.mark.long
 def test_a_socks_proxy(api: ApiServer) -> None:
     with Socks(api.port) as proxy:
         content = config(api, None, **{"proxy-url": f"socks5://127.0.0.1:{proxy.port}"})

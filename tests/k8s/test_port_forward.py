@@ -58,6 +58,7 @@ def exchange(address: tuple[str, int], data: bytes) -> bytes:
     return answer
 
 
+@pytest.mark.long
 def test_addresses_of_the_cluster(
     pod: str, forwarder: PortForwarder, namespace: str, kubelet: FakeKubelet, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -76,6 +76,7 @@ def test_patch_merges_configurations_like_other_fields(k8s: OperatorClient) -> N
     }
 
 
+@pytest.mark.long
 def test_apply_takes_over_our_own_fields_only(api: ApiServer, k8s: OperatorClient) -> None:
     clusters = k8s.resources(TidbCluster)
     clusters.create(cluster())

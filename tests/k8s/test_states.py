@@ -21,6 +21,7 @@ class ConfigMap(Resource, api_version="v1"):
     """A small object."""
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("component", ["pd", "tikv"])
 @pytest.mark.parametrize(
     ("change", "reason", "ready"),
@@ -42,6 +43,7 @@ def test_v1_does_not_trust_old_members(
     assert getattr(state, component).ready == ready
 
 
+@pytest.mark.long
 def test_v2_upgrades_and_awaits_all_groups_that_tikv_waits_for(
     k8s: OperatorClient, operator: SimulatedOperator
 ) -> None:
@@ -63,6 +65,7 @@ def test_v2_upgrades_and_awaits_all_groups_that_tikv_waits_for(
     assert k8s.resources(TiFlashGroup).get("other").spec.template.spec.version == "v8.5.7"
 
 
+@pytest.mark.long
 def test_v2_does_not_trust_the_status_of_a_paused_cluster(k8s: OperatorClient, operator: SimulatedOperator) -> None:
     k8s.create_tikv_cluster("orders", operator="v2")
     operator.settle_v2("orders")
@@ -80,6 +83,7 @@ def test_v2_is_not_ready_while_a_group_is_deleted(k8s: OperatorClient, operator:
     assert k8s.cluster("orders").waits_for == ("TiKVGroup orders is being deleted",)
 
 
+@pytest.mark.long
 def test_an_upgrade_that_would_not_change_the_image_is_refused(k8s: OperatorClient) -> None:
     k8s.create_tikv_cluster("old")
     k8s.resources(TidbCluster).patch("old", {"spec": {"tikv": {"baseImage": "our/tikv:v8.5.7", "version": ""}}})
@@ -95,6 +99,7 @@ def test_an_upgrade_that_would_not_change_the_image_is_refused(k8s: OperatorClie
     assert k8s.upgrade("new", "v8.5.8").version == "v8.5.8"
 
 
+@pytest.mark.long
 def test_a_refused_v2_change_changes_no_group(
     api: ApiServer, k8s: OperatorClient, operator: SimulatedOperator, tmp_path: Path
 ) -> None:
@@ -112,6 +117,7 @@ def test_a_refused_v2_change_changes_no_group(
     assert k8s.cluster("orders").is_ready
 
 
+@pytest.mark.long
 def test_v2_works_beside_leftover_definitions_of_v1(api: ApiServer, k8s: OperatorClient, tmp_path: Path) -> None:
     def fault(request: str) -> Fault | None:
         if request == "GET /apis/pingcap.com/v1alpha1":
@@ -146,6 +152,7 @@ def test_wait_ready_outlasts_failures_of_the_server(
 TOO_LARGE = {"code": 504, "reason": "Timeout", "message": "Timeout: Too large resource version: 900, current: 500"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first_watch", [TOO_LARGE, SILENCE], ids=["restored server", "silent connection"])
 def test_an_informer_recovers(
     api: ApiServer, k8s: OperatorClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_watch: Fault

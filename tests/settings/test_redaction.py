@@ -25,6 +25,7 @@ def parsed_or_refused(target: str) -> Target | TikvError:
         return error
 
 
+@pytest.mark.long
 @given(
     SECRETS,
     st.sampled_from(

@@ -137,6 +137,7 @@ def test_no_upkeep_stores_a_changed_value(db, release):
     assert old.get(db, 1).name == "Ann"
 
 
+@pytest.mark.long
 def test_plan_shows_the_changed_rows_of_its_sample_and_apply_tries_all(db, release):
     old, new = release(STRIP), release(LOWER)
     old.put_many(db, [old.cls(key, "Ann" if key == 5 else "bob") for key in range(10)])
@@ -176,6 +177,7 @@ def test_only_code_in_doubt_costs_a_comparison(db, release, compared, ending):
     assert [comparisons(db, one) for one in (new, old)] == [0, 0]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_program_on_a_server_learns_of_the_review_while_it_runs(clean_tikv_server, release):
     async def main():
         connect = pytikv.AsyncTransactionClient.connect
@@ -312,6 +314,7 @@ def test_a_migration_does_not_store_values_that_the_code_would_change_again(db):
     assert table().get(db, 1).id == 1
 
 
+@pytest.mark.long
 def test_a_changed_factory_stops_only_the_rows_that_lack_its_field(db, release):
     def with_factory(call):
         return release("pass", field=f"pid: int = dataclasses.field(default_factory=lambda: os.{call}())")
@@ -345,7 +348,7 @@ def test_a_hook_that_may_compute_entries_needs_a_review(db, release, before, aft
     assert_refused(db, release(after, options=options), "t", "__post_init__")
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("own", [{}, {"seen": (int, 0), "a": (bytes, b""), "b": (bytes, b"")}])
 def test_a_script_without_the_hook_is_refused_only_the_writes_that_could_change_entries(db, release, own):
     service = filled(db, release("self.name = str(self.age)", field="seen: int = 0", options="index=['name']"))

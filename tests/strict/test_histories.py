@@ -183,7 +183,7 @@ class History:
                 assert row in one.select(**{indexed: getattr(row, indexed)}).all(self.db)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_two_services_and_a_script_share_a_table(db, tmp_path, monkeypatch, seed):
     monkeypatch.setattr(leases, "LEASE_S", 0.01)

@@ -144,7 +144,7 @@ class Service:
             self.table.put(db, self.table.cls(id=key, **values))
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("applies", [True, False])
 @pytest.mark.parametrize("rolls_back", [None, 1, 2, 3])
 def test_a_conversion_survives_rolling_deployments_and_a_rollback(db, applies, rolls_back):

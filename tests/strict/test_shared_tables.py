@@ -277,6 +277,7 @@ def test_a_migration_deletes_a_field_only_if_nobody_has_written_it_since_apply(d
     assert old.get(db, 1) == old.cls(1, wide("Oslo"))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_program_on_a_server_is_noted_if_it_writes_right_after_apply(clean_tikv_server, monkeypatch):
     monkeypatch.setattr(leases, "LEASE_S", 0.2)
 
@@ -318,7 +319,7 @@ VALUES = [
 OPTIONS = [{}, {"codec": "msgpack", "compress": True}, {"shards": 4}, {"renamed": {"former": "value"}}]
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @each_value(
     pytest.mark.parametrize("values", VALUES),
     pytest.mark.parametrize("options", OPTIONS),
@@ -453,7 +454,7 @@ def test_only_the_default_of_a_later_release_lets_a_new_row_lack_a_field(db, tok
     fewer.put(db, fewer.cls(2, 2))
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("migrates", [True, False])
 def test_a_rollback_adds_rows_without_a_field_that_has_become_required_and_plan_reports_them(db, migrates, caplog):
     first = running(db, table())

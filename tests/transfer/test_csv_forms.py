@@ -271,6 +271,7 @@ def test_what_is_written_is_read_back_without_options(tmp_path_factory, cells, d
     assert rows_of_file(path, value=names[-1])[0] == [Row(2, cells[0].encode(), cells[-1].encode())]
 
 
+@pytest.mark.long
 @given(st.lists(st.text('a;, "\r\n\0\\', max_size=6).map(lambda line: line + "\n"), min_size=1, max_size=3))
 def test_lines_are_split_as_the_csv_module_splits_them(lines: list[str]) -> None:
     reader = csv_rows._Reader(iter(()), ";", by_backslash=False, skips_spaces=False)

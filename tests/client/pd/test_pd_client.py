@@ -200,6 +200,7 @@ def test_a_leader_that_hangs_is_replaced(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main, timeout_s=0.2)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("fault", ["dead", "hung"])
 def test_a_lost_leader_is_replaced_on_real_sockets(fakes, with_pd, fault) -> None:
     cluster = fakes.cluster(3)
@@ -464,6 +465,7 @@ def test_identical_lookups_across_threads(fakes) -> None:
     assert cluster.count("GetRegion") < 8
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("ask", [lambda pd, end: pd.get_region(b"k", end), lambda pd, end: pd.tso.get(end)])
 def test_a_leader_that_hangs_is_replaced_although_callers_cancel_early(fakes, with_pd, ask) -> None:
     """They give up before a search for the leader turns to its second address."""

@@ -60,6 +60,7 @@ def test_gc_neither_reports_nor_moves_a_safe_point_with_the_wrong_version(servin
             assert db.gc_state().txn_safe_point == 0
 
 
+@pytest.mark.long
 def test_a_backup_does_not_take_the_assumed_version_for_that_of_the_stores(serving, tmp_path):
     with serving("2") as server, no_store_responds(), pytest.raises(OUTAGE):
         backup(f"{server.url}?timeout=0.5", tmp_path / "saved")

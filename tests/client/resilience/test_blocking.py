@@ -112,6 +112,7 @@ def test_a_breaker_opens_and_closes_for_a_blocking_client(server, proxy, monkeyp
         assert kv.get(b"k") == b"v"
 
 
+@pytest.mark.long
 def test_a_single_store_is_hedged_over_another_connection(server, proxy):
     with server.connect(hedge_after_ms=30, hedge_ratio=1.0) as kv:
         through(kv._core, proxy)
@@ -131,6 +132,7 @@ def test_a_single_store_is_hedged_over_another_connection(server, proxy):
         assert kv.get(b"k") == b"w"
 
 
+@pytest.mark.long
 def test_everything_on_in_asyncio(server):
     async def main():
         client = await pytikv.AsyncRawClient.connect(

@@ -73,7 +73,7 @@ def test_calls_to_known_regions_continue(fault: Callable[[Fleet], None]) -> None
     assert last[0] < 0.05
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [slow, silent, refusing])
 def test_pds_breaker_fails_fast_and_closes_again(fault: Callable[[Fleet], None]) -> None:
     run, found, _ = brown_out(fault, breaker={"min_calls": 4, "open_s": 1.0, "open_cap_s": 2.0})

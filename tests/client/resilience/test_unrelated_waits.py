@@ -110,7 +110,7 @@ def open_for(rt, name: str, *interceptors):
     return kind._open(rt, URL, {"api_version": 1, "interceptors": interceptors})
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("stores", [1, 3])
 @pytest.mark.parametrize("name", OTHER_CALLS)
 def test_a_late_request_gets_the_rest_of_its_calls_time(world, rt, name, stores) -> None:
@@ -296,6 +296,7 @@ def test_work_for_silent_regions_is_limited_and_delays_no_other_commit(world, rt
     assert outage.most["KvBatchRollback"] == most
 
 
+@pytest.mark.long
 def test_heartbeats_to_a_silent_region_delay_no_others(world, rt) -> None:
     split_fleet(world, 1, [b"x"])
     outage, beats = Outage(rt), []

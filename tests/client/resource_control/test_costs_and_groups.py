@@ -58,6 +58,7 @@ def test_without_a_fill_rate_no_request_waits() -> None:
     assert bucket.is_low
 
 
+@pytest.mark.long
 @given(
     st.floats(0.1, 1000.0),
     st.lists(st.tuples(st.floats(0.0, 2.0), st.floats(0.01, 50.0)), min_size=1, max_size=40),

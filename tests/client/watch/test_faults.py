@@ -225,6 +225,7 @@ def test_the_lock_of_a_dead_client_is_not_blamed_on_the_store(play):
     play(test)
 
 
+@pytest.mark.long
 def test_many_lost_locks_from_before_a_watch_cost_one_warning_and_no_more_delay_than_one(play, caplog):
     async def test(scene):
         async with scene.db.watch(b"other"):
@@ -255,6 +256,7 @@ def test_a_lost_lock_from_before_the_safe_point_does_not_end_the_watch(play):
     play(test)
 
 
+@pytest.mark.long
 def test_a_watch_advances_and_tells_the_reason_while_no_remedy_reaches_the_lock(play, monkeypatch):
     async def in_vain(backend, locks):
         pass

@@ -88,7 +88,7 @@ def is_decoded_alike(table, fields, bodies):
     return batch is not None
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"])
 def test_every_odd_member_in_every_type(kind):
     taken = 0

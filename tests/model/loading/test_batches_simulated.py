@@ -95,7 +95,7 @@ class Batches(Work):
         assert (await things.check(db)).is_sound
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @each_value(pytest.mark.parametrize("seed", SEEDS), pytest.mark.parametrize("expect_new", [False, True]))
 def test_the_result_tells_the_truth(seed: int, expect_new: bool) -> None:
     work = Batches(expect_new=expect_new)

@@ -203,7 +203,7 @@ def test_a_continued_export_reads_only_the_rows_that_are_left(db, tmp_path, made
 # --- rate -------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("way", ["records", "files", "workers", "export", "export with workers", "standard output"])
 def test_a_rate_limits_the_whole_job(db, tmp_path, monkeypatch, capfd, way):
     monkeypatch.setattr(parallel_load, "STEP_ROWS", 1000)

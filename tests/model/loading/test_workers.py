@@ -251,6 +251,7 @@ def test_a_step_that_runs_twice_repeats_no_key(served, tmp_path):
         assert stored(db) == ITEMS
 
 
+@pytest.mark.long
 @given(st.lists(st.sets(st.binary(max_size=1), min_size=1, max_size=4), max_size=12))
 def test_shared_keys_are_those_of_a_set(steps):
     keys, parts = SharedKeys(), {}

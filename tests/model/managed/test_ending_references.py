@@ -59,7 +59,7 @@ def finish_before(step, folder, db, monkeypatch):
     monkeypatch.setattr(Cascade, step, finish_first)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("old", "new", "left"),
     [
@@ -120,7 +120,7 @@ def test_a_new_restrict_holds_for_a_renamed_field(db, tmp_path):
         writers.delete(db, 1)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("program", ["old release", "without the child", "after an undo"])
 def test_other_programs_still_cascade(db, tmp_path, program):
     folder = filled(db, tmp_path, "cascade").write(2, "", 'DropReference("essay", "author")')
@@ -135,7 +135,7 @@ def test_other_programs_still_cascade(db, tmp_path, program):
     assert [row["id"] for row in rows(db, "essay")] == [2]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("old", ["cascade", "set_null"])
 def test_only_live_children_refuse_the_delete(db, tmp_path, old):
     draft = dataclass("Draft", id=int, author=int | None, until=datetime.datetime | None)

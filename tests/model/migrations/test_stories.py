@@ -43,6 +43,7 @@ def deploy(db, migrations):
     return make_and_apply
 
 
+@pytest.mark.long
 def test_a_field_is_required_only_when_all_rows_have_a_value(db, migrations, deploy):
     old = deploy(table(seats=int | None))
     old.put_many(db, [old.cls(key, None if key == 37 else 4) for key in range(60)])

@@ -414,6 +414,7 @@ def test_no_transaction_waits_long_for_its_turn(store: Any) -> None:
     store.run(run(), one)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_adaptive_locks_keys_that_other_programs_write(db: pytikv.TransactionClient) -> None:
     adaptive = Adaptive(db)
     attempts = 0

@@ -57,6 +57,7 @@ def race(calls_each):
     return calls.outcomes
 
 
+@pytest.mark.long
 def test_no_snapshot_has_an_orphan():
     outcomes = race(20)
     assert outcomes["committed"] > 50

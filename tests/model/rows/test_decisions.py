@@ -148,6 +148,7 @@ def test_every_combination_of_participants_stores_what_a_dictionary_would():
     assert outcomes == {dict, RowExists, StaleRow, UniqueViolation}
 
 
+@pytest.mark.long
 def test_a_table_has_only_the_participants_that_it_declares():
     wanted = {
         "index": {"Indexes"},

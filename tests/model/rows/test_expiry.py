@@ -32,6 +32,7 @@ def ids(rows):
     return sorted(row["id"] if isinstance(row, dict) else row.id for row in rows if row is not None)
 
 
+@pytest.mark.long(after=1)
 @LAYOUTS
 def test_no_read_shows_an_expired_row(db, at, options):
     table = logins(**options)
@@ -116,6 +117,7 @@ def test_a_time_without_a_zone_is_refused_and_never_expires(db, keys):
         apply(db, [table])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_upgrade_gives_stored_times_a_zone(db):
     db.run(logins(expires=None).put_many, [Login(key, None, datetime.datetime(key, 1, 1)) for key in (2001, 9001)])
     table = logins(version=1, upgrade={0: lambda row: row | {"until": row["until"] + "Z"}})
@@ -324,6 +326,7 @@ def test_a_time_that_once_belonged_to_a_group_is_found_there(db, at):
     assert table.get_many(db, [1, 2], fields=["user"]) == [None, {"user": 0}]
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["code", "upgrade"])
 def test_a_time_may_be_computed_from_a_field_of_a_group(db, at, how):
     class Computed(Login):

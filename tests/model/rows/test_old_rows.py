@@ -279,7 +279,7 @@ def test_no_read_sees_an_older_row(db, options):
     assert not people.needs_migration(db)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(pytest.mark.parametrize("expires", [None, "until"]), pytest.mark.parametrize("seed", range(2)))
 def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, seed, expires):
     shared = [("terms", str, ""), ("note", str, ""), ("until", datetime.datetime | None, None)]
@@ -337,6 +337,7 @@ def test_an_upgrade_changes_a_renamed_field(db):
     assert table.get(db.snapshot(), 1) == db.run(table.update, 1) == cls(1, "+1")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_index_that_an_upgrade_changes_waits_for_the_migration(db):
     cls = record_class(("price", int), ("city", str))
     old = Table("item", cls, key="id", index=["price", "city"])

@@ -126,7 +126,7 @@ def outcome(place, name, job, strict):
 
 
 @pytest.mark.own_server("it compares two ways of the client")
-@pytest.mark.long(after=7)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", DECLARATIONS)
 @pytest.mark.parametrize(("job", "strict"), [*((job, False) for job in JOBS), ("migrate", True)])
 def test_a_job_ends_alike_with_and_without_plain_updates(new_place, monkeypatch, name, job, strict):

@@ -98,6 +98,7 @@ def test_a_duplicate_does_not_overwrite_the_covering_entry_of_the_other_row(db):
     assert entries(db, table) == before
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_long_entry_of_an_unbuilt_index_is_deleted_only_if_it_exists(db):
     old, new = release(NAME), release(NAME, index=["name"])
     room = SURELY_STORABLE - len(entry_of(new, 1).key)

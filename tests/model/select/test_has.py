@@ -39,7 +39,7 @@ def shop_tables(prefix, *, by_shop=False):
     return customers, orders
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.usefixtures("short_races")
 @pytest.mark.parametrize("by_shop", [False, True])
 def test_has_agrees_with_exists_of_sqlite(db, new_prefix, by_shop):

@@ -108,7 +108,7 @@ def check_writes(db, table, query, wanted, *, may_raise, must_raise):
             assert (must_raise, has_warned, changed) == (False, may_raise, set(wanted)), query
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("is_nested", [False, True])
 @pytest.mark.parametrize("hint", STORED, ids=str)
 def test_every_operator_agrees_with_python(db, new_prefix, hint, is_nested):
@@ -144,6 +144,7 @@ def test_contains_agrees_with_python_for_every_value(hint):
         assert found is wanted or (found is None and hint is not Any), (value, given)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("hint", [dict, Any, list | dict])
 @pytest.mark.parametrize("index", [[], [Index("value", each="value")]], ids=["scan", "each"])
 def test_no_dict_contains_a_dict(db, new_prefix, hint, index):

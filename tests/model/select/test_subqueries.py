@@ -69,6 +69,7 @@ def deepest_condition(table, innermost):
     return functools.reduce(lambda inner, join: join(inner, table.c.stock < 0), operators[1:], innermost)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_subqueries_work_to_their_limit_and_are_refused_beyond(db, items):
     deepest = nested(items, items.select(id=1), MAX_LEVELS)
     assert deepest.one(db).id == deepest.limit(1).page(db).rows[0].id == 1

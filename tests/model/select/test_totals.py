@@ -216,6 +216,7 @@ def test_a_mistake_gets_an_error_that_names_it(db, orders):
 # --- cost -------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_requests_and_bytes_with_an_asyncio_client():
     orders, received = orders_table(b"totals/", index=[*INDEXES, "quantity"]), []
     every, large = orders.select(), orders.select(size=Size.LARGE)

@@ -146,7 +146,7 @@ def copy_in_sqlite(table, sales):
         yield sqlite
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("seed", range(8))
 def test_totals_agree_with_sqlite(db, new_prefix, monkeypatch, seed):
     # With small pages, each group has rows in several.

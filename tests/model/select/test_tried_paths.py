@@ -206,6 +206,7 @@ def test_a_damaged_row_in_a_page_does_not_start_a_scan_of_the_table(db, orders, 
     assert 0 < seen.count("customer") < 300
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("built", ["customer", "status"])
 def test_an_index_that_is_not_built_changes_no_subquery(db, new_prefix, built):
     prefix = new_prefix()

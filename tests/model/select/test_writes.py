@@ -160,7 +160,7 @@ def test_a_limit_takes_the_lowest_keys_of_all_terms_of_a_union(db, items, option
         assert sorted(query.returning().delete(txn)) == [0, 1]
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @every_mode
 @pytest.mark.parametrize("by_subquery", [False, True])
 def test_racing_workers_claim_each_row_once_and_leave_none(options, by_subquery):

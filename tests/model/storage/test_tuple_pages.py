@@ -72,6 +72,7 @@ def test_usual_parts_are_cut_without_decoding_them(head, rows):
         assert_is_cut(head, rows)
 
 
+@pytest.mark.long
 @given(
     st.sampled_from([*USUAL, *RARE, st.one_of(USUAL)]).flatmap(lambda kind: st.lists(kind, min_size=1)), st.booleans()
 )

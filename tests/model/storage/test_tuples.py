@@ -79,6 +79,7 @@ def test_tuples_round_trip(values: tuple[Any, ...]) -> None:
     assert decode(encode(values)) == values
 
 
+@pytest.mark.long
 @given(st.lists(st.sampled_from(list(KINDS.values())), min_size=1, max_size=3), st.data())
 def test_many_tuples_are_encoded_like_single_ones(kinds: list[Any], data: st.DataObject) -> None:
     rows = data.draw(st.lists(st.tuples(*kinds), min_size=4, max_size=8))

@@ -289,7 +289,7 @@ class Releases(RuleBasedStateMachine):
             assert sorted((row["id"], row["city"]) for row in found) == sorted(wanted.items())
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("examples", [3, 8])
 def test_releases_agree_with_the_stored_rows(examples):
     chosen = settings(settings.default, max_examples=examples, stateful_step_count=20)

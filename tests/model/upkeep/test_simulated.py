@@ -370,7 +370,7 @@ def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Encoder, "new_row", new)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "first_seed"),
     [(builder_that_reads_the_past, 1), (writers_that_take_others_entries, 0), (writers_that_do_not_keep_the_index, 0)],

@@ -162,6 +162,7 @@ def test_an_upgrade_may_change_only_what_it_declares(db, function, field):
         upgraded(Upgrade(function, changes=["rank"])).get(db.snapshot(), 7)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_plan_reads_only_its_sample_and_finds_duplicates_that_an_upgrade_makes(db):
     function = Renaming()
     assert [step.action for step in plan(db, [upgraded(function)], sample=10)] == ["unsafe", "describe", "migrate"]

@@ -399,6 +399,7 @@ def test_memory_engine_keeps_only_flushed_writes_after_a_crash() -> None:
         engine.get("default", b"a")
 
 
+@pytest.mark.long
 def test_a_file_counts_only_for_the_size_of_its_own_column_family(tmp_path: Path) -> None:
     fill(tmp_path, compact=True)
     engine = RocksEngine(str(tmp_path))

@@ -71,6 +71,7 @@ def test_rows_are_encoded_as_protobuf_does(key, value, old):
     assert decoded([row, row]) == [cdcpb.Event.Row(**head, key=key, value=value, old_value=old)] * 2
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(KEYS, st.integers(1, 4), st.sampled_from(WriteType), SHORT), max_size=8),
     st.lists(st.tuples(KEYS, st.integers(0, 5)), max_size=8),

@@ -202,6 +202,7 @@ def test_the_demo_notices_rules_that_do_not_hold(db: pytikv.TransactionClient) -
     assert answers.mismatches == ["8 bookings for 3 seats"]
 
 
+@pytest.mark.long
 @needs_data
 def test_demo_prints_the_queries_before_it_sells_seats(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object) -> None:

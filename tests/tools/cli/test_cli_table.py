@@ -356,6 +356,7 @@ def test_tables_that_are_not_found(tables: str, run: Run, tmp_path: Path, spec: 
     assert len(done.err.splitlines()) == 1
 
 
+@pytest.mark.long
 def test_unknown_table_and_store(tables: str, run: Run) -> None:
     done = run("table", "get", "usr", "1")
     assert (done.code, done.err) == (2, f"error: {tables} has no table 'usr'; it has user, seat\n")

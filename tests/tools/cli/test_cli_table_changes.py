@@ -146,7 +146,7 @@ def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):
     assert Table.reflect(db, "person").description == people.description
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("wait", [1, 2], ids=["before the rows", "after the catalog"])
 def test_a_program_that_writes_during_a_drop_never_gets_a_wrong_index(new_place, monkeypatch, wait):
     monkeypatch.setattr(leases, "LEASE_S", 0.2)

@@ -114,6 +114,7 @@ def test_a_barrier_is_deleted_only_with_its_name_and_a_confirmation(store):
     assert kinds(store.findings()) == ["gc_barrier"]
 
 
+@pytest.mark.long
 def test_a_reference_that_apply_has_not_finished_shows_without_the_declarations(store):
     unchecked_reference(store)
 

@@ -61,6 +61,7 @@ def test_raw_data_beside_a_key(answering: Any) -> None:
         db.mvcc(b"k")
 
 
+@pytest.mark.long(on_tikv=True)
 @only("place", "served v2")
 def test_a_region_that_was_merged_away_is_not_scattered(place: Any, db: pytikv.TransactionClient) -> None:
     made = db.split([b"m"])

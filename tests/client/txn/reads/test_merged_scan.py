@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -41,6 +42,7 @@ def merged(stored: dict[bytes, bytes], writes: dict[bytes, bytes | None]) -> dic
     return {key: value for key, value in (stored | writes).items() if value is not None}
 
 
+@pytest.mark.long
 @given(
     stored=st.dictionaries(KEYS, st.binary(min_size=1, max_size=2), max_size=20),
     writes=st.dictionaries(KEYS, st.none() | st.binary(max_size=2), max_size=20),

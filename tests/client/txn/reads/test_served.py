@@ -186,7 +186,7 @@ PRIMARY, SECONDARIES = b"p", [b"a", b"h", b"m", b"z"]
 # --- plain reads ------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_snapshots_read_any_history_correctly(db: Db) -> None:
     """Compare snapshots at random times with a list of versions, while regions split."""
     rng = random.Random(5)

@@ -86,7 +86,7 @@ def draw_program(rng, prefix):
     return program, written
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @BOTH
 @pytest.mark.parametrize("kept_bytes", [read_log.KEPT_BYTES, 0], ids=["pairs", "digests"])
 def test_a_commit_fails_exactly_if_a_read_would_differ(place, pessimistic, kept_bytes, monkeypatch):

@@ -53,7 +53,7 @@ def test_apply_stores_the_reference_of_an_empty_table(db):
     assert states(db, tables[1]) == {"author": True}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_a_reference_is_added_changed_and_removed(db):
     plain = filled(db, *release(index=[]))
     restrict, cascade = release("restrict"), release("cascade")

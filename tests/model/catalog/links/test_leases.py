@@ -128,6 +128,7 @@ def test_a_delete_from_before_the_link_does_not_commit_after_the_search(has_aske
     simulated(test)
 
 
+@pytest.mark.long
 def test_writers_do_not_wait_while_apply_adds_a_link():
     async def test(rt, old, new):
         users, posts = release()

@@ -126,7 +126,7 @@ def test_one_table_after_the_other_needs_a_check(db, tables, tmp_path, other, wh
     assert steps(apply(other, tables)) == LINK
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("names", "is_ready"), [(["user"], False), (["post"], False), (["user", "post"], True)])
 def test_a_moment_of_a_log_counts_like_a_backup(db, tmp_path, names, is_ready):
     filled(db, *release())

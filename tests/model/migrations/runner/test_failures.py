@@ -38,7 +38,7 @@ def interrupt(call, db):
         call(db, batch=2, on_progress=stop)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("rule", RULES)
 def test_a_rule_that_rows_break_is_taken_back_until_they_are_corrected(shop, db, rule):
     break_rules(db, 71, 72)
@@ -56,7 +56,7 @@ def test_a_rule_that_rows_break_is_taken_back_until_they_are_corrected(shop, db,
         break_rules(db, 71, 72)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("rule", "when"), [("index", "before"), *((rule, "after") for rule in RULES)])
 def test_a_later_file_cancels_a_rule(shop, db, rule, when):
     break_rules(db, 71, 72)
@@ -68,7 +68,7 @@ def test_a_later_file_cancels_a_rule(shop, db, rule, when):
     break_rules(db, 73)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("rule", RULES)
 def test_an_interrupted_rule_is_taken_back_when_its_file_loses_it(shop, db, rule):
     orders().put(db, Order(1, 1))
@@ -103,6 +103,7 @@ def test_a_corrected_backfill_changes_each_row_once(shop, db, batch, caplog):
         assert ("does not visit those rows again" in text) == (batch == 2)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_nobody_reads_a_table_that_is_half_dropped(shop, db):
     orders().put(db, Order(1, 1))
     shop.write(2, 'AddReference("order", "user", "user")').write(3, "", 'DropTable("order")').apply(db)
@@ -157,6 +158,7 @@ def test_extra_members_must_fit_the_field_that_takes_their_name(folder, db):
     assert column(db, "color") == ["red"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("step", ['AddCheck("login", "id", c.id > 0)', 'AlterTable("login", expires=None)'])
 def test_an_expired_row_neither_fails_a_check_nor_comes_back(folder, db, step):
     cls = dataclasses.make_dataclass("Login", [("id", int), ("until", datetime.datetime)])
@@ -168,6 +170,7 @@ def test_an_expired_row_neither_fails_a_check_nor_comes_back(folder, db, step):
     assert list(db.snapshot().scan_prefix(logins.schema.place.rows_head)) == []
 
 
+@pytest.mark.long(on_tikv=True)
 def test_no_release_inserts_rows_that_have_already_expired(shop, db):
     code = "from datetime import UTC, datetime\nat = datetime(%d, 1, 1, tzinfo=UTC)"
     add = 'AddField("user", "end", datetime, missing=at), AddIndex("user", "end"), AlterTable("user", expires="end")'

@@ -35,6 +35,7 @@ def saved(tmp_path, monkeypatch):
     return tmp_path / "saved"
 
 
+@pytest.mark.long
 def test_only_the_steps_of_a_restored_table_run_again(shop, db, saved):
     backup(db, saved, kind="txn")
     shop.write(2, 'AddField("order", "note", str | None)', BACKFILL, RAISE).deploy(db)
@@ -123,6 +124,7 @@ def test_a_table_from_before_its_adoption_is_adopted_again(folder, db, saved):
     assert column(db) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.long
 def test_apply_checks_the_references_to_a_restored_table(shop, db, saved, caplog):
     backup(db, saved, kind="txn")
     shop.write(2, 'AddReference("order", "user", "user")').deploy(db)
@@ -138,7 +140,7 @@ def test_apply_checks_the_references_to_a_restored_table(shop, db, saved, caplog
         users().delete(db, 1)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("keys", ["tuple", "text"])
 def test_a_copy_under_another_name_has_the_schema_and_can_come_back(folder, db, saved, keys):
     folder.write(1, USER.replace("credit", "points") % f", unique=['email'], keys={keys!r}")
@@ -173,6 +175,7 @@ def test_a_store_with_another_order_of_files_follows_once_all_its_tables_are_res
         assert (column(staging), shop.states(staging)) == ([0, 1, 2, 3, 4], ["finished"] * 3)
 
 
+@pytest.mark.long
 def test_a_dropped_table_stays_dropped_in_a_store_that_gets_the_others(shop, db, saved, new_place):
     shop.write(2, "", 'Run(move, ["order", "user"])', "def move(db): pass").deploy(db)
     shop.write(3, "", 'DropTable("order")').deploy(db)
@@ -225,7 +228,7 @@ def test_apply_warns_if_it_repeats_a_function_that_must_not_run_beside_the_old_r
     assert "runs again now" in caplog.text
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(("before", "after"), [(BACKFILL, BACKFILL), (BACKFILL, ""), ("", BACKFILL)])
 def test_a_deployed_replica_starts_after_a_restore_and_a_corrected_backfill(shop, db, saved, before, after):
     backup(db, saved, kind="txn")

@@ -85,6 +85,7 @@ def test_the_advice_for_a_mistaken_expiry_that_replaces_another_keeps_the_rows(f
     assert tables()[1].exists(db, 1)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_check_is_dropped_for_a_function_that_breaks_it_meanwhile(shop, db):
     check = 'AddCheck("user", "low", c.credit < 5)'
     shop.write(2, check).write(3, "", f'DropCheck("user", "low"), {BACKFILL}', RAISE)

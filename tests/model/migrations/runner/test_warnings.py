@@ -28,7 +28,7 @@ def said(caplog, monkeypatch):
     return call
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("last", [0, 20])
 def test_a_validator_that_changes_indexed_values(folder, db, said, last, monkeypatch):
     monkeypatch.setattr("pytikv.model.migrations.runner.declarations._PAGE_ROWS", 3)
@@ -48,6 +48,7 @@ def test_a_validator_that_changes_indexed_values(folder, db, said, last, monkeyp
     assert [new.by(db, email=email).id for email in ("ann", "bob")] == [last, 30]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_index_on_lower_lets_both_releases_find_a_row(folder, db):
     folder.write(1, USER % "").apply(db)
     old = users(unique=[Index(users().c.email.lower())])
@@ -100,6 +101,7 @@ def test_validators_are_not_tried_on_expired_rows(folder, db, said, fields):
     assert "miss the row 2" in said(folder.apply, db)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("keys", ["binary", "text"])
 def test_rows_that_suit_their_validators_get_no_warning(folder, db, said, keys):
     Post = model("Post", at=datetime.datetime, author=Lowered, topic=str, text=Lowered)
@@ -188,7 +190,7 @@ def move_to_before(path):
     path.write_text(path.read_text() + "before, after = before + after, []")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("is_moved", [False, True])
 def test_a_reference_that_waits_for_finish(shop, db, said, is_moved):
     parents = users()

@@ -135,7 +135,7 @@ def test_random_requests(loop, requests):
     check_responses(loop, requests)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("body", [b"", b"{}"])
 def test_every_route_with_a_known_id_and_no_arguments(loop, body):
     for route in ALL:
