@@ -232,3 +232,56 @@ def test_truncate_does_not_stop_halfway_if_a_restrict_waits_for_finish(db, tmp_p
     folder.apply(db)
     new.truncate(db)
     assert new.select().count(db) == 0
+
+
+def with_schools(on_delete, by_name=False):
+    gc.collect()
+    schools = Table("school", Writer, key="id")
+    member = dataclass("Member", id=int, school=int)
+    writers = Table("writer", member, key="id", index=["school"], refs={"school": Ref(schools, "cascade")})
+    refs = {"author": Ref("writer" if by_name else writers, on_delete)}
+    return schools, writers, Table("essay", Essay, key="id", index=["author"], refs=refs)
+
+
+def filled_with_schools(db, path, on_delete):
+    schools, writers, essays = tables = with_schools(on_delete)
+    folder = Folder(path)
+    folder.make(tables, "first")
+    folder.deploy(db)
+    schools.put(db, Writer(id=1))
+    writers.put_many(db, [writers.rows.records.cls(id=number, school=1) for number in (1, 2)])
+    essays.put(db, Essay(id=1, author=1))
+    return folder
+
+
+@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.parametrize(("old", "new"), list(itertools.permutations(["cascade", "set_null", "restrict"], 2)))
+def test_a_cascade_before_apply_does_not_follow_the_old_rule_of_grandchildren(db, tmp_path, old, new):
+    filled_with_schools(db, tmp_path, old)
+    schools, _writers, _essays = with_schools(new)
+    with pytest.raises((SchemaError, ReferenceViolation), match=r"pytikv schema apply|refers to it"):
+        schools.delete(db, 1)
+    assert [row["author"] for row in rows(db, "essay")] == [1]
+
+
+DELETES_A_WRITER = """
+import dataclasses
+from pytikv.model import Table
+
+@dataclasses.dataclass
+class Writer:
+    id: int
+
+def tidy(db):
+    Table("writer", Writer, key="id").delete(db, 2)
+"""
+
+
+@pytest.mark.long(on_tikv=True)
+@pytest.mark.parametrize("by_name", [False, True])
+def test_a_delete_of_a_migration_does_not_ask_the_classes_of_a_later_one(db, tmp_path, by_name):
+    folder = filled_with_schools(db, tmp_path, "cascade").write(2, 'Run(tidy, ["writer"])', code=DELETES_A_WRITER)
+    tables = with_schools("set_null", by_name)
+    folder.make(tables, "next")
+    folder.deploy(db)
+    assert [row["id"] for row in rows(db, "writer")] == [1]

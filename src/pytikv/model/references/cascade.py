@@ -17,12 +17,14 @@ from typing import Any, Final, NamedTuple
 from pytikv.client.txn.for_tables.access import Reader, has_written, note_presence
 from pytikv.client.txn.retries.escalation import ask_for_locks
 from pytikv.errors import TransactionAborted, TransactionTooLarge
+from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.links import CASCADE, RESTRICT, Link
 from pytikv.model.catalog.referrers import Referrer, referrers
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, shown
 from pytikv.model.references.children import Child, ChildSearch, Hit, children_at
 from pytikv.model.references.declaration import nullable_fields
+from pytikv.model.references.declared_rules import DeclaredRules
 from pytikv.model.references.guards import all_guards, mark_key, refuse_unguarded
 from pytikv.model.references.parents import violation
 from pytikv.model.references.relations import Relations, declared_at
@@ -63,10 +65,11 @@ class _Search(NamedTuple):
 class Cascade:
     """The consequences of the deletes of one call."""
 
-    def __init__(self, pending: Pending, table: str) -> None:
+    def __init__(self, pending: Pending, table: Declaration) -> None:
         self._pending = pending
         self._txn = pending.txn
-        self._table = table
+        self._table = table.schema.name
+        self._rules = DeclaredRules(table)
         self._deleted: collections.deque[tuple[ParentTable, list[StoredRow]]] = collections.deque()
         self._guards: list[bytes] = []
         self._rows = 0
@@ -109,29 +112,13 @@ class Cascade:
             # The fields may have been renamed since the link was stored.
             present = referrer.link.among((await rows.catalog.duty(self._txn)).links) or referrer.link
             link = referrer.link._replace(fields=present.fields)
-            if declared := table.children.get(place):
-                link = await self._allowed_by(declared.rows, link)
+            link = await self._rules.allowed(self._txn, link, table.children)
             return _Search(dataclasses.replace(referrer, link=link), rows, keys)
         child = (table.children.get(place) or declared_at(place)) if referrer.is_declared else None
         if child is None:
             return _Search(referrer, None, keys)
         await self._require_index(child.rows, referrer.index)
         return _Search(referrer, child.rows, keys)
-
-    async def _allowed_by(self, declared: Rows[Any], link: Link) -> Link:
-        """Return the stored link of a managed child, changed to `restrict` if the child's class declares that.
-
-        Raises SchemaError if the class lacks the stored rule and does not fit the schema, as happens before `apply`.
-        """
-        own = [one for one in declared.catalog.declaration.parents if one.target.place == link.target.place]
-        rules = {one.fields: one.on_delete for one in own}
-        # A program that counts on a refusal must not delete children, even before its migration is finished.
-        if RESTRICT in (link.on_delete, rules.get(link.fields)):
-            return link._replace(on_delete=RESTRICT)
-        if rules.get(link.fields) != link.on_delete:
-            # Once the class fits the schema, `managed.ending_references` knows whether the rule ends.
-            await declared.bindings.on(self._txn)
-        return link
 
     async def _require_index(self, rows: Rows[Any], index: str | None) -> None:
         """Raise SchemaError if an upgrade changes the index. Its entries then do not tell which parent a row has."""

@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from pytikv.model.catalog.duties import Duty
+from pytikv.model.catalog.duties import Declaration, Duty
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation
@@ -33,7 +33,7 @@ _Paths = Collection[str | None]
 class _Consequences:
     """What a call and its nested writes must check and do, once their own changes are decided."""
 
-    def __init__(self, pending: Pending, table: str) -> None:
+    def __init__(self, pending: Pending, table: Declaration) -> None:
         self._pending = pending
         self.cascade = Cascade(pending, table)
         self.parents: list[Parent] = []
@@ -91,7 +91,7 @@ class References(Participant):
 
         # A nested write only reports to the write that runs the cascade, so a long chain needs no recursion.
         running: _Consequences | None = pending.shared.get(_Consequences)
-        consequences = running or _Consequences(pending, self._place.name)
+        consequences = running or _Consequences(pending, self._table.catalog.declaration)
         consequences.parents += parents
         if deleted:
             consequences.cascade.add(self._table, deleted)
