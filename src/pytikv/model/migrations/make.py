@@ -88,7 +88,8 @@ class Maker:
 
     def draft(self, answers: Answers) -> Draft:
         """Return the steps that the folder lacks. Raises SchemaError, which may ask for a further answer."""
-        draft = differences(self._schemas, self._declared, answers)
+        history = [step for migration in self._migrations for step in migration.steps]
+        draft = differences(self._schemas, self._declared, answers, history)
         before, after = ([entry.step for entry in entries] for entries in (draft.before, draft.after))
         # What `apply` or a program would refuse must not get into a file.
         schemas = replay([migration_of(Path("the next migration"), None, before, after)], self._schemas)

@@ -5,9 +5,9 @@ import itertools
 
 import pytest
 
-from pytikv.model import Ref, SchemaError, Table, columns
+from pytikv.model import Index, Ref, SchemaError, Table, columns
 from tests.model.migrations.make.folders import record
-from tests.model.migrations.runner.shop import BACKFILL, RAISE, column
+from tests.model.migrations.runner.shop import BACKFILL, RAISE, Folder, column, fill, users
 
 PAST, FUTURE = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2001, 9000))
 Time = datetime.datetime
@@ -98,3 +98,16 @@ def test_a_reference_is_dropped_if_its_index_goes_meanwhile(shop, db):
     shop.write(2, refer).write(3, "", 'DropReference("order", "user"), DropIndex("order", "user")')
     shop.write(4, 'AddIndex("order", "user", "id")', refer).apply(db, stopped=True)
     assert {step.state for step in shop.status(db)[2].steps} == {"done"}
+
+
+@pytest.mark.parametrize("stored_name", ["credit", "credit-2", "other"])
+def test_make_undoes_the_drop_of_an_index_whatever_its_stored_name(db, tmp_path, stored_name):
+    folder = Folder(tmp_path)
+    folder.make([users(index=[Index("credit", name=stored_name)])], "first")
+    folder.deploy(db)
+    fill(db)
+    folder.make([users()], "mistake")
+    folder.apply(db)
+    folder.make([users(index=["credit"])], "undo")
+    assert f"skip: drop the index {stored_name} of user" in folder.deploy(db)
+    assert list(Table.reflect(db, "user").schema.indexes) == [stored_name]

@@ -9,14 +9,20 @@ from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.drafting.field_changes import FieldChanges
 from pytikv.model.migrations.drafting.rule_changes import RuleChanges
 from pytikv.model.migrations.drafting.union import union_of
+from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.references import DropReference
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schemas.fit import in_names_of
 from pytikv.model.schemas.schema import Schema
 
 
-def differences(stored: Mapping[str, Schema], declarations: Sequence[Schema], answers: Answers) -> Draft:
-    """Return the steps. A table without a declaration stays as it is, unless it is among the drops."""
+def differences(
+    stored: Mapping[str, Schema], declarations: Sequence[Schema], answers: Answers, history: Sequence[MigrationStep]
+) -> Draft:
+    """Return the steps that follow those of `history`.
+
+    A table without a declaration stays as it is, unless it is among the drops.
+    """
     declared: dict[str, Schema] = {}
     for one in declarations:
         declared[one.name] = union_of(declared[one.name], one) if one.name in declared else one
@@ -31,7 +37,8 @@ def differences(stored: Mapping[str, Schema], declarations: Sequence[Schema], an
             stored[one.name], draft, answers, [view for view in declarations if view.name == one.name]
         )
         fields.compare(one)
-        RuleChanges(fields.schema, draft, fields.added, fields.dropped).compare(in_names_of(one, fields.schema))
+        rules = RuleChanges(fields.schema, draft, fields.added, fields.dropped)
+        rules.compare(in_names_of(one, fields.schema), history)
     _drop({one.name: one for one in undeclared if answers.drops.pop(one.name, False)}, draft)
     answers.check_all_taken()
     return draft

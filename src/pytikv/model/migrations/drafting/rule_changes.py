@@ -11,6 +11,7 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument
 from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.drafting.union import with_free_name
+from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
@@ -46,14 +47,14 @@ class RuleChanges:
         self._dropped_constants = [step for step, field in fields.items() if _is_value(field.fill or field.missing)]
         """The dropped fields that have such a value in all rows of the new release."""
 
-    def compare(self, declared: Schema) -> None:
+    def compare(self, declared: Schema, history: Sequence[MigrationStep]) -> None:
         """Add the steps, for a declaration that has the schema's names. Raises SchemaError."""
-        self._indexes(declared)
+        self._indexes(declared, history)
         self._checks(declared)
         self._references(declared)
         self._options(declared)
 
-    def _indexes(self, declared: Schema) -> None:
+    def _indexes(self, declared: Schema, history: Sequence[MigrationStep]) -> None:
         table, indexes = self._schema.name, dict(self._schema.indexes)
         for index in self._schema.indexes.values():
             if not rules.same_index(index, declared.indexes):
@@ -68,12 +69,16 @@ class RuleChanges:
                 continue
             self._check_buildable(index)
             self._check_indexable(index, self._added_constants)
-            named = with_free_name(index, indexes)
+            # Only an index with the same name calls off a drop that a store has not finished.
+            dropped = _dropped_index(history, table, index)
+            named = dropped if dropped and dropped.name not in indexes else with_free_name(index, indexes)
             indexes[named.name] = named
             notes = []
             if index.is_unique and not self._read_by(rules.part_paths(index), self._added_empty):
                 notes.append("From apply on, this also binds the old release.")
-            if named != index:
+            if named is dropped and named.name != index.name:
+                notes.append(f'The index gets its earlier name in the store, but classes can call it "{index.name}".')
+            elif named.name != index.name:
                 notes.append(f'The name "{index.name}" is taken in the store, but classes can go on using it.')
             self._draft.add(Stage.EXPAND, AddIndex(table, named), " ".join(notes))
 
@@ -161,6 +166,15 @@ class RuleChanges:
         record = self._schema.record
         read = {names for path in paths for names, inner in visits(record, path) if names[-1] in inner.fields}
         return next((step.name for step in steps if field_names(record, step.path) in read), "")
+
+
+def _dropped_index(history: Sequence[MigrationStep], table: str, index: IndexSchema) -> IndexSchema | None:
+    """Return the latest index with the same entries that a step drops."""
+    for step in reversed(history):
+        dropped = step.dropped if isinstance(step, DropIndex) and step.table == table else None
+        if dropped is not None and rules.same_index(index, {dropped.name: dropped}):
+            return dropped
+    return None
 
 
 def _is_value(held: tuple[Any, ...]) -> bool:
