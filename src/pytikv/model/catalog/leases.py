@@ -147,6 +147,13 @@ class Leases:
         self._read_at_s = began_s
         return view
 
+    def wiped_row(self) -> CatalogRow | None:
+        """Return the row as it was last found, for a table that has rows but no catalog row.
+
+        Somebody has then deleted the whole table, as test suites do, and rows were written under the old lease.
+        """
+        return None if self.last_value is None else CatalogRow.decode(self.last_value)
+
     def revoke(self) -> None:
         """Distrust the views that were read so far."""
         self.generation += 1

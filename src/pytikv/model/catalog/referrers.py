@@ -90,10 +90,10 @@ def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: b
     return {link: is_declared for link, is_declared in links.items() if link.target.place == parent.schema.place}
 
 
-def _has_lost_path(referrer: Referrer, old: CatalogRow, new: CatalogRow) -> bool:
+def _has_lost_path(referrer: Referrer, old: View, new: View) -> bool:
     """Tell whether the index of a referrer was dropped or rebuilt, so that a search may have missed children."""
-    since = old.paths(referrer.link).get(referrer.index)
-    return since is not None and since != new.paths(referrer.link).get(referrer.index)
+    since = old.row.paths(referrer.link).get(referrer.index)
+    return since is not None and new.value is not None and since != new.row.paths(referrer.link).get(referrer.index)
 
 
 class _NoOtherLinks(LeasedCondition):
@@ -119,7 +119,7 @@ class _NoOtherLinks(LeasedCondition):
 
     async def renew(self) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
-        kept = [one.link for one in self.referrers if not _has_lost_path(one, self._view.row, view.row)]
+        kept = [one.link for one in self.referrers if not _has_lost_path(one, self._view, view)]
         if not all(one.link.among(kept) for one in await self._find(view)):
             raise self._too_old()
         self._view = view
@@ -134,6 +134,8 @@ class _NoOtherLinks(LeasedCondition):
 
     async def _referrer(self, view: View, link: Link, is_declared: bool) -> Referrer | None:
         row, declared = view.row, self._declared
+        if view.value is None and await self._has_rows(self._start_ts):
+            row = self._leases.wiped_row() or row
         paths = row.paths(link)
         if not paths:
             return await self._without_index(link, is_declared, is_managed=bool(row.schema))

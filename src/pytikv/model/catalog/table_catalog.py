@@ -240,11 +240,16 @@ class Catalog:
     def _stays_ready(self, backend: TxnBackend, view: View, index: str) -> RowCondition:
         """Return the condition that writers have maintained an index ever since a view."""
         since = self.duty_of(view).usable.get(index)
+
+        def is_ready(later: View) -> bool:
+            # The catalog row is gone if somebody has deleted the whole table, as test suites do.
+            return later.value is None or self.duty_of(later).usable.get(index) == since
+
         failure = (
             f"index {index!r} of table {self._schema.name!r} was taken out of use while the transaction ran, so the "
             "transaction was rolled back: retry it"
         )
-        condition = RowCondition(backend, self.key, lambda new: self.duty_of(new).usable.get(index) == since, failure)
+        condition = RowCondition(backend, self.key, is_ready, failure)
         condition.trust(view)
         return condition
 

@@ -108,9 +108,8 @@ class Transitions:
         """Return the row for a table that has none. Nothing needs to wait, because every writer creates it first."""
         declaration, row = self._declaration, CatalogRow({}, {})
         has_no_rows = await is_empty(txn, self._layout.everything()[:1])
-        if not has_no_rows and self._leases.last_value is not None:
-            # Somebody deleted the whole table, as test suites do. Rows were then written under a lease on the old row.
-            return dataclasses.replace(CatalogRow.decode(self._leases.last_value), work={}, description="")
+        if not has_no_rows and (wiped := self._leases.wiped_row()) is not None:
+            return dataclasses.replace(wiped, work={}, description="")
         if has_no_rows:
             rows = first_rows(await self._new_family(txn), int(txn.start_ts))
             await claim(txn, declaration.schema, declaration.forms)
