@@ -100,6 +100,9 @@ class Optimizer(Generic[R]):
             return None
 
     def _has_choices(self, query: Query, plan: Plan) -> bool:
+        if query.needs_order and plan.depends_on_number_class():
+            # A cursor is a position of this plan, so no other one could give or continue it.
+            return False
         if plan.pending is not None:
             # A subquery that cannot be asked leaves one way, which is to read it first.
             can_ask = any(use.condition.can_ask for use in plan.pending.subqueries)

@@ -133,7 +133,7 @@ class Plan:
     def gives_ranks(self, order: Sequence[Part]) -> bool:
         """Tell whether the rows of a plan in a tree come in the order of the tree, so that ranks can be taken."""
         # A plan for a single row has no order at all.
-        if self.sort is not None or self.has_one_row():
+        if self.sort is not None or self.has_one_row() or self.depends_on_number_class():
             return False
         fixed = self.fixed_among(order)
         known = {*fixed, *self.layout.schema.key_fields, *(self.index.fields if self.index else ())}
@@ -142,6 +142,19 @@ class Plan:
             return False
         # A path takes 1 and 1.0 for one value, whereas ranks sort them by their classes.
         return all(len(forms) == 1 and _can_encode(forms) for forms in fixed.values())
+
+    def depends_on_number_class(self) -> bool:
+        """Tell whether positions and ranks cannot be translated without the class of a number that the query fixes.
+
+        A condition does not tell whether a row has 1, 1.0 or True, but keys keep these apart.
+        """
+        if self.index is None or self.sort is not None:
+            return False
+        fields = list(self.index.fields[self.merged :])
+        if self.index.is_unique:
+            # A rank ends in the row's key, which the position of a unique entry lacks.
+            fields += self.layout.schema.key_fields
+        return any(self.searches.get(field, FILTER).kind == "number" for field in fields)
 
     def fixed_among(self, parts: Sequence[Part]) -> dict[str, Sequence[object]]:
         """Return the fields in which all rows of the plan have one value, with each form that keys may have of it.
