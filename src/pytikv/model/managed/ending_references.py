@@ -10,10 +10,10 @@ import weakref
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from pytikv.jobs.source_modules import source_of
 from pytikv.model.catalog.links import Link
 from pytikv.model.errors import ReferenceViolation, shown
 from pytikv.model.references.declaration import AnyTable
-from pytikv.model.references.declared_rules import is_of_migration
 from pytikv.model.references.parents import Parent, parent_at, violation
 from pytikv.model.references.relations import declared_tables
 from pytikv.model.rows.by_key import Rows
@@ -30,7 +30,7 @@ from pytikv.model.storage.stored_rows import StoredRow
 
 def program_tables() -> list[AnyTable]:
     """Return the declared tables, except those of migration files, which only serve their own step."""
-    return [table for table in declared_tables() if not is_of_migration(table.rows.catalog.declaration)]
+    return [table for table in declared_tables() if source_of(table.rows.records.cls.__module__) is None]
 
 
 class EndingReferences(Participant):

@@ -9,15 +9,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pytikv.client.txn.for_tables.access import Reader
-from pytikv.jobs.source_modules import source_of
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.links import RESTRICT, Link
 from pytikv.model.references.relations import Relations
 from pytikv.model.storage.place import Place
 
 
-def is_of_migration(table: Declaration) -> bool:
+def _is_of_migration(table: Declaration) -> bool:
     """Tell whether a migration file defines the class of a table."""
+    # The import is here because only programs with managed tables need it, and these have loaded it already.
+    from pytikv.jobs.source_modules import source_of
+
     return source_of(table.records.cls.__module__) is not None
 
 
@@ -39,7 +41,7 @@ class DeclaredRules:
             return link
         declaration = child.rows.catalog.declaration
         # A migration may run in a program whose classes are several files ahead.
-        if is_of_migration(self._table) and not is_of_migration(declaration):
+        if _is_of_migration(self._table) and not _is_of_migration(declaration):
             return link
         self._children.setdefault(link.child, child.children)
 
