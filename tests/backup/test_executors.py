@@ -94,7 +94,7 @@ def test_turns_that_run_twice_amid_splits_and_writes(data, keyspaces, source, fo
     assert data.both(restored) == data.both(copied) == before
 
 
-@pytest.mark.long(on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.usefixtures("short_turns")
 @pytest.mark.parametrize("first", ["threads", "workers"])
 def test_a_run_continues_with_another_executor(data, keyspaces, source, folder, first):

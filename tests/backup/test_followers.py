@@ -79,7 +79,6 @@ def notes(url):
         return list(db.snapshot().scan_prefix(NOTE_PREFIX))
 
 
-@pytest.mark.long(on_tikv=True)
 def test_a_copy_is_a_past_state_of_its_source_and_ready_after_the_stop(data):
     source, target = data.filled(txn=30, raw=0), data.new()
     with pytikv.TransactionClient.connect(source) as db, pytikv.TransactionClient.connect(target) as other:
@@ -397,7 +396,6 @@ def test_a_target_without_pipelined_transactions_gets_a_large_one_in_parts(data,
     assert "applied in parts" in caplog.text
 
 
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_stored", [pytest.param(False, marks=pytest.mark.long), True])
 def test_a_write_that_fails_is_repeated_from_what_the_target_has(data, either, monkeypatch, is_stored):
     owner, name = (Folder, "write") if either.function is backup else (mirror.Mirror, "write")
@@ -476,7 +474,6 @@ def test_bad_arguments_are_refused_before_anything_is_written(data, folder):
     assert not notes(source)
 
 
-@pytest.mark.long(on_tikv=True)
 def test_a_fail_over_ends_the_positions_of_watches(data):
     source, standby = data.filled(txn=20, raw=0), data.new()
     with pytikv.TransactionClient.connect(standby) as db:

@@ -15,7 +15,6 @@ from tests.support.paths import ROOT
 INTEROP = ROOT / "interop"
 
 
-@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.skipif(
     not (INTEROP / "bin" / "otel").exists(), reason="the collector is not built: `make interop` does it"

@@ -113,7 +113,6 @@ def test_from_created_to_data(k8s: OperatorClient, operator: SimulatedOperator, 
     assert asyncio.run(read()) == b"paid"
 
 
-@pytest.mark.long
 def test_from_outside_through_the_api_server(
     api: ApiServer,
     k8s: OperatorClient,
@@ -170,7 +169,6 @@ def test_from_outside_through_the_api_server(
     assert {path.rsplit("/", 1)[1] for path in kubelet.asked} >= {"orders-pd-0", "orders-tikv-0"}
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("cluster_dns")
 @pytest.mark.parametrize("look_again_s", [0.0, 1000.0], ids=["before connecting", "after a failed handshake"])
 def test_renewed_certificates(
@@ -200,7 +198,6 @@ def test_renewed_certificates(
     assert checks["hotspots"]["severity"] == "ok", checks["hotspots"]
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("cluster_dns")
 def test_a_cluster_that_joins_another(
     api: ApiServer, k8s: OperatorClient, operator: SimulatedOperator, pods: Pods, tmp_path: Path
@@ -239,7 +236,6 @@ def test_least_rights(
             look()
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("cluster_dns")
 def test_connect_outlasts_failures_of_the_api(
     api: ApiServer, k8s: OperatorClient, operator: SimulatedOperator, pods: Pods, monkeypatch: pytest.MonkeyPatch
@@ -266,7 +262,6 @@ def test_a_failed_login_is_not_a_missing_operator(api: ApiServer, namespace: str
         pytikv.RawClient.connect(f"k8s://{namespace}/orders")
 
 
-@pytest.mark.long
 def test_a_refused_port_forward_names_the_permission(
     api: ApiServer, k8s: OperatorClient, operator: SimulatedOperator, kubeconfig: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

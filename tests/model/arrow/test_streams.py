@@ -65,7 +65,6 @@ def test_the_small_pages_of_shards_are_joined_up_to_a_size(db, monkeypatch, limi
     assert max(map(len, source.batches())) <= 1024 < max(map(len, found))
 
 
-@pytest.mark.long(on_tikv=True)
 def test_pandas_polars_and_duckdb_read_the_same_timestamp(db):
     load(db, flights, made(100))
     source = flights.arrow(db.snapshot())

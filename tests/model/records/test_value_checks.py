@@ -71,7 +71,7 @@ IMPOSSIBLE = [
 ]
 
 
-@pytest.mark.long(on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_no_call_takes_an_impossible_value_in_silence(db, kind):
     for at, (hint, good, bad) in enumerate(IMPOSSIBLE):

@@ -32,7 +32,6 @@ from tests.support.served_stores import Cluster, calls, run
 from tests.support.waiting import until_async
 
 
-@pytest.mark.long
 def test_a_deadlock_across_stores_is_found_at_once(tmp_path: Path) -> None:
     async def test(cluster: Cluster) -> None:
         async with await pytikv.AsyncTransactionClient.connect(cluster.url) as db:
