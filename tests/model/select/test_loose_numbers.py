@@ -1,4 +1,4 @@
-"""Pages are complete if a condition fixes a number that keys may hold in several classes, such as 1, 1.0 and True."""
+"""The pages of a query for `value=1` have each matching row once, whether the row stores 1, 1.0 or True."""
 
 import dataclasses
 import itertools

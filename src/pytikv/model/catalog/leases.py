@@ -148,9 +148,9 @@ class Leases:
         return view
 
     def wiped_row(self) -> CatalogRow | None:
-        """Return the row as it was last found, for a table that has rows but no catalog row.
+        """Return the last known catalog row. Call this for a table that has data but no catalog row.
 
-        Somebody has then deleted the whole table, as test suites do, and rows were written under the old lease.
+        That happens if a test suite deletes all keys, and the client writes new rows before its lease ends.
         """
         return None if self.last_value is None else CatalogRow.decode(self.last_value)
 
@@ -214,7 +214,7 @@ class LeasedCondition:
 
 
 class RowCondition(LeasedCondition):
-    """The condition that the catalog row at `key` passes a test. Call `look` or `trust` before the commit.
+    """Allows a commit only while the catalog row at `key` passes `test`. Call `look` or `trust` first.
 
     `failure` is the message of the TransactionAborted that is raised if the row does not pass.
     """
@@ -228,7 +228,7 @@ class RowCondition(LeasedCondition):
         self._failure = failure
 
     def trust(self, view: View) -> None:
-        """Rely on a view that passes the test."""
+        """Use a view that the caller has already tested, until its lease ends."""
         self._view = view
 
     async def look(self, moment: int) -> None:

@@ -32,7 +32,7 @@ class DeclaredRules:
         """The declared children of the tables that were reached. The rows of a nested delete do not know them."""
 
     async def allowed(self, txn: Reader, link: Link, children: Mapping[Place, Relations]) -> Link:
-        """Return a stored link, changed to `restrict` if its class among the parent's `children` declares that.
+        """Return a stored link, changed to `restrict` if the child's class declares that.
 
         Raises SchemaError if the class lacks the stored rule and does not fit the schema, as happens before `apply`.
         """
@@ -50,12 +50,13 @@ class DeclaredRules:
         if RESTRICT in (link.on_delete, rule):
             return link._replace(on_delete=RESTRICT)
         if rule != link.on_delete:
+            # This raises SchemaError if the class declares a rule that the schema does not have yet.
             await child.rows.bindings.on(txn)
         return link
 
 
 def _rule_for(link: Link, child: Declaration) -> str | None:
-    """Return the declared `on_delete` of the reference with the fields and the parent of a link."""
+    """Return the `on_delete` that the child declares for a stored link, or None if it lacks that reference."""
     for own in child.parents:
         if (own.fields, own.target.place) == (link.fields, link.target.place):
             return own.on_delete

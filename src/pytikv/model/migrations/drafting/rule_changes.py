@@ -169,7 +169,7 @@ class RuleChanges:
 
 
 def _dropped_index(history: Sequence[MigrationStep], table: str, index: IndexSchema) -> IndexSchema | None:
-    """Return the latest index with the same entries that a step drops."""
+    """Return the most recently dropped index that has the same entries as `index`, or None."""
     for step in reversed(history):
         dropped = step.dropped if isinstance(step, DropIndex) and step.table == table else None
         if dropped is not None and rules.same_index(index, {dropped.name: dropped}):

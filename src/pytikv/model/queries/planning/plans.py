@@ -144,7 +144,7 @@ class Plan:
         return all(len(forms) == 1 and _can_encode(forms) for forms in fixed.values())
 
     def depends_on_number_class(self) -> bool:
-        """Tell whether positions and ranks cannot be translated without the class of a number that the query fixes.
+        """Tell whether a cursor of this plan depends on the class in which a row stores a searched number.
 
         A condition does not tell whether a row has 1, 1.0 or True, but keys keep these apart.
         """
