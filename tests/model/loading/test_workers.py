@@ -266,13 +266,16 @@ def test_shared_keys_are_those_of_a_set(steps):
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("has_workers", [False, True])
 def test_a_bad_row_names_its_text_file_and_a_corrected_file_is_loaded_again(db, pool, tmp_path, has_workers):
-    folder = save(tmp_path / "in", "csv", ITEMS[:30], [*ITEMS[30:50], Item("x", "y")], [*ITEMS[60:], Item(99, "n60")])
+    folder = save(tmp_path / "in", "csv", ITEMS[:30], [*ITEMS[30:50], Item("x", "y")], ITEMS[60:])
     options = {"checkpoint": tmp_path / "state", "executor": pool if has_workers else None, "max_bytes": 400}
     report = load(db, items, folder, **options)
     assert not report.is_complete
-    assert (22, "1.csv") in [(line, reason.split(": ")[0]) for line, reason in report.errors]
+    assert [(line, reason.split(": ")[0]) for line, reason in report.errors] == [(22, "1.csv")]
 
     (folder / "1.csv").write_text((save(tmp_path / "good", "csv") / "1.csv").read_text())
+    # The second bad row is added only now, because workers may find the bad rows of two files in either order.
+    with (folder / "2.csv").open("a") as file:
+        file.write("99,n60\n")
     report = load(db, items, folder, max_errors=1, **options)
     assert (report.is_complete, stored(db)) == (True, ITEMS)
     assert "1.csv has changed" in report.notes[0]
