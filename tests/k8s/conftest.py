@@ -20,7 +20,8 @@ CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 V1 = ("tidbclusters", "tidbmonitors")
 
 
-@pytest.fixture(scope="session")
+# The servers use CPU time even when they are idle, so they must not outlive the tests of this package.
+@pytest.fixture(scope="package")
 def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
     """A Kubernetes API server that knows the resources of both generations of TiDB Operator."""
     missing = [name for name in ("kube-apiserver", "etcd") if program(name) is None]
