@@ -21,6 +21,7 @@ from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.queries.language.subqueries import Row, RowIn
 from pytikv.model.queries.language.values import equal_numbers, wider_bounds
 from pytikv.model.queries.planning.access_paths import AccessPath
+from pytikv.model.queries.planning.number_classes import ties_across_classes
 from pytikv.model.queries.planning.partial_indexes import PartialIndexes
 from pytikv.model.queries.planning.plans import IndexFacts, Plan
 from pytikv.model.queries.planning.searches import Search
@@ -119,6 +120,8 @@ class PlanBuilder(Generic[R]):
             plan.density = path.density
         if path.needs_sort:
             plan.sort, plan.max_sorted = query.order, query.max_sorted
+        elif plan.filters and query.breaks_ties:
+            plan.ties = ties_across_classes(plan) or plan.ties
         if len(ranges) <= MAX_RANGES:
             plan.point_shards = self._layout.schema.shards or 1
         return plan

@@ -141,14 +141,14 @@ class Plan:
         if not known.issuperset(part.field for part in order):
             return False
         # A path takes 1 and 1.0 for one value, whereas ranks sort them by their classes.
-        return all(len(forms) == 1 and _can_encode(forms) for forms in fixed.values())
+        return all(len(forms) == 1 and can_encode(forms) for forms in fixed.values())
 
     def depends_on_number_class(self) -> bool:
         """Tell whether a cursor of this plan depends on the class in which a row stores a searched number.
 
         A condition does not tell whether a row has 1, 1.0 or True, but keys keep these apart.
         """
-        if self.index is None or self.sort is not None:
+        if self.index is None or self.sort is not None or (self.ties is not None and self.ties.skipped):
             return False
         fields = list(self.index.fields[self.merged :])
         if self.index.is_unique:
@@ -203,8 +203,9 @@ class Plan:
             text = repr((self.facts.identity, sorted(map(repr, self.conditions)), self.reverse, self.merged))
         else:
             text = self._identity_of_ranges(by_name=by_name)
-        if self.ties is not None:
-            text += f" ties {tuple(self.ties)}"
+        # The cursors of version 0.4 lack the ties that only skip a number.
+        if self.ties is not None and not (self.ties.skipped and self.ties.reverse == self.reverse):
+            text += f" ties {(self.ties.parts, self.ties.reverse)}"
         if self.sort is not None:
             text += f" sorted {[(str(part.field), part.is_descending) for part in self.sort]}"
         return text
@@ -311,7 +312,8 @@ class Plan:
         return Span(span.head, max(span.start, own + used + (b"" if own > ignored else b"\0")), span.end)
 
 
-def _can_encode(values: Sequence[object]) -> bool:
+def can_encode(values: Sequence[object]) -> bool:
+    """Tell whether keys can hold all of some values."""
     try:
         encode(values)
     except InvalidArgument:

@@ -5,6 +5,7 @@
 
 The pairs that are equal in the order are a *run*. A short run is sorted once the first pair after it has arrived. A
 long one is read again from its other end, so neither the memory nor the cost of a first page grows with its length.
+Ties that are out of order because of the classes of a number are sorted in the same way; see `number_classes`.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import Final
 
 from pytikv.client.pages import Paging
 from pytikv.model.queries.planning.access_paths import Ties
+from pytikv.model.queries.planning.number_classes import skipped_forms
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.ranges import FIRST_PAGE, StoredPages
 from pytikv.model.storage.key_encoding import Range
@@ -120,11 +122,15 @@ def _split(plan: Plan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
     shared, rest = position[plan.ignored_at(position) : size], position[size:]
     # The last part of a text key has no terminator, so its extensions are other values.
     end = shared + (_END if rest else b"\0")
+    if ties.skipped:
+        rest = position[plan.layout.encoding.leading_size(plan.index, position, ties.parts + ties.skipped) :]
     return (shared, end), position if plan.index is None else rest
 
 
 def _turned(plan: Plan, ties: Ties, bounds: Range) -> Plan:
     """Return the plan that reads a run in the order of the keys."""
+    if ties.skipped:
+        return _merged_classes(plan, ties, bounds[0])
     run = plan.within(*bounds)
     spans = list(itertools.chain(*run.spans))
     turned = dataclasses.replace(run, spans=[spans], reverse=ties.reverse)
@@ -132,6 +138,15 @@ def _turned(plan: Plan, ties: Ties, bounds: Range) -> Plan:
         # Here the whole position sorts like the key, so the merge ignores nothing.
         turned.ignored, turned.merged = {span.start: 0 for span in spans}, 0
     return turned
+
+
+def _merged_classes(plan: Plan, ties: Ties, shared: bytes) -> Plan:
+    """Return the plan that merges a range for each class of a number, in the run whose pairs begin with `shared`."""
+    starts = [shared + form for form in sorted(skipped_forms(plan, ties))]
+    spans = [span for start in starts for group in plan.within(start, start + _END).spans for span in group]
+    ignored = {span.start: len(span.start) for span in spans}
+    merged = ties.parts + ties.skipped
+    return dataclasses.replace(plan, spans=[spans], ignored=ignored, merged=merged, reverse=ties.reverse, _ranges=None)
 
 
 def _from_run(plan: Plan, bounds: Range, *, includes_run: bool) -> Plan:
