@@ -208,3 +208,18 @@ def test_more_rows_need_no_more_memory(embedded, new_prefix, monkeypatch):
 
     few, many = memory(60), memory(600)
     assert {name: (few[name], many[name]) for name in few if many[name] > 2 * few[name]} == {}
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("equal_rows", [50, 5, 100, 600])
+def test_a_filter_does_not_make_each_run_of_ties_cost_round_trips(equal_rows):
+    posts = Table("post", Post, key="id", index=["created"], prefix=b"runs/")
+    rare = posts.select(posts.c.created >= 0, views=ROWS // 2).limit(3)
+
+    async def work(db, rt):
+        await posts.put_many(db, [Post(id, 0, id // equal_rows, views=id) for id in range(ROWS)])
+        forward = await trips_of(rt, rare.order_by("created").all(db))
+        backward = await trips_of(rt, rare.order_by(Desc("created")).all(db))
+        assert backward <= 3 * forward
+
+    simulate(work)

@@ -108,6 +108,8 @@ class TiesByKey:
         self._turned = self._open_pages(_turned(self._plan, self._ties, self._bounds), self._after, self._run_paging)
         self._pages = self._open_pages(_from_run(self._plan, self._bounds, includes_run=False), None, self._paging)
         self._run, self._after = [], None
+        # A filter may drop the rows of many runs, and turning each of them would cost several round trips.
+        self._long_run = min(_LONG_RUN, 2 * self._long_run)
 
 
 def following_with_ties(plan: Plan, ties: Ties, position: bytes) -> list[list[Span]]:
