@@ -13,7 +13,7 @@ from typing import Final
 from pytikv._dates import datetime
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.searches import FILTER
+from pytikv.model.queries.planning.searches import FILTER, SINGLE
 from pytikv.model.storage.key_encoding import End
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import Part
@@ -206,10 +206,12 @@ def _known_values(plan: Plan, mark: Mark, order: Sequence[Part]) -> dict[str, ob
     assert plan.index is not None
     ordered = {part.field for part in order}
     known = {field: mark[field] for field in plan.index.fields if field in mark and field != plan.index.each}
+    has_one_range = not plan.ignored and not plan.has_subqueries
     for at, field in enumerate(plan.index.fields):
-        search = plan.searches.get(field)
-        is_merged = at < plan.merged and (bool(plan.ignored) or plan.has_subqueries)
-        if field not in known and field not in ordered and not is_merged and search is not None and search.values:
+        search = plan.searches.get(field, FILTER)
+        # A list does not tell which of its values the row has, unless it leaves a single range.
+        has_one_value = has_one_range if at < plan.merged else search.kind in SINGLE
+        if field not in known and field not in ordered and has_one_value and search.values:
             # Several values can leave a single range, because text keys have none for None.
             known[field] = max(search.values, key=lambda value: value is not None)
     return known
