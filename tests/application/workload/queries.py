@@ -96,6 +96,13 @@ def merged_query(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
     return Query(table, (listed,), _either_direction(draw, parts[1:]))
 
 
+def search_of_tail(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
+    """Search the last field of an index and sort by the others. The search does not tell what an entry has there."""
+    conditions, fields = Conditions(draw, table), names_in(parts)
+    search = conditions.equal if fields[-1] == "weight" else conditions.in_list
+    return Query(table, (conditions.on(fields[0]), search(fields[-1])), _either_direction(draw, parts[:-1]))
+
+
 def _named_index(draw: Draw, conditions: Conditions) -> Query:
     table = conditions.table
     index = draw.choice(table.indexes)

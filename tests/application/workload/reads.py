@@ -17,6 +17,7 @@ from tests.application.workload.queries import (
     draw_query,
     ordered_union,
     overlapping_queries,
+    search_of_tail,
     with_relatives,
 )
 
@@ -170,7 +171,11 @@ def without_class(draw: Draw, table: Table) -> Call:
 
 
 def pages(draw: Draw, table: Table) -> Call:
-    query = draw.kind({draw_query: 3, ordered_union: 1})(draw, table).but(limit=draw.choice([1, 2, 3, 7]))
+    query = draw.kind({draw_query: 3, ordered_union: 1})(draw, table)
+    for index in table.indexes:
+        if index.name == "with_tail" and draw.chance(0.7):
+            query = search_of_tail(draw, table, index.parts)
+    query = query.but(limit=draw.choice([1, 2, 3, 7]))
     if draw.chance(0.15):
         query = query.but(form=with_relatives(draw, table))
     return page(query, draw.randint(1, 5))

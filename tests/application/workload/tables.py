@@ -42,6 +42,7 @@ def draw_schema(draw: Draw) -> Schema:
         is_parent = name != names[-1] or any(one.parent == name for one in references)
         key = _key(draw, references, is_parent)
         indexes = (*_reference_indexes(draw, references, key), *_with_conditions(draw, _indexes(draw)))
+        indexes += _indexes_with_a_tail(draw, key)
         ids = draw.choice([5, 10, 20] if is_parent else [8, 20, 45])
         tables[name] = Table(name, key, ids, indexes, references, _options(draw, is_parent), _checks(draw))
     return Schema(tables)
@@ -125,6 +126,14 @@ def _indexes(draw: Draw) -> Iterator[Index]:
         order = draw.directed(draw.some(["size", "price"], 1, 2) if unique else ["code"])
         for at, field in enumerate(draw.some(["status", "owner", "tenant"], 2, 2)):
             yield Index(f"twin_{field}", (field, *order), is_unique=not unique and at == 0)
+
+
+def _indexes_with_a_tail(draw: Draw, key: tuple[str, ...]) -> tuple[Index, ...]:
+    """Return an index that gives an order without its last field, and a second path for a search of that field."""
+    if not draw.has("field behind the order", 0.15) or has_releases(draw):
+        return ()
+    fields = draw.choice([("size", "weight"), ("size", *names_in(key), "status")])
+    return Index("with_tail", draw.directed(fields)), Index("of_tail", (fields[-1], "price"))
 
 
 def _has_nested_index(draw: Draw) -> bool:
