@@ -13,6 +13,7 @@ from pytikv import AsyncTransaction, AsyncTransactionClient, errors
 from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
 from pytikv.model.catalog import leases
 from pytikv.model.patterns import GroupCommit
+from pytikv.rt.tasks import Cancelled
 from tests.application.program import ProblemsFound, Program
 from tests.application.truth.answers import UNKNOWN, Call, Refusal
 from tests.application.truth.database import Database
@@ -364,7 +365,8 @@ class Client:
         activity = self._begin(f"txn = db.begin(**{options})", txn)
         try:
             await body(activity, txn)
-        except Exception:
+        except (Exception, Cancelled):
+            # If one of two crossed transactions fails, the other is cancelled, and must not keep its locks.
             with self.surviving():
                 await txn.rollback()
             raise
