@@ -97,7 +97,7 @@ def merged_query(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
 
 
 def search_of_tail(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
-    """Search the last field of an index and sort by the others. The search does not tell what an entry has there."""
+    """Filter on the last field of an index and sort by the others. The filter can match several stored values."""
     conditions, fields = Conditions(draw, table), names_in(parts)
     search = conditions.equal if fields[-1] == "weight" else conditions.in_list
     return Query(table, (conditions.on(fields[0]), search(fields[-1])), _either_direction(draw, parts[:-1]))

@@ -129,7 +129,7 @@ def _indexes(draw: Draw) -> Iterator[Index]:
 
 
 def _indexes_with_a_tail(draw: Draw, key: tuple[str, ...]) -> tuple[Index, ...]:
-    """Return an index that gives an order without its last field, and a second path for a search of that field."""
+    """Return two indexes for `search_of_tail`: one ends with the filtered field, and the other begins with it."""
     if not draw.has("field behind the order", 0.15) or has_releases(draw):
         return ()
     fields = draw.choice([("size", "weight"), ("size", *names_in(key), "status")])

@@ -1,4 +1,4 @@
-"""A cursor passes its row, whatever the row has in those fields of an index that follow the key's fields."""
+"""Pages return each row once, even if the index has more fields after those of the table's key."""
 
 import dataclasses
 import itertools

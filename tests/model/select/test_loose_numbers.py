@@ -47,7 +47,7 @@ def test_pages_have_each_row_once_and_in_order(db, new_prefix, monkeypatch, layo
     then = ["serial"] if layout in ("in the key", "within the order") else []
     orders = [["day", *then], [Desc("day"), *map(Desc, then or ["id"])]]
     if layout == "within the order":
-        # Only then does one direction of the index give the whole order.
+        # Without Desc("id"), this index still sorts mixed classes wrongly; see docs/reference/queries.md.
         orders[1].append(Desc("id"))
     if not then:
         orders.append([Desc("day")])

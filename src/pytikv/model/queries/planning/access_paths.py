@@ -51,11 +51,11 @@ class Ties(NamedTuple):
     """How to put ties in the order of their keys, if a path does not give them so; see `ties`."""
 
     parts: int
-    """Number of leading parts of a stored key that are equal within a run of ties."""
+    """Number of leading key parts that tied entries share."""
     reverse: bool
     """Whether the order of the keys is that of the remaining bytes from their end."""
     skipped: int = 0
-    """Number of further parts that the query fixes. The last is a number, whose class must not affect the order."""
+    """Number of key parts after `parts` to ignore when sorting ties; see `number_classes`."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -1,9 +1,9 @@
-"""Keep the order of an index although a number that the query fixes has several classes. No I/O.
+"""Keep rows in order when `value=1` matches 1, 1.0 and True, which an index stores apart. No I/O.
 
     index on (day, value), then the key     mon 1 #4   mon 1 #9   mon 1.0 #2   tue 1 #3
     select(value=1).order_by("day")         mon 1.0 #2   mon 1 #4   mon 1 #9   tue 1 #3
 
-`running.ties` sorts the entries of each day without their number, or merges one range for each class.
+`running.ties` sorts each day's entries by key. If a day has many entries, it merges one range per class instead.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pytikv.model.queries.planning.searches import FILTER
 
 
 def ties_across_classes(plan: Plan) -> Ties | None:
-    """Return ties that skip the number in a plan's index. None if there is no number, or it cannot be skipped."""
+    """Return `Ties` that ignore the index's number field, or None if that is unnecessary or impossible."""
     index = plan.index
     # The bytes behind the number must identify a row, and that row must have a single entry.
     if index is None or index.is_unique or index.each or plan.layout.schema.is_text:
@@ -36,7 +36,7 @@ def ties_across_classes(plan: Plan) -> Ties | None:
 
 
 def skipped_forms(plan: Plan, ties: Ties) -> set[bytes]:
-    """Return the bytes that the skipped parts may have in the entries of the query's rows."""
+    """Return every encoding of the skipped key parts that matches the query."""
     assert plan.index is not None
     parts = plan.index.parts[ties.parts : ties.parts + ties.skipped]
     forms = [[rank_of_value(part, value) for value in plan.searches[part.field].values] for part in parts]

@@ -203,7 +203,7 @@ class Plan:
             text = repr((self.facts.identity, sorted(map(repr, self.conditions)), self.reverse, self.merged))
         else:
             text = self._identity_of_ranges(by_name=by_name)
-        # The cursors of version 0.4 lack the ties that only skip a number.
+        # Ties that only skip a number are left out, so that cursors from version 0.4 are still accepted.
         if self.ties is not None and not (self.ties.skipped and self.ties.reverse == self.reverse):
             text += f" ties {(self.ties.parts, self.ties.reverse)}"
         if self.sort is not None:
@@ -313,7 +313,7 @@ class Plan:
 
 
 def can_encode(values: Sequence[object]) -> bool:
-    """Tell whether keys can hold all of some values."""
+    """Tell whether every value can be encoded in a key."""
     try:
         encode(values)
     except InvalidArgument:

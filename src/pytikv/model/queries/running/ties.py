@@ -5,7 +5,7 @@
 
 The pairs that are equal in the order are a *run*. A short run is sorted once the first pair after it has arrived. A
 long one is read again from its other end, so neither the memory nor the cost of a first page grows with its length.
-Ties that are out of order because of the classes of a number are sorted in the same way; see `number_classes`.
+This module also sorts ties that an index keeps apart because some have 1 and others 1.0; see `number_classes`.
 """
 
 from __future__ import annotations
@@ -143,7 +143,7 @@ def _turned(plan: Plan, ties: Ties, bounds: Range) -> Plan:
 
 
 def _merged_classes(plan: Plan, ties: Ties, shared: bytes) -> Plan:
-    """Return the plan that merges a range for each class of a number, in the run whose pairs begin with `shared`."""
+    """Return a plan that reads the run with the prefix `shared` by merging one range per number class."""
     starts = [shared + form for form in sorted(skipped_forms(plan, ties))]
     spans = [span for start in starts for group in plan.within(start, start + _END).spans for span in group]
     ignored = {span.start: len(span.start) for span in spans}
