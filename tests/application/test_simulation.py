@@ -18,6 +18,7 @@ from tests.support.seed_order import starting_at
 SEED_OF_A_HIDDEN_CONFLICT = 19
 SEED_OF_A_DUPLICATE_BY_SET_NULL = 243538852
 SEED_OF_A_CANCELLED_TRANSACTION = 414859983
+SEED_OF_AN_UNREAD_SUBQUERY = 618948700
 
 
 @pytest.fixture
@@ -33,7 +34,9 @@ def test_a_short_run_agrees_with_the_truth():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [*range(21), SEED_OF_A_DUPLICATE_BY_SET_NULL, SEED_OF_A_CANCELLED_TRANSACTION])
+@pytest.mark.parametrize(
+    "seed", [*range(21), SEED_OF_A_DUPLICATE_BY_SET_NULL, SEED_OF_A_CANCELLED_TRANSACTION, SEED_OF_AN_UNREAD_SUBQUERY]
+)
 def test_an_application_agrees_with_the_truth(seed):
     outcome = run_app(seed)
     assert outcome.ok, outcome.describe()

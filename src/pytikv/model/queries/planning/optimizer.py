@@ -128,7 +128,11 @@ class Optimizer(Generic[R]):
             is_allowed: Whether the fixed plan may run. If not, another way must be allowed.
             left_out: The indexes that are not built.
         """
-        options = list(self._options(_Task(query, left_out)))
+        task = _Task(query, left_out)
+        options = list(self._options(task))
+        if not options and is_allowed and readable_in(query):
+            # The fixed plan cannot run in place of a tree, because it lacks the values of its subqueries.
+            options = [self._reading_all(task)]
         if not options or not (is_allowed or self._may_replace_plan(query, options, left_out)):
             return None
         root = cheapest_of(options)
@@ -169,6 +173,12 @@ class Optimizer(Generic[R]):
                 node_with = functools.partial(self._node_with, task, read)
                 yield AfterSubqueries(read, node_with, cheapest_of(preview), len(read) == len(readable))
 
+    def _reading_all(self, task: _Task) -> AfterSubqueries:
+        """Return the option that reads all subqueries, for a query whose usable paths all have too many ranges."""
+        read = readable_in(task.query)
+        preview = self._last_resort(task, dict.fromkeys(read, ()))
+        return AfterSubqueries(read, functools.partial(self._node_with, task, read), preview, is_complete=True)
+
     def _after_results(self, task: _Task, results: Results) -> list[Node]:
         return self._without_subqueries(task._replace(query=with_results(task.query, results)))
 
@@ -178,7 +188,12 @@ class Optimizer(Generic[R]):
             return cheapest_of(options)
         if not all(use in results for use in read):
             return None
-        return _whatever_the_values(self._planner.plan, with_results(task.query, results), task.left_out)
+        return self._last_resort(task, results)
+
+    def _last_resort(self, task: _Task, results: Results) -> Plan:
+        """Return a plan that may have many ranges, or scan. Like each plan in a tree, it asks the unread subqueries."""
+        query = with_results(task.query, results)._replace(asks_subqueries=True)
+        return _whatever_the_values(self._planner.plan, query, task.left_out)
 
     def _without_subqueries(self, task: _Task) -> list[Node]:
         """Return the options that read no subquery whole."""

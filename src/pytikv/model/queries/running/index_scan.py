@@ -100,6 +100,7 @@ class IndexScan(Generic[R]):
         after: bytes | None,
         errors: RowErrors,
     ) -> None:
+        assert plan.pending is None, "the plan lacks the values of its subqueries"
         txn = self._txn = reads.txn
         self.plan = plan
         self.rows_read = 0
