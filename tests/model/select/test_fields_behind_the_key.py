@@ -23,6 +23,7 @@ LAYOUTS = {
     "descending": {"index": [("customer", "id", Desc("status")), "status"]},
     "with a descending id": {"index": [("customer", Desc("id"), "status"), "status"]},
     "unique": {"unique": [("customer", "id", "status")], "index": ["status"]},
+    "unique and descending": {"unique": [("customer", "id", Desc("status"))], "index": ["status"]},
     "with shards": {"index": [("customer", "id", "status"), "status"], "shards": 2},
     "with text keys": {"index": [("customer", "id", "status"), "status"], "keys": "text"},
 }

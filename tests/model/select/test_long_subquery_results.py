@@ -1,11 +1,12 @@
-"""Each subquery counts, also if a query has more values than the ranges of a path can hold."""
+"""However many values its subqueries give, a query runs, returns the right rows, and accepts its cursors."""
 
+import collections
 import dataclasses
 import random
 
 import pytest
 
-from pytikv.model import Table
+from pytikv.model import Index, Table
 from pytikv.model.queries.planning import key_ranges
 from tests.model.select.chains import all_pages
 
@@ -15,6 +16,7 @@ class User:
     id: int
     team: int = 0
     city: int = 0
+    tags: list[str] = dataclasses.field(default_factory=list)
 
 
 @dataclasses.dataclass
@@ -77,5 +79,65 @@ def test_subqueries_select_the_same_rows_as_their_lists(db, new_prefix, monkeypa
             query = query.where(~condition if is_negated else condition)
             expected = [row for row in expected if (getattr(row, field) in lists[at]) != is_negated]
         assert sorted(query.all(db), key=lambda row: row.id) == expected, query
-        assert query.count(db) == len(expected), query
+        assert query.count_by(db, "city") == collections.Counter(row.city for row in expected), query
         assert all_pages(query.order_by("id").limit(5), db) == expected, query
+
+
+@pytest.mark.parametrize("count", [2, 40, 70])
+def test_each_use_of_a_query_takes_any_number_of_excluded_keys(db, new_prefix, monkeypatch, count):
+    monkeypatch.setattr(key_ranges, "MAX_RANGES", 4)
+    monkeypatch.setattr(key_ranges, "MAX_COMBINATIONS", 50)
+    prefix = new_prefix()
+    users = users_table(prefix)
+    users.put_many(db, [User(id, city=id % 2) for id in range(5)])
+    (buyers,) = stored_lists(db, prefix, range(3, 3 + count))
+    # A subquery with a limit is always read whole.
+    query = users.select(~users.c.id.in_(buyers.limit(100)))
+    assert query.count_by(db, "city") == {0: 2, 1: 1}
+    assert query.values("city").distinct().all(db) == [0, 1]
+    assert users.select(users.c.id.in_(query.values("id"))).count(db) == 3
+
+
+def test_a_scan_competes_with_the_gaps_between_many_excluded_keys(new_prefix):
+    users = users_table(new_prefix())
+    assert "1 range of the key" in str(users.select(~users.c.id.in_(range(0, 2200, 2))).explain())
+
+
+@pytest.mark.parametrize(("before", "after"), [(3, 4), (4, 3), (4, 5)])
+def test_pages_continue_when_a_subquery_crosses_the_limit_of_ranges(db, new_prefix, monkeypatch, before, after):
+    monkeypatch.setattr(key_ranges, "MAX_RANGES", 6)
+    prefix = new_prefix()
+    users = users_table(prefix, ("team", "city"))
+    rows = users.put_many(db, [User(id, id % 3, id % 2) for id in range(12)])
+    teams = Table("team", User, key="id", prefix=prefix)
+    followed = teams.select(city=1).allow_scan().limit(9).values("id")
+    feed = users.select(users.c.team.in_(followed), users.c.city.in_([0, 1])).order_by("id").allow_sort(max_rows=8)
+
+    teams.put_many(db, [User(id, city=int(id < before)) for id in range(5)])
+    first = feed.limit(2).page(db)
+    teams.put_many(db, [User(id, city=int(id < after)) for id in range(5)])
+    assert first.rows + feed.limit(2).page(db, first.cursor).rows == rows[:4]
+    assert feed.all(db) == rows
+
+
+def test_an_update_asks_a_subquery_that_has_a_list_about_many_rows(db, new_prefix, monkeypatch):
+    monkeypatch.setattr(key_ranges, "MAX_COMBINATIONS", 20)
+    users = users_table(new_prefix())
+    members = Table("member", Member, key=("list", "value"), prefix=users.schema.prefix)
+    users.put_many(db, [User(id) for id in range(12)])
+    members.put_many(db, [Member(id % 5, id) for id in range(12)])
+    listed = members.select(members.c.list.in_(range(4))).values("value")
+    query = users.select(users.c.id >= 0, users.c.id.in_(listed))
+    with db.begin(pessimistic=True, isolation="RC") as txn:
+        assert query.update(txn, city=1) == 10
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("count", [500, 200, 1000])
+def test_pages_of_a_named_index_of_elements_have_each_row_once(db, new_prefix, count):
+    rng, prefix = random.Random(1), new_prefix()
+    users = users_table(prefix, Index("team", "tags", each="tags", name="tagged"))
+    rows = users.put_many(db, [User(id, id % 10, tags=rng.sample("abcdef", 3)) for id in range(600)])
+    (teams,) = stored_lists(db, prefix, range(0, 2 * count, 2))
+    query = users.select(users.c.team.in_(teams), users.c.tags.contains("e")).using("tagged").values("id")
+    assert sorted(all_pages(query.limit(20), db)) == [row.id for row in rows if row.team % 2 == 0 and "e" in row.tags]

@@ -59,7 +59,7 @@ class AggregatePlanner(Generic[R]):
         self._each = each
         if plan.pending is None:
             # The conditions of the plan have the results of the subqueries.
-            query = query._replace(conditions=tuple(plan.conditions))
+            query = query._replace(conditions=tuple(plan.conditions), has_results=plan.has_subqueries)
         self.query = self._reading(query, fields)
         """The query, which returns dicts of the fields, or records if one is a property."""
 

@@ -86,6 +86,9 @@ class Optimizer(Generic[R]):
     def _with_named_index(self, query: Query) -> Plan:
         """Plan a query with `using`, which leaves only the choice between reading and asking its subqueries."""
         plan = self._planner.plan(query)
+        if plan.index is not None and plan.index.each is not None and not query.needs_order:
+            # Each row comes at its first matching entry, so a plan that searches less would give another order.
+            return plan
         if plan.pending is not None and self._has_choices(query, plan):
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, True)
         return plan
@@ -128,11 +131,7 @@ class Optimizer(Generic[R]):
             is_allowed: Whether the fixed plan may run. If not, another way must be allowed.
             left_out: The indexes that are not built.
         """
-        task = _Task(query, left_out)
-        options = list(self._options(task))
-        if not options and is_allowed and readable_in(query):
-            # The fixed plan cannot run in place of a tree, because it lacks the values of its subqueries.
-            options = [self._reading_all(task)]
+        options = list(self._options(_Task(query, left_out)))
         if not options or not (is_allowed or self._may_replace_plan(query, options, left_out)):
             return None
         root = cheapest_of(options)
@@ -173,12 +172,6 @@ class Optimizer(Generic[R]):
                 node_with = functools.partial(self._node_with, task, read)
                 yield AfterSubqueries(read, node_with, cheapest_of(preview), len(read) == len(readable))
 
-    def _reading_all(self, task: _Task) -> AfterSubqueries:
-        """Return the option that reads all subqueries, for a query whose usable paths all have too many ranges."""
-        read = readable_in(task.query)
-        preview = self._last_resort(task, dict.fromkeys(read, ()))
-        return AfterSubqueries(read, functools.partial(self._node_with, task, read), preview, is_complete=True)
-
     def _after_results(self, task: _Task, results: Results) -> list[Node]:
         return self._without_subqueries(task._replace(query=with_results(task.query, results)))
 
@@ -188,10 +181,7 @@ class Optimizer(Generic[R]):
             return cheapest_of(options)
         if not all(use in results for use in read):
             return None
-        return self._last_resort(task, results)
-
-    def _last_resort(self, task: _Task, results: Results) -> Plan:
-        """Return a plan that may have many ranges, or scan. Like each plan in a tree, it asks the unread subqueries."""
+        # Like each plan in a tree, this one must ask the subqueries that were not read.
         query = with_results(task.query, results)._replace(asks_subqueries=True)
         return _whatever_the_values(self._planner.plan, query, task.left_out)
 

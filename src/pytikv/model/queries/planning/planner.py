@@ -12,15 +12,15 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, Generic, TypeVar
 
 from pytikv.model.errors import RowError
-from pytikv.model.queries.language.binding import on_terms, with_results
+from pytikv.model.queries.language.binding import Bound, on_terms, with_results
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, readable_in, subqueries_in
+from pytikv.model.queries.language.subqueries import Results, leaves_of, readable_in, subqueries_in
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape
 from pytikv.model.queries.planning.key_ranges import PlanBuilder, Request, TooManyRanges
 from pytikv.model.queries.planning.path_choice import PathChoice, candidate_paths
@@ -118,7 +118,11 @@ class Planner(Generic[R]):
                 plans.append(self._builder.along(request, path))
             except TooManyRanges as error:
                 searches = {**request.searches, error.field: FILTER}
-                return self._candidate_plans(request._replace(searches=searches), one_of)
+                narrow = self._candidate_plans(request._replace(searches=searches), one_of)
+                if not one_of and _needs_many_ranges(request.query, path, narrow):
+                    with contextlib.suppress(RowError):
+                        narrow.insert(0, self._builder.along(request._replace(is_wide=True), path))
+                return narrow
             except RowError:
                 # This path cannot search for these values, but another one can filter by them.
                 continue
@@ -163,7 +167,10 @@ class Planner(Generic[R]):
         try:
             return self._within_limit(request._replace(is_wide=True))
         except TooManyRanges as error:
-            raise RowError(str(error), table=error.table) from None
+            if request.query.scan or not _has_subquery_values(request.query):
+                raise RowError(str(error), table=error.table) from None
+        # The query was accepted before its subqueries were read, so their values must not make it fail.
+        return self._with_fewest_ranges(request._replace(query=request.query._replace(scan=True)))
 
     def _within_limit(self, request: Request) -> Plan:
         try:
@@ -171,16 +178,20 @@ class Planner(Generic[R]):
         except TooManyRanges as error:
             # An index must not make a query fail that works without it, so the field becomes a filter.
             try:
-                return self._within_limit(request._replace(searches={**request.searches, error.field: FILTER}))
+                plan = self._within_limit(request._replace(searches={**request.searches, error.field: FILTER}))
             except RowError as as_filter:
                 text = f"{error}: pass fewer values. As a filter: {as_filter}"
                 raise TooManyRanges(text, table=error.table) from None
+        # The many ranges may give the order, in which case they are among the `candidates`.
+        plan.has_alternatives |= plan.sort is not None and request.query.has_results
+        return plan
 
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
         yield from _with_fewer_indexes(best)
         if query.is_select:
             yield from self._narrowed_plans(best)
+            yield from self._plans_with_fewer_values(query, best)
             return
         if best.has_subqueries:
             return
@@ -199,6 +210,14 @@ class Planner(Generic[R]):
             while shape.named is None and earlier.index is not None:
                 shape = shape._replace(left_out=shape.left_out | {earlier.index.name})
                 yield (earlier := self._plan(request, shape))
+
+    def _plans_with_fewer_values(self, query: Query, best: Plan) -> Iterator[Plan]:
+        """Yield plans for the path that a query had before the values of its subqueries needed too many ranges."""
+        if best.has_subqueries and best.pending is None:
+            query = query._replace(conditions=tuple(best.conditions), has_results=True)
+            request = self._request(query, best.asks_subqueries)
+            with contextlib.suppress(RowError):
+                yield self._within_limit(request._replace(is_wide=True))
 
     def _narrowed_plans(self, best: Plan) -> Iterator[Plan]:
         """Yield the plans by which version 0.3 sorted a few rows, although another path gave their order."""
@@ -271,6 +290,18 @@ class Planner(Generic[R]):
                 fixed = choice.best(prefers_keys=True)
             found = self._candidates[shape] = candidate_paths(choice, shape, self._builder.facts, fixed)
         return found
+
+
+def _needs_many_ranges(query: Query, path: AccessPath, others: Sequence[Plan]) -> bool:
+    """Tell whether a path is worth trying although it needs more ranges than the `others`, which filter instead."""
+    if not others:
+        return True
+    # A growing subquery must not force a query to sort all its rows.
+    return query.has_results and not path.needs_sort and all(plan.sort is not None for plan in others)
+
+
+def _has_subquery_values(query: Query) -> bool:
+    return any(condition.values for condition, _ in leaves_of(query.conditions, Bound))
 
 
 def _with_fewer_indexes(plan: Plan | None) -> Iterator[Plan]:

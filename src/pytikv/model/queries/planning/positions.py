@@ -104,6 +104,10 @@ def position_of(plan: Plan, mark: Mark, order: Sequence[Part]) -> bytes | None:
     # The row must not come again, whatever it has in the parts that the order ignores.
     is_reversed = plan.reverse if plan.ties is None else plan.ties.reverse
     values = [known.get(field, End.FIRST if is_reversed else End.LAST) for field in index.fields]
+    for part, value in zip(index.parts[plan.merged :], values[plan.merged :], strict=True):
+        if part.is_descending and value is End.LAST:
+            # The last value of a descending part is None, and even a unique entry with None ends in the row's key.
+            is_exclusive = False
     return layout.encoding.position_of(index, values, None if is_exclusive else encoded_key)
 
 

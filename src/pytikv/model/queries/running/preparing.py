@@ -69,14 +69,14 @@ async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -
 async def tree_of(txn: Reader, rows: Rows[R], plan: Plan) -> Tree | None:
     """Return the choices of a prepared plan that need only built indexes. None if the plan itself must run.
 
-    Raises SchemaError if a union needs an index that is not built.
+    Raises SchemaError if a union, or each way to use the subqueries, needs an index that is not built.
     """
     assert plan.choices is not None
     if plan.pending is not None:
         # Check now, because a trial would ignore this error whenever another option wins.
         check_with_none(plan.pending.subqueries)
     tree = plan.choices(frozenset(await _unbuilt(txn, rows, plan, asks_again=False)))
-    if tree is not None or not plan.is_stand_in:
+    if tree is not None or (plan.pending is None and not plan.is_stand_in):
         return tree
     errors = await _unbuilt(txn, rows, plan, asks_again=True)
     tree = plan.choices(frozenset(errors))

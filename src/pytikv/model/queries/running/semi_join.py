@@ -12,6 +12,7 @@ from pytikv.model.queries.language.binding import bound, with_results
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use, innermost_first, readable_in, subqueries_of
+from pytikv.model.queries.planning import key_ranges
 from pytikv.model.queries.running.lockstep import PausedCall, in_lockstep, paused_reads, send_cheapest
 from pytikv.model.queries.running.reads import Meter, Reads
 from pytikv.model.queries.running.steps import MAX_HELD, raise_final
@@ -190,7 +191,9 @@ def _values_of(use: Use, rows: Sequence[Any], read: Callable[[Any, str], object]
 
 
 async def _found_values(use: Use, values: Sequence[Row], reads: Reads, query: Query) -> list[Row]:
-    if use.finds_single_keys(use.question(query, values[:1])):
+    # A list in the subquery gives several keys for each value.
+    keys = use.count_single_keys(use.question(query, values[:1])) * len(values)
+    if 0 < keys <= max(key_ranges.MAX_COMBINATIONS, len(values)):
         return await use.read(reads, use.question(query, values))
     # A value may have any number of rows, and finding the first is enough.
     first = query._replace(limit=1)
