@@ -111,7 +111,7 @@ def test_pages_continue_when_a_subquery_crosses_the_limit_of_ranges(db, new_pref
     rows = users.put_many(db, [User(id, id % 3, id % 2) for id in range(12)])
     teams = Table("team", User, key="id", prefix=prefix)
     followed = teams.select(city=1).allow_scan().limit(9).values("id")
-    feed = users.select(users.c.team.in_(followed), users.c.city.in_([0, 1])).order_by("id").allow_sort(max_rows=8)
+    feed = users.select(users.c.team.in_(followed), users.c.city.in_([0, 1])).order_by("id").allow_sort()
 
     teams.put_many(db, [User(id, city=int(id < before)) for id in range(5)])
     first = feed.limit(2).page(db)
@@ -141,3 +141,23 @@ def test_pages_of_a_named_index_of_elements_have_each_row_once(db, new_prefix, c
     (teams,) = stored_lists(db, prefix, range(0, 2 * count, 2))
     query = users.select(users.c.team.in_(teams), users.c.tags.contains("e")).using("tagged").values("id")
     assert sorted(all_pages(query.limit(20), db)) == [row.id for row in rows if row.team % 2 == 0 and "e" in row.tags]
+
+
+@pytest.mark.parametrize("teams", [[], [1], [0, 1]])
+@pytest.mark.parametrize("leading", [(), ("team",)])
+def test_an_ordered_union_runs_with_any_number_of_values(db, new_prefix, leading, teams):
+    task = dataclasses.make_dataclass("Task", [(name, int) for name in ("id", "team", "owner", "editor", "at")])
+    index = ["team", (*leading, "owner", "at"), (*leading, "editor", "at")]
+    tasks = Table("task", task, key="id", index=index, prefix=new_prefix())
+    rows = tasks.put_many(db, [task(id, id % 3, id % 4, id % 5, -id) for id in range(20)])
+    expected = [row for row in reversed(rows) if row.team in teams and 0 in (row.owner, row.editor)]
+    for values in [teams, *stored_lists(db, tasks.schema.prefix, teams)]:
+        query = tasks.select(tasks.c.team.in_(values), (tasks.c.owner == 0) | (tasks.c.editor == 0)).order_by("at")
+        assert all_pages(query.limit(2), db) == expected
+
+
+def test_a_named_index_of_elements_may_ask_a_subquery_on_another_field(db, new_prefix):
+    users = users_table(new_prefix(), Index("tags", each="tags", name="tagged"))
+    (teams,) = stored_lists(db, users.schema.prefix, [1])
+    query = users.select(users.c.tags.contains("e"), users.c.team.in_(teams)).using("tagged")
+    assert "asking a subquery" in str(query.explain())

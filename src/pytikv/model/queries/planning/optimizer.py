@@ -86,10 +86,7 @@ class Optimizer(Generic[R]):
     def _with_named_index(self, query: Query) -> Plan:
         """Plan a query with `using`, which leaves only the choice between reading and asking its subqueries."""
         plan = self._planner.plan(query)
-        if plan.index is not None and plan.index.each is not None and not query.needs_order:
-            # Each row comes at its first matching entry, so a plan that searches less would give another order.
-            return plan
-        if plan.pending is not None and self._has_choices(query, plan):
+        if plan.pending is not None and not _asking_changes_order(query, plan) and self._has_choices(query, plan):
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, True)
         return plan
 
@@ -196,7 +193,8 @@ class Optimizer(Generic[R]):
         if task.query.named is not None:
             return list(plans)
         for plan in plans:
-            if _is_few_keys(plan):
+            # An empty list must not hide the union that gives the order, because the query may need it to be allowed.
+            if _is_few_keys(plan) and (plan.spans or plan.sort is None):
                 return [plan]
         unions = [self._union(task, one) for one in conditions if self._may_divide(one)]
         return [*plans, *filter(None, unions)]
@@ -260,6 +258,17 @@ def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Q
         return plan(query, left_out)
     except RowError:
         return plan(query._replace(scan=True), left_out)
+
+
+def _asking_changes_order(query: Query, plan: Plan) -> bool:
+    """Tell whether a named index may give another order if it does not search the values of the subqueries.
+
+    An index of elements gives each row at its first entry within the searched ranges.
+    """
+    if plan.index is None or plan.index.each is None or query.needs_order or query.takes_any_rows:
+        return False
+    with_subqueries = [one for one in query.conditions if subqueries_of([one])]
+    return any(subject.field in plan.index.read_fields for one in with_subqueries for subject in one.subjects())
 
 
 def _is_few_keys(plan: Plan) -> bool:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, Generic, TypeVar
 
 from pytikv.model.errors import RowError
@@ -119,9 +119,10 @@ class Planner(Generic[R]):
             except TooManyRanges as error:
                 searches = {**request.searches, error.field: FILTER}
                 narrow = self._candidate_plans(request._replace(searches=searches), one_of)
-                if not one_of and _needs_many_ranges(request.query, path, narrow):
+                if not narrow and not one_of:
+                    # Only the many ranges are left, and a scan may compete with them.
                     with contextlib.suppress(RowError):
-                        narrow.insert(0, self._builder.along(request._replace(is_wide=True), path))
+                        return [self._builder.along(request._replace(is_wide=True), path)]
                 return narrow
             except RowError:
                 # This path cannot search for these values, but another one can filter by them.
@@ -178,13 +179,10 @@ class Planner(Generic[R]):
         except TooManyRanges as error:
             # An index must not make a query fail that works without it, so the field becomes a filter.
             try:
-                plan = self._within_limit(request._replace(searches={**request.searches, error.field: FILTER}))
+                return self._within_limit(request._replace(searches={**request.searches, error.field: FILTER}))
             except RowError as as_filter:
                 text = f"{error}: pass fewer values. As a filter: {as_filter}"
                 raise TooManyRanges(text, table=error.table) from None
-        # The many ranges may give the order, in which case they are among the `candidates`.
-        plan.has_alternatives |= plan.sort is not None and request.query.has_results
-        return plan
 
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
@@ -290,14 +288,6 @@ class Planner(Generic[R]):
                 fixed = choice.best(prefers_keys=True)
             found = self._candidates[shape] = candidate_paths(choice, shape, self._builder.facts, fixed)
         return found
-
-
-def _needs_many_ranges(query: Query, path: AccessPath, others: Sequence[Plan]) -> bool:
-    """Tell whether a path is worth trying although it needs more ranges than the `others`, which filter instead."""
-    if not others:
-        return True
-    # A growing subquery must not force a query to sort all its rows.
-    return query.has_results and not path.needs_sort and all(plan.sort is not None for plan in others)
 
 
 def _has_subquery_values(query: Query) -> bool:

@@ -12,7 +12,6 @@ from pytikv.model.queries.language.binding import bound, with_results
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use, innermost_first, readable_in, subqueries_of
-from pytikv.model.queries.planning import key_ranges
 from pytikv.model.queries.running.lockstep import PausedCall, in_lockstep, paused_reads, send_cheapest
 from pytikv.model.queries.running.reads import Meter, Reads
 from pytikv.model.queries.running.steps import MAX_HELD, raise_final
@@ -191,14 +190,34 @@ def _values_of(use: Use, rows: Sequence[Any], read: Callable[[Any, str], object]
 
 
 async def _found_values(use: Use, values: Sequence[Row], reads: Reads, query: Query) -> list[Row]:
-    # A list in the subquery gives several keys for each value.
-    keys = use.count_single_keys(use.question(query, values[:1])) * len(values)
-    if 0 < keys <= max(key_ranges.MAX_COMBINATIONS, len(values)):
-        return await use.read(reads, use.question(query, values))
+    if use.finds_single_keys(use.question(query, values[:1])):
+        return await _found_by_keys(use, values, reads, query)
     # A value may have any number of rows, and finding the first is enough.
     first = query._replace(limit=1)
     found = await in_lockstep(reads, [functools.partial(_answer, use, first, one) for one in values])
     return [one for one, rows in zip(values, found, strict=True) if rows]
+
+
+async def _found_by_keys(use: Use, values: Sequence[Row], reads: Reads, query: Query) -> list[Row]:
+    """Ask about all values at once, or in halves if a list in the subquery multiplies them to too many keys."""
+    question = use.question(query, values)
+    try:
+        return await use.read(reads, question)
+    except RowError:
+        # In a trial, another option takes over, which costs less than so many keys.
+        if reads.meter is not None or len(values) == 1 or _can_run(use, question):
+            raise
+    half = len(values) // 2
+    found = await _found_by_keys(use, values[:half], reads, query)
+    return found + await _found_by_keys(use, values[half:], reads, query)
+
+
+def _can_run(use: Use, question: Query) -> bool:
+    try:
+        use.check(question)
+    except RowError:
+        return False
+    return True
 
 
 async def _answer(use: Use, query: Query, value: Row, reads: Reads) -> list[Row]:
