@@ -1,4 +1,4 @@
-"""However many values its subqueries give, a query runs, returns the right rows, and accepts its cursors."""
+"""Queries whose subqueries return enough values to exceed the limits on ranges and keys."""
 
 import collections
 import dataclasses

@@ -193,7 +193,7 @@ class Optimizer(Generic[R]):
         if task.query.named is not None:
             return list(plans)
         for plan in plans:
-            # An empty list must not hide the union that gives the order, because the query may need it to be allowed.
+            # An empty list gives a plan without ranges. If that plan sorts, the query may be refused without the union.
             if _is_few_keys(plan) and (plan.spans or plan.sort is None):
                 return [plan]
         unions = [self._union(task, one) for one in conditions if self._may_divide(one)]
@@ -261,9 +261,10 @@ def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Q
 
 
 def _asking_changes_order(query: Query, plan: Plan) -> bool:
-    """Tell whether a named index may give another order if it does not search the values of the subqueries.
+    """Tell whether asking the subqueries, instead of reading them whole, may change the order of the rows.
 
-    An index of elements gives each row at its first entry within the searched ranges.
+    An index of elements has several entries for a row, and the first one in the searched ranges sets the row's place.
+    A plan that asks its subqueries searches wider ranges, so it may find an earlier entry.
     """
     if plan.index is None or plan.index.each is None or query.needs_order or query.takes_any_rows:
         return False

@@ -120,7 +120,7 @@ class Planner(Generic[R]):
                 searches = {**request.searches, error.field: FILTER}
                 narrow = self._candidate_plans(request._replace(searches=searches), one_of)
                 if not narrow and not one_of:
-                    # Only the many ranges are left, and a scan may compete with them.
+                    # No other path is left. Keep this one, so that `candidates` can add a scan to compete with it.
                     with contextlib.suppress(RowError):
                         return [self._builder.along(request._replace(is_wide=True), path)]
                 return narrow
@@ -210,7 +210,7 @@ class Planner(Generic[R]):
                 yield (earlier := self._plan(request, shape))
 
     def _plans_with_fewer_values(self, query: Query, best: Plan) -> Iterator[Plan]:
-        """Yield plans for the path that a query had before the values of its subqueries needed too many ranges."""
+        """Yield the plan that an earlier page may have used, when the subqueries returned fewer values."""
         if best.has_subqueries and best.pending is None:
             query = query._replace(conditions=tuple(best.conditions), has_results=True)
             request = self._request(query, best.asks_subqueries)

@@ -69,7 +69,7 @@ async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -
 async def tree_of(txn: Reader, rows: Rows[R], plan: Plan) -> Tree | None:
     """Return the choices of a prepared plan that need only built indexes. None if the plan itself must run.
 
-    Raises SchemaError if a union, or each way to use the subqueries, needs an index that is not built.
+    Raises SchemaError if the plan cannot run by itself and all its choices need an index that is not built.
     """
     assert plan.choices is not None
     if plan.pending is not None:

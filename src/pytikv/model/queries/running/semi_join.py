@@ -199,12 +199,12 @@ async def _found_values(use: Use, values: Sequence[Row], reads: Reads, query: Qu
 
 
 async def _found_by_keys(use: Use, values: Sequence[Row], reads: Reads, query: Query) -> list[Row]:
-    """Ask about all values at once, or in halves if a list in the subquery multiplies them to too many keys."""
+    """Ask the subquery about all values in one query. Outside a trial, split a query that needs too many keys."""
     question = use.question(query, values)
     try:
         return await use.read(reads, question)
     except RowError:
-        # In a trial, another option takes over, which costs less than so many keys.
+        # In a trial, another option usually takes over, and costs less than reading all these keys.
         if reads.meter is not None or len(values) == 1 or _can_run(use, question):
             raise
     half = len(values) // 2
