@@ -50,7 +50,8 @@ class SftpServer(paramiko.ServerInterface):
         return paramiko.OPEN_SUCCEEDED
 
     def drop_connections(self):
-        for transport in self.transports:
+        # A client may connect again before this loop ends, and its new connection must stay.
+        for transport in list(self.transports):
             with contextlib.suppress(OSError):
                 transport.sock.shutdown(socket.SHUT_RDWR)
 
