@@ -75,6 +75,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_GAP_ENTRIES": _COUNT,
         "_GROWTH": (1, 2),
         "_HELD_BYTES": (0, 200),
+        "_KEYS_FOR_A_REQUEST": _COUNT,
         "_LONG_RUN": _COUNT,
         "_MANY_TERMS": _COUNT,
         "_MAX_ASKED_LEVELS": (1, 2),

@@ -565,8 +565,8 @@ class Select(Subquery, Generic[T]):
         columns = [map(operator.itemgetter(field), rows) for field in self._query.fields or ()]
         return list(zip(*columns, strict=True))
 
-    def _finds_single_keys(self, query: Query) -> bool:
-        return bool(self._queries.plan(query).points)
+    def _count_single_keys(self, query: Query) -> int:
+        return len(self._queries.plan(query).points)
 
 
 def as_select(method: str, given: Any) -> Select[Any]:

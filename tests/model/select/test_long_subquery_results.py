@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from pytikv.model import Index, Table
+from pytikv.model import Has, Index, Ref, Table
 from pytikv.model.queries.planning import key_ranges
 from tests.model.select.chains import all_pages
 
@@ -130,6 +130,29 @@ def test_an_update_asks_a_subquery_that_has_a_list_about_many_rows(db, new_prefi
     query = users.select(users.c.id >= 0, users.c.id.in_(listed))
     with db.begin(pessimistic=True, isolation="RC") as txn:
         assert query.update(txn, city=1) == 10
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_has_that_cannot_be_read_takes_a_list_for_any_number_of_rows(db, new_prefix, monkeypatch, seed):
+    rng, prefix = random.Random(seed), new_prefix()
+    monkeypatch.setattr(key_ranges, "MAX_COMBINATIONS", rng.randint(2, 12))
+    index = [("city", "team")]
+    users = Table("user", User, key=("city", "id"), index=index, prefix=prefix)
+    grant = dataclasses.make_dataclass("Grant", [(name, int) for name in ("city", "role", "user")])
+    parent = {("city", "user"): Ref(users)}
+    grants = Table("grant", grant, key=("city", "role", "user"), index=[("city", "user")], refs=parent, prefix=prefix)
+    rows = users.put_many(db, [User(id, rng.randrange(3), rng.randrange(2)) for id in range(40)])
+    given = grants.put_many(db, [grant(row.city, rng.randrange(8), row.id) for row in rows])
+    lists = [rng.sample(range(8), size) for size in (1, 3, 7)]
+
+    for roles, subquery in zip(lists, stored_lists(db, prefix, *lists), strict=True):
+        allowed = {one.user for one in given if one.role in roles}
+        wanted = [row for row in rows if row.city == 1 and (row.team == 0 or row.id >= 20)]
+        query = users.select((users.c.team == 0) | (users.c.id >= 20), city=1).values("id")
+        for values in (roles, subquery):
+            has_role = Has(grants.select(grants.c.role.in_(values)))
+            assert sorted(query.where(has_role).all(db)) == [row.id for row in wanted if row.id in allowed]
+            assert sorted(query.where(~has_role).all(db)) == [row.id for row in wanted if row.id not in allowed]
 
 
 @pytest.mark.long(after=1)

@@ -7,6 +7,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Has, Index, Ref, Table
+from pytikv.model.queries.planning.key_ranges import PlanBuilder
 from tests.model.rows.test_round_trips import simulate
 from tests.model.select.chains import all_pages
 
@@ -222,6 +223,30 @@ def test_an_inner_has_is_asked_about_few_rows_and_read_for_many():
         assert (await sent.explain(db)).rows_read == 1999 + 300
 
     simulate(work, interceptors=(traffic,))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count", [60, 300])
+def test_a_list_in_a_has_does_not_cost_a_key_for_each_row_and_value(db, new_prefix, monkeypatch, count):
+    prefix = new_prefix()
+    customers, orders, _ = shop(prefix)
+    mark = dataclasses.make_dataclass("Mark", [("label", int), ("order", int)])
+    marks = Table("mark", mark, key=("label", "order"), index=["order"], refs={"order": Ref(orders)}, prefix=prefix)
+    customers.put_many(db, [Customer(id) for id in range(5)])
+    orders.put_many(db, [Order(id, id % 5) for id in range(400)])
+    marks.put_many(db, [mark(id, id) for id in range(400)])
+    planned, along = [], PlanBuilder.along
+
+    def noting_keys(*arguments):
+        plan = along(*arguments)
+        planned.append(len(plan.points))
+        return plan
+
+    monkeypatch.setattr(PlanBuilder, "along", noting_keys)
+    marked = orders.select(Has(marks.select(marks.c.label.in_(range(count)))))
+    assert sum(len(own) for _, own in customers.select().with_children(marked).all(db)) == count
+    assert marked.where(status="paid").count(db) == count
+    assert sum(planned) < 400 * count / 4
 
 
 @pytest.mark.usefixtures("short_races")

@@ -69,8 +69,8 @@ class Subquery:
         """Run a variant of the subquery, and return the values of its fields."""
 
     @abstractmethod
-    def _finds_single_keys(self, query: Query) -> bool:
-        """Tell whether a variant of the subquery names its rows by their keys, or by unique values."""
+    def _count_single_keys(self, query: Query) -> int:
+        """Return how many rows a variant of the subquery names by their keys, or by unique values."""
 
 
 @loads_older_pickles
@@ -250,9 +250,9 @@ class Use(NamedTuple):
         """Raise an error unless a variant of the subquery can run."""
         self.condition.source._check_plan(query)
 
-    def finds_single_keys(self, question: Query) -> bool:
-        """Tell whether a result of `question` finds at most one row for each of its values."""
-        return self.condition.source._finds_single_keys(question)
+    def count_single_keys(self, question: Query) -> int:
+        """Return the number of single keys that a result of `question` reads. It is 0 if it reads only ranges."""
+        return self.condition.source._count_single_keys(question)
 
 
 Results = Mapping[Use, Collection[Row]]

@@ -46,10 +46,8 @@ async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutin
     """Return the results of some queries. Each must read through the `Reads` that it gets."""
     if len(queries) == 1:
         return [await queries[0](reads.through(reads.run, reads.read))]
-    if reads.meter is not None and len(queries) > FREE_REQUESTS:
-        # A cheaper option of the trial may end before these queries are even planned.
-        reads.meter.expect(_REQUESTS_FOR_A_QUERY * len(queries))
-        await reads.run([])
+    if len(queries) > FREE_REQUESTS:
+        await charge_in_advance(reads, _REQUESTS_FOR_A_QUERY * len(queries))
     running = [query(reads.through(_run, _read)) for query in queries]
     try:
         stops = [await _resume(one, None) for one in running]
@@ -60,6 +58,12 @@ async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutin
     finally:
         for one in running:
             one.close()
+
+
+async def charge_in_advance(reads: Reads, requests: int) -> None:
+    """In a trial, pay for some work before it is planned, and pause. A cheaper option may end meanwhile."""
+    if reads.meter is not None and reads.meter.expect(requests):
+        await reads.run([])
 
 
 async def _next_answers(reads: Reads, stops: Sequence[_Stop]) -> Mapping[int, object]:

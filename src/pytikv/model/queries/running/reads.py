@@ -47,9 +47,10 @@ class Meter:
         if self._outer is not None:
             self._outer.spend(size)
 
-    def expect(self, requests: int) -> None:
-        """Charge in advance for requests that the option is sure to need."""
+    def expect(self, requests: int) -> bool:
+        """Charge in advance for requests that the option is sure to need. Return whether it has many by now."""
         self._expected = max(self._expected, self.requests) + requests
+        return self._expected > FREE_REQUESTS
 
     def cost_with(self, requests: int) -> int:
         """Return the cost in bytes once some more requests are sent."""

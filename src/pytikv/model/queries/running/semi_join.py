@@ -12,7 +12,14 @@ from pytikv.model.queries.language.binding import bound, with_results
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use, innermost_first, readable_in, subqueries_of
-from pytikv.model.queries.running.lockstep import PausedCall, in_lockstep, paused_reads, send_cheapest
+from pytikv.model.queries.planning import key_ranges
+from pytikv.model.queries.running.lockstep import (
+    PausedCall,
+    charge_in_advance,
+    in_lockstep,
+    paused_reads,
+    send_cheapest,
+)
 from pytikv.model.queries.running.reads import Meter, Reads
 from pytikv.model.queries.running.steps import MAX_HELD, raise_final
 from pytikv.model.records.values import comparable
@@ -20,6 +27,8 @@ from pytikv.model.records.values import comparable
 T = TypeVar("T")
 
 _ASKED_AT_ONCE: Final = 512
+_KEYS_FOR_A_REQUEST: Final = 16
+"""Planning and looking up so many keys takes about as much of the client's time as one request."""
 _MAX_TRIED_LEVELS: Final = 3
 """A trial may read the levels below it twice, so the cost of a deeper subquery would double with each level."""
 
@@ -190,34 +199,25 @@ def _values_of(use: Use, rows: Sequence[Any], read: Callable[[Any, str], object]
 
 
 async def _found_values(use: Use, values: Sequence[Row], reads: Reads, query: Query) -> list[Row]:
-    if use.finds_single_keys(use.question(query, values[:1])):
-        return await _found_by_keys(use, values, reads, query)
+    if keys_each := use.count_single_keys(use.question(query, values[:1])):
+        return await _found_by_keys(use, values, keys_each, reads, query)
     # A value may have any number of rows, and finding the first is enough.
     first = query._replace(limit=1)
     found = await in_lockstep(reads, [functools.partial(_answer, use, first, one) for one in values])
     return [one for one, rows in zip(values, found, strict=True) if rows]
 
 
-async def _found_by_keys(use: Use, values: Sequence[Row], reads: Reads, query: Query) -> list[Row]:
-    """Ask the subquery about all values in one query. Outside a trial, split a query that needs too many keys."""
-    question = use.question(query, values)
-    try:
-        return await use.read(reads, question)
-    except RowError:
-        # In a trial, another option usually takes over, and costs less than reading all these keys.
-        if reads.meter is not None or len(values) == 1 or _can_run(use, question):
-            raise
-    half = len(values) // 2
-    found = await _found_by_keys(use, values[:half], reads, query)
-    return found + await _found_by_keys(use, values[half:], reads, query)
+async def _found_by_keys(use: Use, values: Sequence[Row], keys_each: int, reads: Reads, query: Query) -> list[Row]:
+    """Ask the subquery about many values at once. A list in the subquery makes each value need several keys."""
+    # The meter counts responses, so the many keys that do not exist would cost this option nothing.
+    if requests := (keys_each - 1) * len(values) // _KEYS_FOR_A_REQUEST:
+        await charge_in_advance(reads, requests)
 
-
-def _can_run(use: Use, question: Query) -> bool:
-    try:
-        use.check(question)
-    except RowError:
-        return False
-    return True
+    found: list[Row] = []
+    at_once = max(1, key_ranges.MAX_COMBINATIONS // keys_each)
+    for at in range(0, len(values), at_once):
+        found += await use.read(reads, use.question(query, values[at : at + at_once]))
+    return found
 
 
 async def _answer(use: Use, query: Query, value: Row, reads: Reads) -> list[Row]:
