@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from pytikv.model import Has, Index, Ref, Table
+from pytikv.model import Has, Index, Ref, RowError, Table
 from pytikv.model.queries.planning import key_ranges
 from tests.model.select.chains import all_pages
 
@@ -177,6 +177,30 @@ def test_an_ordered_union_runs_with_any_number_of_values(db, new_prefix, leading
     for values in [teams, *stored_lists(db, tasks.schema.prefix, teams)]:
         query = tasks.select(tasks.c.team.in_(values), (tasks.c.owner == 0) | (tasks.c.editor == 0)).order_by("at")
         assert all_pages(query.limit(2), db) == expected
+
+
+@pytest.mark.parametrize("key", [("id",), ("team", "id")])
+@pytest.mark.parametrize("field", ["id", "code"])
+def test_a_term_of_an_ordered_union_may_name_no_row(db, new_prefix, key, field):
+    task = dataclasses.make_dataclass("Task", [(name, int) for name in ("id", "team", "owner", "code", "state", "at")])
+    index = [("team", "owner", "at"), ("team", "state"), Index("code", unique=True)]
+    tasks = Table("task", task, key=key, index=index, prefix=new_prefix())
+    rows = tasks.put_many(db, [task(id, id % 2, id % 3, id, id % 4, -id) for id in range(20)])
+    column, own = getattr(tasks.c, field), tasks.c.owner == 0
+
+    for listed in ([], [2], [2, 4, 8]):
+        terms = [(column.in_(listed), listed), (column.in_(listed) & (column > 2), [id for id in listed if id > 2])]
+        terms.append((column.in_(listed) & (tasks.c.state == 0), [id for id in listed if id % 4 == 0]))
+        for term, named in terms:
+            query = tasks.select(own | term, team=0).order_by("at")
+            expected = [row for row in reversed(rows) if row.team == 0 and (row.owner == 0 or row.id in named)]
+            assert query.all(db) == all_pages(query.limit(2), db) == expected, query
+
+    # Other values would give these terms any number of rows.
+    (subquery,) = stored_lists(db, tasks.schema.prefix, [])
+    for term in (column.in_(subquery), tasks.c.state.in_([])):
+        with pytest.raises(RowError, match=r"allow_sort|allow_scan"):
+            tasks.select(own | term, team=0).order_by("at").all(db)
 
 
 def test_a_named_index_of_elements_may_ask_a_subquery_on_another_field(db, new_prefix):

@@ -113,6 +113,7 @@ class PlanBuilder(Generic[R]):
         plan.searches, plan.asks_subqueries = request.searches, request.asks_subqueries
         plan.has_subqueries = query.has_results or request.asks_subqueries
         plan.searched = [part.field for part in path.parts[: path.served]]
+        plan.finds_single_keys = path.finds_single_keys
         plan.has_repeats = _has_repeats(path, served)
         if path.merged and ranges:
             self._merge(request, path, plan, ranges)

@@ -15,11 +15,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError
-from pytikv.model.queries.language.binding import with_lists_joined, with_results
+from pytikv.model.queries.language.binding import Bound, with_lists_joined, with_results
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, NoneOf
 from pytikv.model.queries.language.leaves import Between, OneOf
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, Use, readable_in, subqueries_of
+from pytikv.model.queries.language.subqueries import Results, Use, leaves_of, readable_in, subqueries_of
 from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.planning.plans import (
     FIRST_KEYS,
@@ -194,7 +194,7 @@ class Optimizer(Generic[R]):
             return list(plans)
         for plan in plans:
             # An empty list gives a plan without ranges. If that plan sorts, the query may be refused without the union.
-            if _is_few_keys(plan) and (plan.spans or plan.sort is None):
+            if _is_few_keys(plan) and (plan.sort is None or _names_few_rows(plan)):
                 return [plan]
         unions = [self._union(task, one) for one in conditions if self._may_divide(one)]
         return [*plans, *filter(None, unions)]
@@ -287,7 +287,16 @@ def _is_allowed_union(query: Query, option: Node) -> bool:
 
 
 def _sorts_few(union: UnionOf) -> bool:
-    return all(gives_order(arm) or (isinstance(arm, Plan) and 0 < len(arm.points) <= FIRST_KEYS) for arm in union.arms)
+    return all(gives_order(arm) or (isinstance(arm, Plan) and _names_few_rows(arm)) for arm in union.arms)
+
+
+def _names_few_rows(plan: Plan) -> bool:
+    """Tell whether a plan names so few rows by their keys or unique values that it may sort them."""
+    if plan.spans:
+        return 0 < len(plan.points) <= FIRST_KEYS
+    # An empty list may stand in for a subquery that is not read yet, and that can have any number of values.
+    from_subqueries = [one.subject.field for one, is_negated in leaves_of(plan.conditions, Bound) if not is_negated]
+    return plan.finds_single_keys and set(plan.searched).isdisjoint(from_subqueries)
 
 
 def _sets_to_read(readable: Sequence[Use]) -> Iterator[list[Use]]:

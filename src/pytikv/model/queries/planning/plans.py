@@ -71,6 +71,8 @@ class Plan:
     """All conditions of the query, also those that the ranges meet."""
     points: frozenset[bytes] = frozenset()
     """The starts of the ranges that hold no other key than their start. Each has a single span, even with shards."""
+    finds_single_keys: bool = False
+    """Whether the path searches whole keys or unique values. An empty list leaves it without `points`."""
     point_shards: int = 1
     """How often `identity` has the range of a point. The cursors of earlier versions have it for each shard."""
     merged: int = 0
