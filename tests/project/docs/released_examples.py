@@ -14,7 +14,7 @@ pytestmark = pytest.mark.process
 VERSION, COMMIT = RELEASES[0]
 PAGES = [page for page in files_of(COMMIT, "README.md", "docs") if page.name.endswith(".md")]
 
-CHANGED_OUTPUT = {("0.4.1", "docs/howto/queries.md")}
+CHANGED_OUTPUT = set()
 """Pairs of a version and a page that prints something else now, such as a reworded error. It must still run."""
 
 
