@@ -251,7 +251,7 @@ class Use(NamedTuple):
         self.condition.source._check_plan(query)
 
     def count_single_keys(self, question: Query) -> int:
-        """Return the number of single keys that a result of `question` reads. It is 0 if it reads only ranges."""
+        """Return how many single keys a question reads, or 0 if it reads only ranges."""
         return self.condition.source._count_single_keys(question)
 
 

@@ -291,7 +291,7 @@ def _sorts_few(union: UnionOf) -> bool:
 
 
 def _names_few_rows(plan: Plan) -> bool:
-    """Tell whether a plan names so few rows by their keys or unique values that it may sort them."""
+    """Tell whether a plan finds few enough rows, by their keys or unique values, to sort without `allow_sort`."""
     if plan.spans:
         return 0 < len(plan.points) <= FIRST_KEYS
     # An empty list may stand in for a subquery that is not read yet, and that can have any number of values.

@@ -72,7 +72,7 @@ class Plan:
     points: frozenset[bytes] = frozenset()
     """The starts of the ranges that hold no other key than their start. Each has a single span, even with shards."""
     finds_single_keys: bool = False
-    """Whether the path searches whole keys or unique values. An empty list leaves it without `points`."""
+    """Whether the path searches whole keys or unique values. This holds even if an empty list gives no `points`."""
     point_shards: int = 1
     """How often `identity` has the range of a point. The cursors of earlier versions have it for each shard."""
     merged: int = 0

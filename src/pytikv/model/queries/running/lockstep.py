@@ -61,7 +61,10 @@ async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutin
 
 
 async def charge_in_advance(reads: Reads, requests: int) -> None:
-    """In a trial, pay for some work before it is planned, and pause. A cheaper option may end meanwhile."""
+    """Charge the current option of a trial for work that it is about to plan.
+
+    If the option's total is high, pause it, so that a cheaper option can finish before that work begins.
+    """
     if reads.meter is not None and reads.meter.expect(requests):
         await reads.run([])
 

@@ -48,7 +48,7 @@ class Meter:
             self._outer.spend(size)
 
     def expect(self, requests: int) -> bool:
-        """Charge in advance for requests that the option is sure to need. Return whether it has many by now."""
+        """Charge for requests that the option will need. Return whether their total now exceeds `FREE_REQUESTS`."""
         self._expected = max(self._expected, self.requests) + requests
         return self._expected > FREE_REQUESTS
 
