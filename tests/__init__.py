@@ -10,4 +10,16 @@ import pytest
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-pytest.register_assert_rewrite("tests.support")
+# Outside test files, pytest shows the values of a failed assertion only in these modules.
+pytest.register_assert_rewrite(
+    "tests.support",
+    "tests.backup.members",
+    "tests.backup.running",
+    "tests.jobs.order_jobs",
+    "tests.model.loading.item_files",
+    "tests.model.patterns.group_commit.grouped_calls",
+    "tests.observe.exporters",
+    "tests.server.raftstore.driving",
+    "tests.server.services.txn_calls",
+    "tests.tools.cli.shop",
+)

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
+
 import pytest
 import yaml
 from typer.testing import CliRunner
 
+import pytikv
 from pytikv.backup import backup
 from tests.support.command_line import app_for
 from tests.support.paths import ROOT
@@ -53,3 +56,26 @@ def cron_job_commands(pod_name):
         assert not any("$" in word for word in words)
         found.append(words)
     return found
+
+
+def follower_container():
+    pod = yaml.safe_load((ROOT / "docs/examples/k8s/follow.yaml").read_text())["spec"]["template"]["spec"]
+    [container] = pod["containers"]
+    return container
+
+
+def probe(folder, code):
+    script = follower_container()["startupProbe"]["exec"]["command"][2]
+    command(*shlex.split(script.replace("$FOLDER", str(folder)))[1:], code=code)
+
+
+def collect(url, *, ignoring=None):
+    """Collect all garbage, like a collector that does not respect the barrier `ignoring`."""
+    with pytikv.TransactionClient.connect(url) as db:
+        if ignoring:
+            db.delete_gc_barrier(ignoring)
+        # The safe point is a whole millisecond, which must lie after everything so far.
+        began = db.current_timestamp()
+        while (report := db.gc(life_time=0)).target <= began:
+            pass
+        return report

@@ -10,9 +10,9 @@ import pytest
 import pytikv
 from pytikv.backup import restore, unfinished
 from pytikv.model.patterns import Sequence
-from tests.backup.test_advice import damage, succeeds
-from tests.backup.test_commands import run
-from tests.backup.test_tables import ROWS, Member, assert_whole, declare, fill, rows_of
+from tests.backup.members import ROWS, Member, assert_whole, declare, fill, rows_of
+from tests.support.command_results import run, succeeds
+from tests.support.damaged_backups import damage
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.process, pytest.mark.usefixtures("small_parts")]

@@ -17,7 +17,8 @@ import pytikv
 from pytikv.backup import BackupError, backup, copy, restore, unfinished, verify
 from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.transfer.escape import escape
-from tests.backup.test_commands import run
+from tests.support.command_results import fails, run, succeeds
+from tests.support.damaged_backups import damage
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
@@ -51,19 +52,6 @@ def interrupt(data, words, target):
     with pytest.raises(KeyboardInterrupt) as caught:
         {"restore": restore, "copy": copy}[words[0]](words[1], target, on_progress=data.stop_after(20))
     return caught.value.__notes__[-1]
-
-
-def fails(words, advice, code=1):
-    done = run(*words)
-    assert done.exit_code == code
-    assert re.search(advice, done.stderr), done.stderr
-    return done
-
-
-def succeeds(*words):
-    done = run(*words)
-    assert done.exit_code == 0, done.stderr
-    return done
 
 
 @pytest.fixture
@@ -161,12 +149,6 @@ def test_delete_a_reserved_key_that_is_no_marker(data, words, target):
     fails(words, "delete that key")
     succeeds("txn", "delete", escape(MARKER_PREFIX + b"mine"), "--url", target)
     succeeds(*words)
-
-
-def damage(path, how="flip"):
-    good = path.read_bytes()
-    path.unlink() if how == "delete" else path.write_bytes(good[:-1] + bytes([good[-1] ^ 1]))
-    return good
 
 
 @pytest.mark.long(after=1, on_tikv=True)

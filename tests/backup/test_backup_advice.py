@@ -14,8 +14,7 @@ import pytikv
 from pytikv.backup import backup, list_backups, restore, verify
 from pytikv.backup.job import Amount, time_left
 from pytikv.client.txn.gc.visibility import Visibility
-from tests.backup.running import command, cron_job_commands, interrupted_backup
-from tests.backup.test_interruptions import collect
+from tests.backup.running import collect, command, cron_job_commands, interrupted_backup
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.usefixtures("small_parts")

@@ -6,16 +6,11 @@ import json
 import re
 
 import pytest
-from typer.testing import CliRunner
 
 import pytikv
 from pytikv.tools.cli.backup import runs as commands
-from tests.support.command_line import app_for
+from tests.support.command_results import run
 from tests.support.older_tikv import OWN_REGIONS
-
-
-def run(*words, env=None):
-    return CliRunner().invoke(app_for(words[0]), list(map(str, words)), env=env, catch_exceptions=False)
 
 
 @pytest.mark.needs(OWN_REGIONS)

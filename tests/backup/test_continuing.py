@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 
@@ -11,7 +10,6 @@ import pytest
 
 import pytikv
 from pytikv.backup import RangeChanged, backup, copy, restore, unfinished, verify
-from pytikv.backup.folder.folders import Folder
 from pytikv.backup.format.manifests import LEDGER
 from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.store import occupancy, writer
@@ -19,34 +17,17 @@ from pytikv.backup.store.marking import Markers
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.jobs import dispatch
 from pytikv.jobs.errors import JobCancelled
-from tests.backup.running import command, interrupted_backup
-from tests.backup.test_executors import Elsewhere
-from tests.backup.test_interruptions import collect
+from tests.backup.part_reads import age_parts, read_parts
+from tests.backup.running import collect, command, interrupted_backup
+from tests.support.executors import Elsewhere
 from tests.support.releases import environment_of
+
+__all__ = ["read_parts"]
+
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
 PAIRS, STEP = 202, 16
-
-
-def age_parts(folder):
-    """Make the parts older than the ledger, however coarse the file system's clock is."""
-    for path in folder.glob("*.zst"):
-        os.utime(path, (1e9, 1e9))
-
-
-@pytest.fixture
-def read_parts(monkeypatch):
-    """Return a list that gets the names of the parts that are read."""
-    names, read = [], Folder.read
-
-    def note(folder, name, limit):
-        if name.endswith(".zst"):
-            names.append(name)
-        return read(folder, name, limit)
-
-    monkeypatch.setattr(Folder, "read", note)
-    return names
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -23,7 +23,7 @@ from pytikv.backup.spans import Span, joined
 from pytikv.client.txn.admin.followers import Note
 from pytikv.errors import WrongType
 from pytikv.model.upkeep.footprint import Place
-from tests.backup.test_plans import ALL, END, LOG, MANIFEST, MARKER, MIDDLE, ORIGIN, START
+from tests.backup.plan_samples import ALL, END, LOG, MANIFEST, MARKER, MIDDLE, ORIGIN, START
 
 PLAN = MANIFEST.plan
 LABEL = manifests.label(PLAN, [])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 
 import fsspec
 import pytest
@@ -20,27 +20,11 @@ from tests.backup.following import at_once
 from tests.backup.running import command, interrupted_backup
 from tests.backup.workers import process_pool
 from tests.jobs.counting import call, stored_jobs
+from tests.support.executors import Elsewhere
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
 PAIRS = 82
-
-
-class Elsewhere(Executor):
-    """Is treated like a pool of processes, but runs each task at once: so many `times`, and after `before`."""
-
-    def __init__(self, times=1, before=lambda number: None):
-        self.times, self.before, self.shown = times, before, []
-
-    def submit(self, function, /, *args):
-        self.before(len(self.shown))
-        self.shown.append(f"{function.__name__}{args!r}")
-        future = Future()
-        try:
-            future.set_result([function(*args) for _ in range(self.times)][-1])
-        except Exception as error:
-            future.set_exception(error)
-        return future
 
 
 def once_marked(url, act):

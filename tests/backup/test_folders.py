@@ -6,7 +6,6 @@ import datetime
 import errno
 import os
 import threading
-import uuid
 
 import fsspec
 import pytest
@@ -20,18 +19,8 @@ from pytikv.backup.folder.locations import path_mistake, url_mistake, without_se
 from pytikv.backup.format import manifests, parts
 from pytikv.backup.format.manifests import MANIFEST, Manifest
 from pytikv.backup.job import Piece
-from tests.backup.test_formats import PART, PLAN
-
-
-def failing(error):
-    def fail(*arguments, **options):
-        raise error
-
-    return fail
-
-
-def in_memory():
-    return Folder(f"memory://{uuid.uuid4().hex}", {"skip_instance_cache": True})
+from tests.backup.format_samples import PART, PLAN
+from tests.backup.memory_folders import failing, in_memory
 
 
 @pytest.fixture(params=["local", "memory"])

@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 import signal
 import socket
 import urllib.request
 
 import pytest
-import yaml
 
 import pytikv
 from pytikv.backup import backup, copy, list_backups, unfinished
 from tests.backup.following import Process, restored, running
-from tests.backup.running import command
-from tests.support.paths import ROOT
+from tests.backup.running import command, follower_container, probe
 from tests.support.places import _leave_locks
 from tests.support.waiting import until
 
@@ -72,17 +69,6 @@ def test_the_target_can_be_used_after_its_source_is_lost(data):
 def free_port():
     with socket.create_server(("127.0.0.1", 0)) as server:
         return server.getsockname()[1]
-
-
-def follower_container():
-    pod = yaml.safe_load((ROOT / "docs/examples/k8s/follow.yaml").read_text())["spec"]["template"]["spec"]
-    [container] = pod["containers"]
-    return container
-
-
-def probe(folder, code):
-    script = follower_container()["startupProbe"]["exec"]["command"][2]
-    command(*shlex.split(script.replace("$FOLDER", str(folder)))[1:], code=code)
 
 
 @pytest.mark.usefixtures("no_waits")

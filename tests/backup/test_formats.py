@@ -13,17 +13,11 @@ from msgspec.structs import replace
 from pytikv.backup import BackupDamaged, BackupError, PartsLost, Unfinished, VerifyFailed
 from pytikv.backup.format import logs, manifests, parts
 from pytikv.backup.format.logs import Extent, Head
-from pytikv.backup.format.manifests import Manifest, Origin, Plan
-from pytikv.backup.format.parts import Block, Part, PartBuilder
+from pytikv.backup.format.manifests import Manifest
+from pytikv.backup.format.parts import Block, PartBuilder
 from pytikv.backup.markers import MARKER_PREFIX, State, in_state
 from pytikv.backup.spans import Span
-
-ALL = Span("txn", b"", b"")
-ORIGIN = Origin("tikv://pd", 7, None, 2)
-PLAN = Plan("id", "0.2.0", "today", ORIGIN, 1, [ALL], [ALL])
-PART = Part("txn-000000-000000-0123456789abcdef.zst", ALL, 0, "", 0, 0, 0)
-RUN = "0123456789ab"
-CATALOG = b'{"indexes": {}}'
+from tests.backup.format_samples import ALL, CATALOG, ORIGIN, PART, PLAN, RUN
 
 
 def block(end, *keys, value=b"v"):

@@ -13,8 +13,7 @@ import pytest
 from pytikv.backup import backup, list_backups
 from pytikv.backup.follow import steps
 from tests.backup.following import restored, running
-from tests.backup.running import command, cron_job_commands
-from tests.backup.test_follow_commands import follower_container, probe
+from tests.backup.running import command, cron_job_commands, follower_container, probe
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.usefixtures("no_waits")

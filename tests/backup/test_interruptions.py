@@ -15,6 +15,7 @@ from pytikv.backup import BackupError, VerifyFailed, backup, copy, restore, unfi
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.model import Table
 from pytikv.model.export import export
+from tests.backup.running import collect
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
@@ -22,18 +23,6 @@ pytestmark = pytest.mark.usefixtures("small_parts")
 def interrupt(function, *args, on_progress, **options):
     with pytest.raises(KeyboardInterrupt):
         function(*args, on_progress=on_progress, **options)
-
-
-def collect(url, *, ignoring=None):
-    """Collect all garbage, like a collector that does not respect the barrier `ignoring`."""
-    with pytikv.TransactionClient.connect(url) as db:
-        if ignoring:
-            db.delete_gc_barrier(ignoring)
-        # The safe point is a whole millisecond, which must lie after everything so far.
-        began = db.current_timestamp()
-        while (report := db.gc(life_time=0)).target <= began:
-            pass
-        return report
 
 
 @pytest.mark.long(after=1, on_tikv=True)

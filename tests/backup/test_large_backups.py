@@ -28,9 +28,9 @@ from pytikv.backup.format import manifests, parts
 from pytikv.backup.plan import backup_plan
 from pytikv.jobs import engine
 from pytikv.jobs.errors import JobCancelled
+from tests.backup.part_reads import age_parts, read_parts  # noqa: F401 (a fixture)
 from tests.backup.running import interrupted_backup
-from tests.backup.test_continuing import age_parts, read_parts  # noqa: F401 (a fixture)
-from tests.backup.test_executors import Elsewhere
+from tests.support.executors import Elsewhere
 
 HERE = Path(__file__).parent
 

@@ -19,8 +19,9 @@ from pytikv.backup.format.manifests import MANIFEST, Manifest
 from pytikv.backup.format.parts import Block
 from pytikv.backup.plan import log_layout
 from pytikv.backup.spans import Span
-from tests.backup.test_formats import ALL, CATALOG, PLAN, RUN
-from tests.backup.test_merging import START, Files, change, follow, read, start
+from tests.backup.format_samples import ALL, CATALOG, PLAN, RUN
+from tests.backup.memory_folders import Files
+from tests.backup.memory_logs import START, change, follow, read, start
 
 
 @pytest.fixture

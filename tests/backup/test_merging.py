@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import random
 import shutil
-import uuid
 from pathlib import Path
 
 import pyrage
@@ -14,19 +13,15 @@ import pytest
 from pytikv.backup import BackupDamaged, BackupError, list_backups, verify
 from pytikv.backup.folder.encryption import Identity, Recipients
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.follow import log_writer
-from pytikv.backup.follow.log_writer import LogWriter
-from pytikv.backup.follow.steps import Step
 from pytikv.backup.format import logs
 from pytikv.backup.format.logs import Extent
-from pytikv.backup.format.manifests import MANIFEST
-from pytikv.backup.job import Job
 from pytikv.backup.plan import log_layout
 from tests.backup.following import Killed, restored
+from tests.backup.memory_folders import Files
+from tests.backup.memory_logs import START, change, follow, read, start
 
 HERE = Path(__file__).parent
-START = 1000
 
 
 @pytest.fixture(autouse=True)
@@ -35,74 +30,6 @@ def small_bundles(monkeypatch):
     monkeypatch.setattr(log_writer, "_MERGE_SHARE", 1e12)
     monkeypatch.setattr(log_writer, "_MERGE_MOST_S", 1e6)
     monkeypatch.setattr(log_writer, "_SLOW_LISTING_S", 1e6)
-
-
-class Files(Folder):
-    """A folder in a dict. `before` is called with the name of each request."""
-
-    def __init__(self):
-        super().__init__(f"memory://{uuid.uuid4().hex}")
-        self.held = {MANIFEST: b"{}"}
-        self.before = lambda request: None
-
-    def files(self):
-        self.before("list")
-        return {name: len(data) for name, data in self.held.items()}
-
-    def read(self, name, limit):
-        self.before("read")
-        if name not in self.held:
-            raise BackupDamaged(f"{name} is missing")
-        return self.held[name]
-
-    def write(self, name, data):
-        self.before("write")
-        self.held[name] = data
-
-    def remove(self, name):
-        self.before("remove")
-        self.held.pop(name, None)
-
-    def hook(self, action, at):
-        """Call `action` once, before the request with this number. Return the list that says whether it was."""
-        numbers, called = itertools.count(), []
-
-        def before(request):
-            if next(numbers) == at:
-                called.append(request)
-                action()
-
-        self.before = before
-        return called
-
-
-def change(ts):
-    return ts, b"key %d" % ts, b"value"
-
-
-def start(folder, encrypt=None, backup_id="id", ts=START):
-    writer = LogWriter(folder, folder.files(), backup_id, ts, encrypt)
-    writer.resume()
-    return writer
-
-
-def follow(writer, steps):
-    for _ in range(steps):
-        writer.write(Step([change(writer.position + 1)], writer.position + 1))
-        writer.flush()
-        writer.tidy()
-
-
-def read(folder, decrypt=None, ts=None):
-    """Return the position of the log, its changes, and what reading has shown."""
-    log, changes = Log(folder, folder.files(), "id", START), set()
-
-    def add(segment, data):
-        found = logs.unpack("id", segment, data, decrypt)
-        changes.update(found)
-        return len(found)
-
-    return log.head.position, changes, log.read(ts, add, Job(1, None, None))
 
 
 def assert_whole(folder, decrypt=None):

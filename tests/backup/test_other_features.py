@@ -12,7 +12,7 @@ from pytikv.backup import Unfinished, backup, copy, restore, verify
 from pytikv.client.txn.reads.restores import RECORD_PREFIX
 from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.model.patterns import Lease, LeaseLost
-from tests.backup.test_commands import run
+from tests.support.command_results import run
 
 
 @pytest.fixture(params=["restore", "copy"])

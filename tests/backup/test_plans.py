@@ -18,30 +18,16 @@ from msgspec.structs import replace
 
 from pytikv import InvalidArgument, Timestamp
 from pytikv.backup import BackupDamaged, BackupError, BackupInfo, Follow, Report, Unfinished
-from pytikv.backup.format.manifests import Manifest, Origin, Plan
-from pytikv.backup.format.parts import Part
 from pytikv.backup.markers import TRANSITIONS, Event, State, in_state, next_state, state_of
 from pytikv.backup.plan.entry import TargetFacts
-from pytikv.backup.plan.moment_plan import LogFacts, choose_moment, moment_in
+from pytikv.backup.plan.moment_plan import choose_moment, moment_in
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import BackupFacts, plan_restore, select
 from pytikv.backup.spans import Span, joined, pieces
 from pytikv.model.upkeep.footprint import Place, footprint
+from tests.backup.plan_samples import ALL, END, LOG, MANIFEST, MARKER, MIDDLE, ORIGIN, PARTS, START, USER
 from tests.support.paths import ROOT
 
-START = int(Timestamp.compose(1_800_000_000_700, 3))
-MIDDLE, END = START + (1 << 30), START + (1 << 31)
-ALL = Span("txn", b"", b"")
-ORIGIN = Origin("tikv://source", 1, None, 2)
-USER = footprint(Place("user", b"", is_text=False), b'{"indexes": {}}')
-BORDER = USER.place.head + b"\x14m"
-PARTS = [
-    Part("first", Span("txn", b"", BORDER), 9, "", 5, 50, 0),
-    Part("second", Span("txn", BORDER, b"a"), 9, "", 5, 50, 0),
-    Part("third", Span("txn", b"a", b""), 9, "", 5, 50, 0),
-]
-MANIFEST = Manifest(Plan("id", "", "", ORIGIN, START, [ALL], [ALL]), PARTS)
-LOG = LogFacts("id", START, END, END)
 LOGS = {"none": None, "sound": LOG, "ended": LOG._replace(ended="why"), "gap": LOG._replace(end=MIDDLE, problem="gap")}
 KEYS = {"empty": [], "user": [USER.place.head + b"\x14row"], "other": [b"order_1"]}
 
@@ -229,7 +215,6 @@ def test_pieces_cover_the_spans_and_cross_no_bound():
 
 # --- markers ----------------------------------------------------------------------------------------------------------
 
-MARKER = Unfinished("restore", "folder", [ALL], "id", ts=START)
 STORED_FIELDS = """operation source spans identity ts run done txn_pairs raw_pairs payload expiring expired tables began
     txn_digest raw_digest last_expiry is_stopped follows position"""
 

@@ -17,6 +17,7 @@ import pytikv
 from pytikv.backup import BackupDamaged, BackupError, VerifyFailed, backup, copy, restore, unfinished, verify
 from pytikv.backup.markers import MARKER_PREFIX
 from tests.backup.conftest import Data, make_parts_small
+from tests.support.damaged_backups import forge
 
 pytestmark = pytest.mark.usefixtures("small_parts")
 
@@ -33,15 +34,6 @@ def sound_backup(tmp_path_factory):
 @pytest.fixture
 def saved(sound_backup, folder):
     return shutil.copytree(sound_backup, folder)
-
-
-def forge(folder, change):
-    """Change the manifest, and give it a valid hash."""
-    content = json.loads((folder / "manifest.json").read_bytes())["content"]
-    change(content)
-    text = json.dumps(content)
-    sha256 = hashlib.sha256(text.encode()).hexdigest()
-    (folder / "manifest.json").write_text(f'{{"format": 1, "sha256": "{sha256}", "content": {text}}}')
 
 
 def forge_part(folder, contents):

@@ -27,8 +27,8 @@ from pytikv.backup.format.parts import Block, PartBuilder
 from pytikv.backup.job import Job
 from pytikv.backup.spans import Span
 from tests.backup.following import at_once
-from tests.backup.test_folders import in_memory
-from tests.backup.test_formats import PLAN
+from tests.backup.format_samples import PLAN
+from tests.backup.memory_folders import in_memory
 
 pytestmark = pytest.mark.usefixtures("no_waits")
 

@@ -26,8 +26,8 @@ from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import open_store, patiently
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer
 from pytikv.types import EVERYTHING
-from tests.backup.test_folders import failing
-from tests.backup.test_merging import Files, start
+from tests.backup.memory_folders import Files, failing
+from tests.backup.memory_logs import start
 
 pytestmark = pytest.mark.own_server("the tests replace clocks and single calls")
 

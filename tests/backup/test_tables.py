@@ -4,46 +4,21 @@ from __future__ import annotations
 
 import base64
 import dataclasses
-import datetime
 import json
 
 import pytest
 
 import pytikv
 from pytikv.backup import BackupError, PartsLost, backup, copy, restore, unfinished
-from pytikv.model import Index, SchemaError, Table, UniqueViolation, apply
+from pytikv.model import Index, SchemaError, Table, apply
 from pytikv.model.patterns import Sequence
 from pytikv.model.storage.tuples import encode
 from tests.backup.following import at_once
-from tests.backup.test_advice import damage, fails, succeeds
-from tests.backup.test_commands import run
-from tests.backup.test_refusals import forge
+from tests.backup.members import ROWS, SHAPES, SOON, Member, assert_whole, declare, fill, rows_of
+from tests.support.command_results import fails, run, succeeds
+from tests.support.damaged_backups import damage, forge
 
 pytestmark = pytest.mark.usefixtures("small_parts")
-
-SOON = datetime.datetime(2100, 1, 1, tzinfo=datetime.UTC)
-SHAPES = {
-    "plain": {},
-    "prefix": {"prefix": b"app/"},
-    "everything": {"shards": 3, "groups": {"long": ["bio"]}, "expires": "until"},
-    "text": {"keys": "text"},
-    "text with prefix and expiry": {"keys": "text", "prefix": b"app/", "expires": "until"},
-}
-
-
-@dataclasses.dataclass
-class Member:
-    id: int
-    email: str
-    bio: str = ""
-    until: datetime.datetime | None = None
-
-
-ROWS = [Member(n, f"{n}@example.org", "b" * 20, SOON) for n in range(1, 21)]
-
-
-def declare(name="member", shape="plain", **options):
-    return Table(name, Member, key="id", **{"unique": ["email"], **SHAPES[shape], **options})
 
 
 @pytest.fixture(autouse=True)
@@ -63,23 +38,6 @@ def target(request, data):
 def db(target):
     with pytikv.TransactionClient.connect(target) as client:
         yield client
-
-
-def fill(db, table, rows=ROWS):
-    db.run(table.put_many, rows)
-    return table
-
-
-def rows_of(db, table):
-    return sorted(table.query(db.snapshot()), key=lambda row: row.id)
-
-
-def assert_whole(db, table):
-    assert rows_of(db, table) == ROWS
-    assert list(table.query(db.snapshot(), email="7@example.org")) == [ROWS[6]]
-    assert table.check(db).is_sound
-    with pytest.raises(UniqueViolation):
-        db.run(table.insert, Member(99, "7@example.org"))
 
 
 @pytest.mark.long(after=1, on_tikv=True)

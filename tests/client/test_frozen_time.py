@@ -10,7 +10,6 @@ import re
 import subprocess
 import sys
 
-import freezegun
 import pytest
 import time_machine
 
@@ -19,23 +18,14 @@ from pytikv import backup
 from pytikv.model import Table
 from pytikv.model.patterns import Lease
 from pytikv.rt import aio_timers
+from tests.support.frozen_clocks import PAST, with_freezegun
 from tests.support.paths import ROOT
 from tests.support.places import EMBEDDED
 from tests.support.rivals import as_rival
 
-PAST = datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC)
 HOUR = datetime.timedelta(hours=1)
 KINDS = [pytest.param("embedded", marks=EMBEDDED), "served v2"]
 moves_the_store = pytest.mark.own_server("only a store in this process follows the test's clock")
-
-
-@contextlib.contextmanager
-def with_freezegun(moment):
-    # freezegun searches every module that it does not ignore, and a test worker has thousands.
-    packages = {name.partition(".")[0] for name in list(sys.modules)}
-    others = packages - {"pytikv", "tests", "asyncio", "concurrent", "freezegun"}
-    with freezegun.freeze_time(moment, ignore=[f"{name}." for name in others]) as frozen:
-        yield frozen.tick
 
 
 @contextlib.contextmanager

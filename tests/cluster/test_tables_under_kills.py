@@ -13,7 +13,7 @@ import pytest
 
 import pytikv
 from pytikv.cluster import LocalCluster
-from tests.cluster.test_isolation_under_faults import PATIENCE_S, Faults
+from tests.cluster.faults import PATIENCE_S, Faults
 from tests.support.one_line_calls import OneLineCalls
 
 pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.timeout(900)]

@@ -13,8 +13,8 @@ from pytikv.backup import backup, verify
 from pytikv.model import Table
 from tests.backup import workers
 from tests.backup.running import command
+from tests.jobs.order_jobs import raise_by_files
 from tests.jobs.orders import orders, some_orders
-from tests.jobs.test_workers_code import raise_by_files
 
 pytestmark = [pytest.mark.long, pytest.mark.process]
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from concurrent.futures import BrokenExecutor, Executor, Future, ThreadPoolExecutor
+from concurrent.futures import BrokenExecutor, Future, ThreadPoolExecutor
 
 import pytest
 
@@ -17,6 +17,7 @@ from pytikv.jobs.ledgers import FileLedger, MemoryLedger
 from pytikv.jobs.parts import Part, totals
 from pytikv.jobs.stored import cancel_job, limit_job
 from tests.jobs.counting import LABEL, SPANS, Increment, call, counters, fill, job_of, process_pool, run, stored_jobs
+from tests.support.executors import Elsewhere
 from tests.support.places import place
 from tests.support.waiting import until
 
@@ -39,22 +40,6 @@ def stop_at(rows):
 def served(new_place):
     with new_place("served v2").connect() as db:
         yield db
-
-
-class Inline(Executor):
-    """Runs each task at once, several times, as an executor does that takes a worker for dead."""
-
-    def __init__(self, times=1):
-        self.times, self.shown = times, []
-
-    def submit(self, function, /, *args):
-        self.shown.append(f"{function.__name__}{args!r}")
-        future = Future()
-        try:
-            future.set_result([function(*args) for _ in range(self.times)][-1])
-        except Exception as error:
-            future.set_exception(error)
-        return future
 
 
 @pytest.mark.long(after=2, on_tikv=True)
@@ -87,7 +72,7 @@ def test_an_asyncio_client_lends_threads_a_blocking_one(served):
 
 def test_a_turn_that_runs_twice_repeats_no_step(served):
     fill(served)
-    run(served, executor=Inline(times=2), turn_s=0)
+    run(served, executor=Elsewhere(times=2), turn_s=0)
     assert counters(served) == [1] * 60
 
 
@@ -184,7 +169,7 @@ def secret_token():
 @pytest.mark.long(on_tikv=True)
 def test_workers_have_the_options_of_the_client_and_tasks_show_none(served):
     fill(served)
-    executor = Inline()
+    executor = Elsewhere()
 
     class Checking(Increment):
         async def work(self, turn):
@@ -255,7 +240,7 @@ def test_all_parts_of_a_reading_job_see_one_timestamp_that_a_collection_spares(n
 
 
 def test_a_worker_shares_its_clients_among_jobs_and_closes_them_when_it_is_idle(served, monkeypatch):
-    shelf, parcels = worker._Shelf(), [worker.pack(Inline(), [served], Increment().work) for _ in range(2)]
+    shelf, parcels = worker._Shelf(), [worker.pack(Elsewhere(), [served], Increment().work) for _ in range(2)]
     monkeypatch.setattr(worker, "IDLE_S", 0.01)
     with shelf.use(parcels[0]) as first:
         with shelf.use(parcels[1]) as second:

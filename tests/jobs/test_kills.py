@@ -14,9 +14,9 @@ from pytikv.model.catalog import leases
 from tests.jobs.counting import stored_jobs
 from tests.jobs.killed import JOBS, LEASE_S, fill, final_table, run_job
 from tests.jobs.orders import ROWS, Order, orders
-from tests.model.upkeep.test_checks import Interruption
 from tests.support.paths import ROOT
 from tests.support.releases import environment_of
+from tests.support.stopped_jobs import Interruption
 from tests.support.stored_data import stored_data
 
 

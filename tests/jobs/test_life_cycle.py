@@ -24,7 +24,7 @@ from pytikv.model.loading import export_steps, parallel_load
 from pytikv.model.queries.running import index_scan
 from pytikv.model.storage.job_ledgers import directory_of
 from tests.jobs.counting import call, stored_jobs
-from tests.jobs.test_table_jobs import elsewhere
+from tests.jobs.order_jobs import elsewhere
 
 IDS = list(range(12))
 NOON = datetime(2027, 1, 1, 12, tzinfo=UTC)

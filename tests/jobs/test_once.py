@@ -13,8 +13,8 @@ from pytikv.jobs.slots import RESERVED
 from pytikv.jobs.stored import StoreLedger, cancel_job
 from pytikv.model import Progress, Table
 from tests.jobs.counting import call, stored_jobs
+from tests.jobs.order_jobs import elsewhere, interrupted
 from tests.jobs.orders import Order, raise_by_one
-from tests.jobs.test_table_jobs import elsewhere, interrupted
 from tests.support.command_line import run, url
 
 __all__ = ["run", "url"]

@@ -17,18 +17,14 @@ from pytikv.model.catalog.leases import Leases
 from pytikv.model.export import export
 from tests.backup.running import command
 from tests.jobs.counting import call, stored_jobs
+from tests.jobs.order_jobs import backfill, elsewhere, filled, place, raised, served
 from tests.jobs.orders import ROWS, Order, orders, raise_by_one
-from tests.jobs.test_engine import Inline
-from tests.jobs.test_table_jobs import elsewhere, filled, place, raised, served
+from tests.support.executors import Elsewhere
 
 __all__ = ["filled", "place", "served"]
 
 
-def backfill(db, function=raise_by_one, **options):
-    return orders().select().allow_scan().backfill(db, function, batch=30, **options)
-
-
-class Losing(Inline):
+class Losing(Elsewhere):
     """Gives up each turn, as Dask does after several deaths. The test runs the turns later."""
 
     def __init__(self):
@@ -166,7 +162,7 @@ def test_the_lanes_of_a_backfill_read_unique_entries_at_the_same_time(place):
 
 @pytest.mark.long
 def test_a_rate_does_not_send_the_files_of_a_restore_through_the_caller(served, new_place, tmp_path, monkeypatch):
-    class Watching(Inline):
+    class Watching(Elsewhere):
         def submit(self, function, /, *args):
             if function is worker.pytikv_turn:
                 carried.extend(args[1].content.part.notes.get("fetched") or ())

@@ -11,7 +11,7 @@ from pytikv.jobs.cutting import Within, cut, parts_between, refine
 from pytikv.jobs.parts import Part, units_left
 from pytikv.jobs.stored import limit_job, list_jobs
 from tests.jobs.counting import SPANS, call, fill, job_of
-from tests.model.upkeep.test_leases import simulated
+from tests.support.two_clients import simulated
 
 LETTERS = [bytes([letter]) for letter in b"abcdefgh"]
 

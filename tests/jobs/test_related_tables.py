@@ -11,8 +11,8 @@ from pytikv.jobs import RestoreUnfinished
 from pytikv.model import Has, Ref, Table
 from pytikv.model.bulk import load
 from pytikv.model.loading.loader import Loader
+from tests.jobs.order_jobs import elsewhere
 from tests.jobs.orders import ROWS, Customer, Order, orders, some_orders, with_reference
-from tests.jobs.test_table_jobs import elsewhere
 
 pytestmark = pytest.mark.long
 

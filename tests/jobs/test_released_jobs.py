@@ -4,7 +4,6 @@
 comes from the function `write_NAME`, and has a job that has done a part of twelve rows or pairs.
 """
 
-import dataclasses
 import json
 import os
 from concurrent.futures import ThreadPoolExecutor
@@ -20,7 +19,7 @@ from pytikv.backup.store import occupancy, writer
 from pytikv.backup.store.marking import Markers
 from pytikv.errors import IncompleteWrite
 from pytikv.jobs.stored import cancel_job
-from pytikv.model import Progress, Ref, Table, apply, plan
+from pytikv.model import Progress, Table, apply, plan
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.files import bookmarks
@@ -31,29 +30,12 @@ from tests.backup.running import command
 from tests.jobs.counting import call, stored_jobs
 from tests.strict.changed_tables import record
 from tests.support.frozen import backdate, freeze, opened, reserved_pairs
+from tests.support.released_items import Item, Shelf, items, with_reference
+from tests.support.sample_paths import JOBS_0_4
 from tests.support.stored_data import stored_data
-
-SAMPLES = Path(__file__).with_name("samples-0.4.0")
-
-
-@dataclasses.dataclass
-class Item:
-    id: int
-    shelf: int
-    price: float = 1.5
-
-
-@dataclasses.dataclass
-class Shelf:
-    id: int
-
 
 ITEMS = [Item(number, number % 3) for number in range(12)]
 PAIRS = {b"key %02d" % number: b"value %d" % number for number in range(12)}
-
-
-def items(cls=Item, **options):
-    return Table("item", cls, key="id", **options)
 
 
 def fill(db, **options):
@@ -87,7 +69,7 @@ def job_keys(db):
 
 @pytest.fixture
 def db(request, tmp_path):
-    with opened(SAMPLES / f"{request.param}.json", tmp_path) as client:
+    with opened(JOBS_0_4 / f"{request.param}.json", tmp_path) as client:
         yield client
 
 
@@ -162,11 +144,6 @@ def test_a_migration_continues_and_then_proves_that_all_rows_have_the_new_field(
     assert [row.stock for row in with_stock(5).select().all(db)] == [3] * 12
     assert not any(b"price" in value for _, value in db.snapshot().scan(*items().rows.layout.ranges(None)[0]))
     assert job_keys(db) == []
-
-
-def with_reference():
-    shelves = Table("shelf", Shelf, key="id")
-    return shelves, items(index=["shelf"], refs={"shelf": Ref(shelves)})
 
 
 def write_reference(db):
@@ -400,4 +377,4 @@ def test_a_killed_restore_repeats_no_step(db, monkeypatch):
 
 if __name__ == "__main__":
     for write in [function for name, function in globals().items() if name.startswith("write_")]:
-        freeze(write, SAMPLES)
+        freeze(write, JOBS_0_4)

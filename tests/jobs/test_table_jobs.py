@@ -25,6 +25,7 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep.dropping import drop_table
 from tests.jobs.counting import call, process_pool, stored_jobs
+from tests.jobs.order_jobs import elsewhere, filled, interrupted, place, raised, served
 from tests.jobs.orders import (
     ROWS,
     Customer,
@@ -36,48 +37,16 @@ from tests.jobs.orders import (
     some_orders,
     with_reference,
 )
-from tests.jobs.test_engine import Inline
-from tests.model.upkeep.test_jobs import stop_after
+from tests.support.executors import Elsewhere
 from tests.support.paths import ROOT
+from tests.support.stopped_jobs import stop_after
 from tests.support.waiting import until
 
-
-@pytest.fixture
-def place(new_place):
-    # A step ends at the border of a region, so the regions of earlier tests would change the counts.
-    return new_place("served v2", stores=3, unsplit=True)
-
-
-@pytest.fixture
-def served(place):
-    with place.connect() as db:
-        orders().put_many(db, some_orders())
-        yield db
-
-
-@pytest.fixture
-def filled(db):
-    orders().put_many(db, some_orders())
-    return db
-
-
-def raised(db):
-    return [row.raised for row in orders().select().allow_scan().all(db)]
+__all__ = ["filled", "place", "served"]
 
 
 def row_key(table, id):
     return table.rows.layout.row_key(table.rows.layout.encoded(id))
-
-
-def interrupted(call, rows, **options):
-    with pytest.raises(InterruptedError):
-        call(batch=10, on_progress=stop_after(rows), **options)
-
-
-def elsewhere(function, *args):
-    """Make a call beside the one of this thread."""
-    with ThreadPoolExecutor(1) as pool:
-        return pool.submit(function, *args).result()
 
 
 # --- builds -----------------------------------------------------------------------------------------------------------
@@ -212,7 +181,7 @@ def test_a_named_backfill_changes_each_row_once_despite_splits_and_writers(place
     rivals = []
     interrupted(functools.partial(query.backfill, served, raise_by_one, name="raise"), 30)
     with ThreadPoolExecutor(3) as pool, ThreadPoolExecutor(1) as rival:
-        options = {"jobs": {"jobs": 3}, "threads": {"executor": pool}}.get(how, {"executor": Inline(times=2)})
+        options = {"jobs": {"jobs": 3}, "threads": {"executor": pool}}.get(how, {"executor": Elsewhere(times=2)})
         done = query.backfill(served, raise_by_one, name="raise", batch=10, on_progress=disturb, **options)
     assert [one.exception() for one in rivals if one.exception()] == []
     assert (done, raised(served)) == (Progress(90, 90, None), [1] * ROWS)
@@ -302,7 +271,7 @@ def test_an_error_in_freeing_a_name_leads_to_no_second_change(filled, monkeypatc
 
 
 def test_a_worker_with_another_release_of_the_class_is_refused(served, monkeypatch):
-    class WithOlderClass(Inline):
+    class WithOlderClass(Elsewhere):
         def submit(self, function, /, *args):
             older = dataclasses.make_dataclass("Order", [("id", int), ("customer", int)])
             monkeypatch.setattr("tests.jobs.orders.Order", older)
@@ -314,7 +283,7 @@ def test_a_worker_with_another_release_of_the_class_is_refused(served, monkeypat
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("name", [None, "raise"])
-@pytest.mark.parametrize("executor", [None, Inline()], ids=["caller", "pickled"])
+@pytest.mark.parametrize("executor", [None, Elsewhere()], ids=["caller", "pickled"])
 def test_a_row_with_several_entries_is_changed_once_and_one_without_any_is_not(served, name, executor):
     table = orders(index=[Index("tags", each="tags")])
     table.build_index(served, "tags")
@@ -352,7 +321,7 @@ def test_a_backfill_by_an_index_outlasts_a_collection(new_place):
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("executor", [None, Inline()], ids=["caller", "pickled"])
+@pytest.mark.parametrize("executor", [None, Elsewhere()], ids=["caller", "pickled"])
 def test_the_error_of_a_function_names_its_row_and_keeps_the_finished_steps(served, executor):
     query = orders().select().allow_scan()
     with pytest.raises(ZeroDivisionError) as caught:

@@ -15,12 +15,10 @@ import pytest
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.import_log import IMPORT_LOG, ImportLog
 from pytikv.jobs.releases import Release
-from pytikv.jobs.source_modules import load_module
 from pytikv.model import Index
+from tests.jobs.order_jobs import backfill, filled, place, raise_by_files, served
 from tests.jobs.orders import ROWS, orders
-from tests.jobs.test_engine import Inline
-from tests.jobs.test_one_call import backfill
-from tests.jobs.test_table_jobs import filled, place, raised, served
+from tests.support.executors import Elsewhere
 
 __all__ = ["filled", "place", "served"]
 
@@ -267,7 +265,7 @@ def test_a_session_without_a_file_may_have_a_cache_but_no_other_constant(monkeyp
 
 @pytest.mark.long
 def test_a_variable_of_equal_sources_gives_one_warning(served, release, caplog):
-    class WithOwnImport(Inline):
+    class WithOwnImport(Elsewhere):
         def submit(self, function, /, *args):
             release(STATE, "22")
             return super().submit(function, *args)
@@ -279,7 +277,7 @@ def test_a_variable_of_equal_sources_gives_one_warning(served, release, caplog):
 @pytest.mark.long
 @pytest.mark.parametrize("is_condition", [False, True])
 def test_a_worker_with_an_earlier_function_is_refused(served, release, is_condition):
-    class WithEarlierModule(Inline):
+    class WithEarlierModule(Elsewhere):
         def submit(self, function, /, *args):
             release("def change(row): return row.id > @", "22")
             return super().submit(function, *args)
@@ -290,17 +288,6 @@ def test_a_worker_with_an_earlier_function_is_refused(served, release, is_condit
         job = functools.partial(orders(index=[Index("customer", where=function)]).build_index, served, "customer")
     with pytest.raises(InvalidArgument, match="another version of module job_code"):
         job(executor=WithEarlierModule())
-
-
-def raise_by_files(db, folder, executor):
-    """Run two versions of a file that the workers cannot read."""
-    path = folder / "0002_raise.py"
-    for number in (1, 20):
-        path.write_text(f"BY = {number}\ndef change(row): return {{'raised': row.raised + BY}}")
-        module = load_module(path)
-        path.unlink()
-        backfill(db, module.change, executor=executor)
-    assert raised(db) == [21] * ROWS
 
 
 @pytest.mark.long

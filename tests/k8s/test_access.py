@@ -5,16 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import socket
-import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
 
 from pytikv.errors import ConfigError, ConnectionFailed, DeadlineExceeded, ServerError
 from pytikv.k8s import AsyncOperatorClient, Forbidden, OperatorClient, Resource, TidbCluster, Unauthorized
+from tests.k8s.logins import Review, ask, login
 from tests.support.kube.api_server import ApiServer
 from tests.support.kube.serving import StreamServer, join
 
@@ -25,33 +24,6 @@ class Namespace(Resource, api_version="v1", is_namespaced=False):
 
 class Backup(Resource, api_version="pingcap.com/v1alpha1"):
     """The tests' API server does not know this kind."""
-
-
-def login(folder: Path, version: str, *answers: dict[str, Any]) -> dict[str, Any]:
-    """Return a user whose login program returns these responses, one per run."""
-    for number, answer in enumerate(answers):
-        (folder / f"answer{number}").write_text(
-            json.dumps({"apiVersion": f"client.authentication.k8s.io/{version}", "status": answer})
-        )
-    program = folder / "login.py"
-    program.write_text(
-        "import json, os, pathlib\n"
-        "info = json.loads(os.environ['KUBERNETES_EXEC_INFO'])\n"
-        "assert info['spec']['cluster']['server'].startswith('https://'), info\n"
-        "here = pathlib.Path(__file__).parent\n"
-        "runs = here / 'runs'\n"
-        "number = int(runs.read_text()) if runs.exists() else 0\n"
-        "runs.write_text(str(number + 1))\n"
-        "print((here / f'answer{number}').read_text())\n"
-    )
-    return {
-        "exec": {
-            "apiVersion": f"client.authentication.k8s.io/{version}",
-            "command": sys.executable,
-            "args": [str(program)],
-            "provideClusterInfo": True,
-        }
-    }
 
 
 @pytest.mark.long(after=1)
@@ -81,16 +53,8 @@ def test_a_login_program_may_return_a_certificate(api: ApiServer, tmp_path: Path
     assert asyncio.run(who()) == ["old", "new"]
 
 
-class Review(Resource, api_version="authentication.k8s.io/v1", kind="SelfSubjectReview", is_namespaced=False):
-    """The user that the server recognizes."""
-
-
 async def ask_async(k8s: AsyncOperatorClient) -> str:
     return str((await k8s.resources(Review).create(Review())).raw["status"]["userInfo"]["username"])
-
-
-def ask(k8s: OperatorClient) -> str:
-    return str(k8s.resources(Review).create(Review()).raw["status"]["userInfo"]["username"])
 
 
 def test_a_client_certificate_and_acting_as_another(api: ApiServer, tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ import yaml
 
 from pytikv.errors import ConfigError
 from pytikv.k8s import OperatorClient
-from tests.k8s.test_access import ask
+from tests.k8s.logins import ask
 from tests.support.kube.api_server import ApiServer, program
 from tests.support.kube.serving import StreamServer, join
 

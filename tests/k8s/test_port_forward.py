@@ -11,7 +11,7 @@ import pytest
 
 from pytikv.k8s.kubeconfig import find_access
 from pytikv.k8s.port_forward import PortForwarder
-from tests.k8s.test_access import login
+from tests.k8s.logins import login
 from tests.support.kube.api_server import ApiServer
 from tests.support.kube.fake_kubelet import FakeKubelet, add_pod, add_service
 from tests.support.kube.serving import StreamServer

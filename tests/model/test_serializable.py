@@ -9,8 +9,8 @@ import random
 
 import pytest
 
-from pytikv import ReadConflict
 from pytikv.model import Desc, Index, Ref, ReferenceViolation, Sequence, Table
+from tests.model.read_conflicts import conflict_of
 from tests.support.rivals import as_rival
 
 
@@ -32,22 +32,11 @@ KINDS = {
     "groups": {"groups": {"photo": ["photo"]}},
     "expiry": {"expires": "until"},
 }
-OUTS = itertools.count()
 
 
 def jobs_of(kind, **options):
     indexes = ["due", ("queue", "due"), Index("tags", each="tags")]
     return Table(f"job_{kind}", Job, key="id", index=indexes, unique=["name"], **KINDS[kind], **options)
-
-
-def conflict_of(txn):
-    """Commit with a write that nobody reads, and return the ReadConflict or None."""
-    txn.put(b"out %d" % next(OUTS), b"")
-    try:
-        txn.commit()
-    except ReadConflict as error:
-        return error
-    return None
 
 
 def random_job(rng, id):

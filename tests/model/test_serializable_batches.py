@@ -5,8 +5,8 @@ import dataclasses
 import pytest
 
 from pytikv.model import Table
-from tests.model.rows.test_round_trips import simulate
 from tests.support.rivals import as_rival
+from tests.support.round_trips import simulate
 
 
 @dataclasses.dataclass

@@ -16,7 +16,7 @@ from pytikv.client.txn.serializable import read_log
 from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.batch import multi_get
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from tests.model.test_serializable import conflict_of
+from tests.model.read_conflicts import conflict_of
 
 LATER = datetime.datetime(2200, 1, 1, tzinfo=datetime.UTC)
 IDS = range(4)

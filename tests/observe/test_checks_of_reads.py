@@ -5,8 +5,7 @@ from __future__ import annotations
 import pickle
 
 import pytikv
-from tests.observe.metrics.test_metrics import registry
-from tests.observe.test_traced_clients import EMBEDDED, exporter, provider
+from tests.observe.exporters import EMBEDDED, exporter, provider, registry
 from tests.support.rivals import as_rival
 from tests.support.scraping import counts, samples
 

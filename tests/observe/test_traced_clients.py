@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -16,25 +15,10 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 import pytikv
 from pytikv.observe import telemetry, tracing
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from tests.observe.exporters import EMBEDDED, exporter, provider
 from tests.support.serving import Serving
 
-EMBEDDED = "embedded://:memory:"
-
-
-@pytest.fixture
-def provider() -> Iterator[TracerProvider]:
-    found = TracerProvider()
-    yield found
-    found.shutdown()
-
-
-@pytest.fixture
-def exporter(provider: TracerProvider) -> Iterator[InMemorySpanExporter]:
-    found = InMemorySpanExporter()
-    provider.add_span_processor(SimpleSpanProcessor(found))
-    with tracing.enable(provider):
-        yield found
-    assert telemetry.sinks() == ()
+__all__ = ["exporter", "provider"]
 
 
 def names(exporter: InMemorySpanExporter) -> list[str]:

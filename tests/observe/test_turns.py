@@ -14,8 +14,7 @@ import pytikv
 from pytikv.model import Table
 from pytikv.observe.attribution import Part
 from pytikv.observe.metrics import sink
-from tests.observe.metrics.test_metrics import registry
-from tests.observe.test_traced_clients import exporter, provider
+from tests.observe.exporters import exporter, provider, registry
 from tests.support.crowds import TRIP_S, add_one, in_simulation, sim, take_seat
 from tests.support.scraping import counts, samples
 

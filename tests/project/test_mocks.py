@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from tests.project.test_signatures import MODULES, names_in
+from tests.support.public_names import MODULES, names_in
 
 PUBLIC = [pkgutil.resolve_name(name) for module in MODULES.split() for name in names_in(module)]
 ASYNC_BLOCKS = [value for value in PUBLIC if isinstance(value, type) and hasattr(value, "__aenter__")]

@@ -4,9 +4,6 @@
 one comes from the function `write_NAME`.
 """
 
-import dataclasses
-from pathlib import Path
-
 import pytest
 
 from pytikv.backup import backup, restore
@@ -14,14 +11,15 @@ from pytikv.model import accept, apply, plan
 from pytikv.model.catalog import leases
 from tests.strict.changed_tables import assert_refused, running, table
 from tests.support.frozen import freeze, opened
+from tests.support.released_classes import Checked, Lowered
+from tests.support.sample_paths import FACTS_0_4
 
-SAMPLES = Path(__file__).with_name("samples-0.4.0")
 TEXT, NUMBER = (str, ""), (int, 0)
 
 
 @pytest.fixture
 def db(request, tmp_path):
-    with opened(SAMPLES / f"{request.param}.json", tmp_path) as client:
+    with opened(FACTS_0_4 / f"{request.param}.json", tmp_path) as client:
         yield client
 
 
@@ -74,26 +72,6 @@ def test_a_migration_deletes_only_the_field_that_its_own_program_has_removed(db)
     assert whole.get(db, 1) == whole.cls(1, bio="long", points=50)
 
 
-@dataclasses.dataclass
-class Lowered:
-    id: int
-    name: str = ""
-
-    def __post_init__(self):
-        self.name = self.name.lower()
-
-
-@dataclasses.dataclass
-class Checked:
-    id: int
-    name: str = ""
-    age: int = 0
-
-    def __post_init__(self):
-        if self.id < 0:
-            raise ValueError(self.id)
-
-
 def write_unstored(db):
     """Accepted code changes `name` at each read, and no migration has stored the changed values."""
     running(db, table(name=TEXT), name="Ann")
@@ -135,4 +113,4 @@ def test_a_continued_restore_keeps_the_reviews_of_the_replaced_table(db, monkeyp
 
 if __name__ == "__main__":
     for write in (write_lacking, write_classes, write_lineage, write_unstored, write_reviews):
-        freeze(write, SAMPLES)
+        freeze(write, FACTS_0_4)

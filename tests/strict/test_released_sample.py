@@ -5,39 +5,16 @@
 
 import datetime
 import json
-import pathlib
-from dataclasses import dataclass
 
 import pytest
 import time_machine
 
 import pytikv
-from pytikv.model import Ref, ReferenceViolation, SchemaError, Table, accept, plan
+from pytikv.model import ReferenceViolation, SchemaError, Table, accept, plan
+from tests.support.released_classes import release
+from tests.support.sample_paths import REVIEWS_0_3
 
-SAMPLE = pathlib.Path(__file__).with_name("released_sample.json")
 WRITTEN = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
-
-
-def release(tier):
-    """Return the tables of the release in which teams have this default."""
-
-    @dataclass
-    class Team:
-        id: int
-        name: str
-        plan: str = tier
-
-        def __post_init__(self):
-            self.name = self.name.strip()
-
-    @dataclass
-    class Member:
-        id: int
-        team: int
-        saved: datetime.datetime | None = None
-
-    teams = Table("sample_team", Team, key="id")
-    return teams, Table("sample_member", Member, key="id", index=["team"], refs={"team": Ref(teams)}, updated="saved")
 
 
 def write(db):
@@ -53,7 +30,7 @@ def write(db):
 
 @pytest.fixture
 def restored(db):
-    pairs = json.loads(SAMPLE.read_text())
+    pairs = json.loads(REVIEWS_0_3.read_text())
     db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()}))
     return db.with_options(strict=True)
 

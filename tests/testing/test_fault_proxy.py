@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from pytikv.testing.proxy import Direction, FaultProxy
-from tests.client.test_frozen_time import PAST, with_freezegun
+from tests.support.frozen_clocks import PAST, with_freezegun
 from tests.support.waiting import until
 
 

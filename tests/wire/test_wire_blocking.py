@@ -9,7 +9,7 @@ import ipaddress
 import ssl
 import struct
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
@@ -39,6 +39,7 @@ from pytikv.wire.server import (
     Streaming,
     Unary,
 )
+from tests.wire.channels import run_on
 
 
 class Echo(StreamHandler):
@@ -147,35 +148,6 @@ def serving(factory: Callable[[AioRuntime], Any] | None = None, tls: Any = None)
         yield server
     finally:
         server.close()
-
-
-Body = Callable[[Any, ClientChannel], Coroutine[Any, Any, Any]]
-
-
-def run_on(kind: str, port: int, body: Body, tls: Any = None, config: ChannelConfig | None = None) -> Any:
-    """Run `body(rt, channel)` with an unconnected channel."""
-
-    async def scenario(rt: Any) -> Any:
-        channel = ClientChannel(rt, address=f"127.0.0.1:{port}", config=config)
-        try:
-            await channel.connect("127.0.0.1", port, rt.now() + 2, tls)
-            return await body(rt, channel)
-        finally:
-            channel.abort("the test is over")
-
-    if kind == "caller":
-        with contextlib.closing(CallerRuntime()) as rt:
-            return rt.run(scenario(rt))
-
-    async def main() -> Any:
-        rt = AioRuntime()
-        try:
-            return await scenario(rt)
-        finally:
-            await rt.close()
-            await asyncio.sleep(0.01)
-
-    return asyncio.run(main())
 
 
 async def error_of(awaitable: Any) -> RpcError:

@@ -8,7 +8,7 @@ import pytest
 
 from pytikv.wire.channel import ChannelConfig
 from pytikv.wire.errors import RpcError
-from tests.wire.test_wire_blocking import run_on
+from tests.wire.channels import run_on
 
 REQUESTS = {
     "command": lambda channel, deadline: channel.batch(1, b"write", deadline),

@@ -15,20 +15,12 @@ from pytikv.server import health
 from pytikv.server.services import forwarding as server
 from pytikv.tools.simulation.capacity import Station
 from pytikv.tools.simulation.fleet import store_name
+from tests.support.forwarding import drop, forwarded, forwarder_of, refuse, store_of
 from tests.support.recording_sink import recorder
+from tests.support.region_rpcs import TO_A_REGION
 from tests.support.scenes import RTT_S, play
 
 __all__ = ["play", "recorder"]
-
-TO_A_REGION = {rpc.name: rpc for rpc in rpcs._ALL if rpc is not rpcs.UNSAFE_DESTROY_RANGE}
-
-
-def refuse(scene, number):
-    scene.world.network.refuse(["client"], [store_name(number)])
-
-
-def drop(scene, number):
-    scene.world.network.partition(["client"], [store_name(number)])
 
 
 def drop_responses(scene, number):
@@ -36,24 +28,6 @@ def drop_responses(scene, number):
 
 
 cuts = pytest.mark.parametrize("cut", [refuse, drop, drop_responses])
-
-
-def store_of(kv, number=1):
-    return kv._connection.backend._cluster.stores.entry(number)
-
-
-def forwarder_of(kv):
-    return int(store_of(kv).forwarder.removeprefix("store-")[0])
-
-
-async def forwarded(scene, cut=refuse, **options):
-    """Return a client that reaches store 1, the leader of the key "a", through another store."""
-    kv = await scene.connect(forwarding=True, **options)
-    await kv.put(b"a", b"1")
-    cut(scene, 1)
-    assert await kv.get(b"a") == b"1"
-    assert store_of(kv).forwarder
-    return kv
 
 
 @pytest.mark.long(after=1)

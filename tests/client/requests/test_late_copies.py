@@ -10,9 +10,9 @@ from pytikv.client.connections import rpcs
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.errors import ConnectionLost
-from tests.client.regions.test_forwarding import TO_A_REGION, drop, forwarded, forwarder_of, refuse
-from tests.client.requests.test_moved_leader import ONE_OF_EACH_KIND, name_of
 from tests.support.cases import in_turn
+from tests.support.forwarding import drop, forwarded, forwarder_of, refuse
+from tests.support.region_rpcs import ONE_OF_EACH_KIND, TO_A_REGION, name_of
 from tests.support.scenes import RTT_S, play
 
 __all__ = ["play"]

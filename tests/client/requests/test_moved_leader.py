@@ -12,17 +12,10 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.tools.simulation.fleet import store_name
 from pytikv.wire.errors import RpcError, Status
 from tests.support.cases import in_turn
+from tests.support.region_rpcs import ONE_OF_EACH_KIND, TO_A_REGION, name_of
 from tests.support.scenes import play
 
 __all__ = ["play"]
-
-TO_A_REGION = {rpc.name: rpc for rpc in rpcs._ALL if rpc is not rpcs.UNSAFE_DESTROY_RANGE}
-# The sender decides by the kind of a request. RawGet has a path of its own.
-ONE_OF_EACH_KIND = [rpcs.RAW_GET, *{rpc.kind: rpc for rpc in TO_A_REGION.values() if rpc is not rpcs.RAW_GET}.values()]
-
-
-def name_of(value):
-    return getattr(value, "name", None)
 
 
 class Stores:

@@ -9,19 +9,13 @@ import pytest
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.proto import resource_manager_pb2 as rmpb
 from pytikv.tools.simulation.load import LoadRun, errors_of, goodput
+from tests.client.resource_control.groups import settings
 
 READ_RU = 0.125 + 0.35
 
 
 def options(group: str, **more: Any) -> dict[str, Any]:
     return {"resource_control": True, "resource_group": group, "timeout": 1.0, "rpc_timeout": 1.0, **more}
-
-
-def settings(name: str, fill_rate: int, burst: int = 0) -> rmpb.ResourceGroup:
-    group = rmpb.ResourceGroup(name=name, mode=rmpb.RUMode, priority=8)
-    group.r_u_settings.r_u.settings.fill_rate = fill_rate
-    group.r_u_settings.r_u.settings.burst_limit = burst
-    return group
 
 
 def consumed(run: LoadRun, name: str) -> rmpb.Consumption:

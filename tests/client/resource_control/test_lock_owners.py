@@ -7,8 +7,8 @@ from pytikv.codec import memcomparable
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.fleet import Fleet
-from tests.client.resource_control.test_fair_shares import settings
-from tests.client.txn.writes.test_lock_limits import add, holding, run
+from tests.client.resource_control.groups import settings
+from tests.support.lock_holders import add, holding, run
 
 OPTIONS = {"resource_control": True, "resource_group": "poor"}
 FILL_RATE = 40

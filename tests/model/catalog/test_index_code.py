@@ -11,8 +11,8 @@ import pydantic
 import pytest
 
 from pytikv.model import Index, Table, apply, plan
-from tests.model.catalog.test_memory import NAME, filled, release, warnings
 from tests.support.cases import each_value
+from tests.support.user_releases import NAME, filled, release, warnings
 
 ROWS, SAMPLE = 12, 2
 """The sample has only the first and the last row."""

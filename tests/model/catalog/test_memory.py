@@ -3,47 +3,17 @@
 import dataclasses
 import enum
 import itertools
-import json
 import uuid
 
 import pydantic
 import pytest
 
 from pytikv.model import Index, RowError, Table, Upgrade, apply, plan
-from pytikv.model.inferred.description.changes import Change
 from pytikv.model.inferred.description.differences import differences
-from pytikv.model.storage import registry
 from tests.support.cases import each_value
+from tests.support.user_releases import CENTS, CREDIT, NAME, edit_catalog, filled, named, release, warnings
 
-OF_THE_PAST = {Change.NAME_REUSED, Change.VALUES_FOUND, Change.RENAME_NEEDED, Change.UPGRADE_NEEDED}
-OF_THE_PAST |= {Change.APPLY_SKIPPED, Change.UPGRADE_SKIPPED}
-"""The kinds of change that the tests below show."""
-
-NAME, CREDIT, CENTS = ("name", str, ""), ("credit", float, 0), ("cents", int, 0)
 TO_CENTS = {1: Upgrade(lambda row: row | {"cents": round(row["credit"] * 100)}, changes=["cents"])}
-
-
-def release(*fields, members=None, **options):
-    registry._registered.clear()
-    cls = dataclasses.make_dataclass("User", [("id", int), *fields], namespace=members)
-    return Table("user", cls, **{"key": "id", "version": 1} | options)
-
-
-def filled(db, table, count=40, **values):
-    table.put_many(db, [table.cls(at, **values) for at in range(count)])
-    return table
-
-
-def warnings(db, table, **options):
-    steps = plan(db, [table], **options)
-    return [(step.action, step.name, step.when) for step in steps if step.action in ("unsafe", "note")]
-
-
-def edit_catalog(db, table, edit):
-    with db.begin() as txn:
-        row = json.loads(txn.get(table.rows.catalog.key))
-        edit(row)
-        txn.put(table.rows.catalog.key, json.dumps(row).encode())
 
 
 # --- names ------------------------------------------------------------------------------------------------------------
@@ -134,11 +104,6 @@ def test_the_old_name_may_stay_as_a_property_for_good(db):
         table = release(("legal", str, ""), **options, **later)
         assert (table.by(db, legal="Ann").name, warnings(db, table)) == ("Ann", [])
         assert "build" not in [step.action for step in apply(db, [table])]
-
-
-def named(*names, **options):
-    """Declare a release that reads one field under these names, the present one last."""
-    return release((names[-1], str, ""), renamed=dict.fromkeys(names[:-1], names[-1]), **options)
 
 
 LATER_NAMES = [names for count in (1, 2, 3) for names in itertools.permutations("abc", count) if names != ("c",)]

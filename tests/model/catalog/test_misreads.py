@@ -9,7 +9,7 @@ from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.inferred.catalog import misread_rows
-from tests.model.catalog.test_storing import CALLS, KEY, NAME, release, stored, write
+from tests.model.catalog.descriptions import CALLS, KEY, NAME, release, stored, write
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
 

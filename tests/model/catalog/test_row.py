@@ -11,8 +11,8 @@ from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import difference, widened
 from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.inferred.description.memory import Memory
-from tests.model.catalog.test_memory import NAME, release
 from tests.model.description.built import choice, described, field, nested
+from tests.support.user_releases import NAME, release
 
 
 def row_of(**members):

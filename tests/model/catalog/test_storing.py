@@ -1,6 +1,5 @@
 """Which description the store has after writes of several releases, and which programs it refuses."""
 
-import dataclasses
 import datetime
 
 import pytest
@@ -11,34 +10,14 @@ from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog import leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.stored_form import decode, digest_of, encode
-from pytikv.model.export import export
 from pytikv.model.inferred.catalog import comparisons
 from pytikv.model.inferred.catalog.descriptions import note_repair, save_description
 from pytikv.model.inferred.description.misreads import Misread
-from pytikv.model.storage import registry
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place
-from tests.model.catalog.test_memory import edit_catalog
+from tests.model.catalog.descriptions import CALLS, KEY, NAME, release, stored, write
 from tests.support.direct_writes import write_pairs
-
-KEY = Place("user", b"", is_text=False).description_key
-ID, NAME = ("id", int), ("name", str, "Ada")
-
-
-def release(*fields, **options):
-    """Return the table of another program."""
-    registry._registered.clear()
-    return Table("user", dataclasses.make_dataclass("User", [ID, *fields], kw_only=True), key="id", **options)
-
-
-def write(db, table):
-    required = {name: 0 for name, field in table.description.fields.items() if field.is_required}
-    table.put(db, table.cls(**required | {"id": 1}))
-
-
-def stored(db):
-    value = db.snapshot().get(KEY)
-    return value and decode(value, Place("user", b"", is_text=False)).description
+from tests.support.user_releases import edit_catalog
 
 
 def catalog_value(db, table):
@@ -129,30 +108,6 @@ def test_an_unreadable_description_stops_no_program_and_is_kept(db, value):
     assert (users.get(db, 1).age, db.snapshot().get(KEY)) == (0, value)
     with pytest.raises(SchemaError, match="table 'user' has a"):
         Table.reflect(db, "user")
-
-
-def locked(db, table):
-    with db.begin(pessimistic=True) as txn:
-        table.get_for_update(txn, 1)
-
-
-CALLS = {
-    "get": lambda db, table: table.get(db, 1),
-    "fields": lambda db, table: table.get(db, 1, fields=["id"]),
-    "get_many": lambda db, table: table.get_many(db, [1]),
-    "exists": lambda db, table: table.exists(db, 1),
-    "get_for_update": locked,
-    "query": lambda db, table: list(table.query(db)),
-    "count": lambda db, table: table.count(db),
-    "first by index": lambda db, table: table.first(db, name="Ada"),
-    "page": lambda db, table: table.page(db, limit=1),
-    "arrow": lambda db, table: table.arrow(db).read_all(),
-    "export": lambda db, table: export(db, table, "-", format="jsonl"),
-    "watch": lambda db, table: table.watch(db).close(),
-    "put": write,
-    "update": lambda db, table: table.update(db, 1, name="Bob"),
-    "delete": lambda db, table: table.delete(db, 1),
-}
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -18,9 +18,9 @@ from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep.dropping import drop_table
 from pytikv.model.upkeep.table_job import require, revise
-from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.expiry import Clock
+from tests.support.user_releases import CENTS, NAME, edit_catalog, filled, release
 
 
 @pytest.fixture

@@ -6,16 +6,8 @@ import pytest
 
 from pytikv.model import Index, SchemaError, Upgrade, apply, plan
 from pytikv.model.inferred.changes.trial import Trial
-from tests.model.catalog.test_memory import (
-    CENTS,
-    CREDIT,
-    NAME,
-    filled,
-    named,
-    release,
-    warnings,
-)
 from tests.support.cases import each_value
+from tests.support.user_releases import CENTS, CREDIT, NAME, filled, named, release, warnings
 
 # --- proofs for the rows outside the sample ---------------------------------------------------------------------------
 

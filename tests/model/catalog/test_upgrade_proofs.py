@@ -4,8 +4,8 @@ import pytest
 
 from pytikv.model import SchemaError
 from pytikv.model.catalog.row import CatalogRow
-from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
 from tests.support.direct_writes import write_row_only
+from tests.support.user_releases import NAME, edit_catalog, filled, release
 
 pytestmark = pytest.mark.own_server("on a cluster, notes count only after a lease")
 

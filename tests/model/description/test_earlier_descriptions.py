@@ -2,7 +2,6 @@
 
 import dataclasses
 import json
-import pathlib
 import subprocess
 import sys
 
@@ -10,19 +9,19 @@ import pytest
 
 import pytikv
 from pytikv.model import RowError, Table, apply, plan
-from tests.model.catalog.test_memory import NAME, release
 from tests.support import earlier_release
 from tests.support.earlier_release import act, listed, tables
 from tests.support.releases import environment_of
+from tests.support.sample_paths import EARLIER_DESCRIPTIONS
+from tests.support.user_releases import NAME, release
 
-SAMPLE = pathlib.Path(__file__).with_name("earlier_descriptions.json")
 NAMES = ["plain", "model", "checked", "tagged", "peer"]
 
 
 @pytest.fixture
 def restored(db, monkeypatch):
     monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
-    pairs = json.loads(SAMPLE.read_text())
+    pairs = json.loads(EARLIER_DESCRIPTIONS.read_text())
     db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()}))
     return db
 

@@ -21,7 +21,7 @@ from pytikv.model.files.row_source import Reading, row_source
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.loading import parallel_survey
 from pytikv.model.loading.load_options import release_of
-from tests.backup.test_executors import Elsewhere
+from tests.support.executors import Elsewhere
 
 DUMPS = Path(__file__).parent / "dumps"
 

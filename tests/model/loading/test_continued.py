@@ -1,6 +1,5 @@
 """A continued load or export does only the work that is left, and still finds the keys of its earlier rows."""
 
-import contextlib
 import dataclasses
 import gzip
 import itertools
@@ -16,33 +15,18 @@ from pytikv.jobs.stored import cancel_job, limit_job
 from pytikv.model import Sequence, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
-from pytikv.model.files import bookmarks, file_sets, row_source
+from pytikv.model.files import row_source
 from pytikv.model.files.column_forms import ColumnForms
-from pytikv.model.loading import export_steps, kept_keys, load_ledger, parallel_load
+from pytikv.model.loading import export_steps, parallel_load
 from pytikv.model.loading.load_options import release_of
 from pytikv.transfer import csv_rows, opening
 from tests.jobs.counting import call, stored_jobs
-from tests.model.loading.test_workers import FORMATS, ITEMS, OneByOne, Stop, exported, save, stop_at, stored
+from tests.model.loading.item_files import FORMATS, ITEMS, exported, save, stored
+from tests.model.loading.stopped_runs import WAYS, OneByOne, Stop, options_for, small_steps, stop_at, strict
 from tests.model.loading.worked_items import Item, items
 from tests.support.cases import each_pair
 
-WAYS = ["caller", "workers", "workers and store"]
-
-
-@pytest.fixture(autouse=True)
-def small_steps(monkeypatch):
-    monkeypatch.setattr(file_sets, "PART_ROWS", 15)
-    monkeypatch.setattr(parallel_load, "STEP_ROWS", 7)
-    monkeypatch.setattr(kept_keys, "CHUNK_BYTES", 50)
-    monkeypatch.setattr(load_ledger, "MAX_STALE_LINES", 3)
-    monkeypatch.setattr(bookmarks, "_ROWS_BETWEEN_MARKS", 2)
-    monkeypatch.setattr(csv_rows, "_PIECE_LINES", 3)
-
-
-@pytest.fixture
-def strict(new_place):
-    with new_place().connect(strict=True) as db:
-        yield db
+__all__ = ["small_steps", "strict"]
 
 
 @pytest.fixture
@@ -51,13 +35,6 @@ def made(monkeypatch):
     ids = []
     monkeypatch.setattr("tests.model.loading.worked_items.created", ids)
     return ids
-
-
-@contextlib.contextmanager
-def options_for(way, tmp_path):
-    with OneByOne() as pool:
-        checkpoint = None if way == "workers and store" else tmp_path / "state"
-        yield {"executor": None if way == "caller" else pool, "checkpoint": checkpoint, "max_bytes": 400}
 
 
 def interrupt(db, source, rows, **options):

@@ -14,7 +14,7 @@ from pytikv.model.export import export
 from pytikv.model.loading import parallel_load
 from tests.jobs.counting import process_pool, stored_jobs
 from tests.model.loading import worked_items
-from tests.model.loading.test_workers import exported, save
+from tests.model.loading.item_files import exported, save
 from tests.model.loading.worked_items import Item, die_at, items
 from tests.support.paths import ROOT
 from tests.support.releases import environment_of

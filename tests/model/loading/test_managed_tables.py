@@ -14,7 +14,7 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.migrations import DropField, RenameField
 from tests.model.managed.stores import KINDS, change, create, dataclass, managed, users
-from tests.model.managed.test_jobs_beside_migrations import clients, deploy, script
+from tests.support.concurrent_migrations import clients, deploy, script
 
 __all__ = ["clients"]
 

@@ -14,8 +14,7 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.files import file_sets
 from pytikv.model.loading import earlier_rows, export_steps, parallel_survey
-from tests.model.loading.test_continued import WAYS, options_for, small_steps, strict
-from tests.model.loading.test_workers import Stop, stop_at
+from tests.model.loading.stopped_runs import WAYS, Stop, options_for, small_steps, stop_at, strict
 
 __all__ = ["small_steps", "strict"]
 

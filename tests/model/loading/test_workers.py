@@ -5,15 +5,12 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import dataclasses
-import gzip
 import json
 import os
 import subprocess
 import sys
 from pathlib import Path
 
-import pyarrow as pa
-import pyarrow.parquet as pq
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -31,29 +28,11 @@ from pytikv.model.loading import export_steps, parallel_load
 from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
 from pytikv.model.upkeep.dropping import drop_table
 from tests.jobs.counting import call, stored_jobs
-from tests.jobs.test_engine import Inline
+from tests.model.loading.item_files import FORMATS, ITEMS, exported, save, stored
+from tests.model.loading.stopped_runs import OneByOne, Stop, stop_at
 from tests.model.loading.worked_items import Item, items
+from tests.support.executors import Elsewhere
 from tests.support.paths import ROOT
-
-FORMATS = ["parquet", "csv", "jsonl"]
-ITEMS = [Item(number, f"n{number}") for number in range(90)]
-
-
-class Stop(Exception):
-    pass
-
-
-def stop_at(rows):
-    def on_progress(report):
-        if report.rows >= rows:
-            raise Stop
-
-    return on_progress
-
-
-class OneByOne(concurrent.futures.ThreadPoolExecutor):
-    def __init__(self):
-        super().__init__(1)
 
 
 @pytest.fixture(autouse=True)
@@ -72,25 +51,6 @@ def pool():
 @pytest.fixture
 def served(new_place):
     return new_place("served v2")
-
-
-def save(folder, format, *files):
-    """Write a file for each list of records, by default three with all items."""
-    folder.mkdir(exist_ok=True)
-    for number, records in enumerate(files or (ITEMS[:30], ITEMS[30:60], ITEMS[60:])):
-        rows, path = [dataclasses.asdict(one) for one in records], folder / f"{number}.{format}"
-        if format == "parquet":
-            pq.write_table(pa.Table.from_pylist(rows), path, row_group_size=10)
-        elif format == "jsonl":
-            path.write_text("".join(json.dumps(row) + "\n" for row in rows))
-        else:
-            path.write_text("id,name\n" + "".join(f"{row['id']},{row['name']}\n" for row in rows))
-    return folder
-
-
-def stored(db):
-    assert items.check(db).is_sound
-    return list(items.query(db.snapshot()))
 
 
 # --- loads ------------------------------------------------------------------------------------------------------------
@@ -247,7 +207,7 @@ def test_a_strict_load_finds_a_key_that_two_files_share(new_place, tmp_path, for
 @pytest.mark.long(on_tikv=True)
 def test_a_step_that_runs_twice_repeats_no_key(served, tmp_path):
     with served.connect(strict=True) as db:
-        assert load(db, items, save(tmp_path, "jsonl"), executor=Inline(2)).rows == 90
+        assert load(db, items, save(tmp_path, "jsonl"), executor=Elsewhere(2)).rows == 90
         assert stored(db) == ITEMS
 
 
@@ -305,7 +265,7 @@ def test_what_workers_cannot_do_is_refused_before_anything_is_written(db, pool, 
         (items, ITEMS, {}, "needs a file or a folder"),
         (items, "-", {}, "needs a file or a folder"),
         (tree, tmp_path, {}, "refers to itself"),
-        (items, tmp_path, {"executor": Inline()}, "embedded store"),
+        (items, tmp_path, {"executor": Elsewhere()}, "embedded store"),
     ]:
         with pytest.raises(InvalidArgument, match=words):
             load(db, table, source, **{"executor": pool} | options)
@@ -328,17 +288,6 @@ def holds_back_gc(db):
     now = db.current_timestamp()
     db.gc(0)
     return db.gc_state().txn_safe_point < now - (1 << 18)
-
-
-def exported(files):
-    rows = []
-    for path in files:
-        if path.suffix == ".parquet":
-            rows += pq.read_table(path).to_pylist()
-        else:
-            data = path.read_bytes()
-            rows += map(json.loads, (gzip.decompress(data) if path.suffix == ".gz" else data).splitlines())
-    return [Item(**row) for row in rows]
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -368,14 +317,14 @@ def test_an_export_whose_steps_run_twice_has_each_row_once_and_writes_nothing_to
     with served.connect() as db:
         load(db, items, ITEMS)
         before = list(db.snapshot().scan())
-        assert exported(export(db, items, tmp_path, format="jsonl", executor=Inline(2)).files) == ITEMS
+        assert exported(export(db, items, tmp_path, format="jsonl", executor=Elsewhere(2)).files) == ITEMS
         assert list(db.snapshot().scan()) == before
 
 
 @pytest.mark.own_server("needs an embedded store")
 def test_an_export_that_cannot_begin_leaves_no_barrier(db, tmp_path):
     with pytest.raises(InvalidArgument, match="embedded store"):
-        export(db, items, tmp_path / "out.csv", executor=Inline())
+        export(db, items, tmp_path / "out.csv", executor=Elsewhere())
     assert (list(tmp_path.iterdir()), holds_back_gc(db)) == ([], False)
 
 

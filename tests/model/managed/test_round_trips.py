@@ -5,7 +5,7 @@ import pytest
 from pytikv.model import Ref, Sequence, Table
 from pytikv.model.migrations import AddCheck, RenameField, c
 from tests.model.managed.stores import change, create, dataclass
-from tests.model.rows.test_round_trips import simulate, trips_of
+from tests.support.round_trips import simulate, trips_of
 
 Team = dataclass("Team", id=int)
 SHOWN = {"id": (int | None, None), "email": str, "team": (int, 1)}

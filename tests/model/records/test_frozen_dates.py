@@ -12,7 +12,7 @@ import pytikv
 from pytikv.model import Table, plan
 from pytikv.model.bulk import load
 from pytikv.model.export import export
-from tests.client.test_frozen_time import PAST, with_freezegun
+from tests.support.frozen_clocks import PAST, with_freezegun
 from tests.support.record_kinds import KINDS, record_class
 
 

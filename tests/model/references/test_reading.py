@@ -16,7 +16,7 @@ import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Desc, Ref, RowError, SchemaError, Table
 from tests.model.queries.conftest import db, new_prefix
-from tests.model.rows.test_round_trips import simulate, trips_of
+from tests.support.round_trips import simulate, trips_of
 
 __all__ = ["db", "new_prefix"]
 

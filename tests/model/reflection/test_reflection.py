@@ -27,12 +27,12 @@ from pytikv.model.reflection.dicts import DictCodec, DictRecords
 from pytikv.model.reflection.rows import Reflection, reflected_rows
 from pytikv.model.storage.place import Place
 from pytikv.proto import metapb_pb2
-from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
 from tests.model.description.built import described, field
 from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.released_rows import SAMPLES
+from tests.support.user_releases import NAME, edit_catalog, filled, release
 
 PAST, FUTURE = NOON.replace(year=2000), NOON.replace(year=2200)
 

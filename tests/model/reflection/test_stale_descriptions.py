@@ -11,9 +11,9 @@ from pyarrow import parquet
 
 from pytikv.model import RowError, Table, apply
 from pytikv.model.export import export
-from tests.model.catalog.test_memory import NAME, edit_catalog, filled, release
-from tests.model.inferred.changes.test_plan_changes import message
 from tests.support.cases import each_value
+from tests.support.item_tables import message
+from tests.support.user_releases import NAME, edit_catalog, filled, release
 
 UNTIL = ("until", datetime.datetime | None, None)
 PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)

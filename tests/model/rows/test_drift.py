@@ -12,8 +12,8 @@ import pytest
 
 from pytikv.model import Index, Table, UniqueViolation
 from pytikv.model.rows.drift import drift_of
-from tests.model.catalog.test_memory import release
 from tests.support.cases import each_value
+from tests.support.user_releases import release
 
 SEEN = datetime.datetime(2024, 5, 1, 12, 30, tzinfo=datetime.UTC)
 

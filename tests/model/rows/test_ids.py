@@ -18,10 +18,10 @@ from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep.footprint import sequence_key
-from tests.model.catalog.test_memory import release
-from tests.model.inferred.changes.test_plan_changes import message
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
+from tests.support.item_tables import message
+from tests.support.user_releases import release
 
 
 @dataclasses.dataclass

@@ -9,9 +9,9 @@ import pytest
 from pytikv.model import Sequence, Table
 from pytikv.testing.history import Kind, Status
 from pytikv.testing.linearizability import NotLinearizable
-from tests.model.rows.test_round_trips import User, simulate
 from tests.support.model_simulation import Work, run
 from tests.support.one_line_calls import OneLineCalls
+from tests.support.round_trips import User, simulate
 
 
 class Registers(Work):

@@ -1,8 +1,8 @@
 """A read of some fields asks only for the values that hold them."""
 
 from pytikv.model.storage.dispatch import in_client
-from tests.model.catalog.test_memory import CENTS, NAME, filled, release
 from tests.support.direct_writes import write_pairs
+from tests.support.user_releases import CENTS, NAME, filled, release
 
 GROUPS = {"large": ["name"], "money": ["cents"]}
 

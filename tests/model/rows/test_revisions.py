@@ -14,9 +14,10 @@ import pytest
 import pytikv
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, StaleRow, Table, bulk
 from pytikv.model.patterns import put_version
-from tests.model.catalog.test_memory import CENTS, release
+from tests.model.rows.batch_writes import batch_put
 from tests.support.cases import each_value
 from tests.support.table_fixtures import every_driver
+from tests.support.user_releases import CENTS, release
 
 PAST = datetime(2001, 1, 1, tzinfo=UTC)
 
@@ -44,13 +45,6 @@ class Model(pydantic.BaseModel, frozen=True):
 @pytest.fixture
 def pages():
     return Table("page", Page, key="id", revision="rev")
-
-
-def batch_put(db, table, record):
-    with db.batch() as batch:
-        batch.put(table, record)
-    for error in batch.result.errors.values():
-        raise error
 
 
 SAVES = {

@@ -8,8 +8,8 @@ import datetime
 import pytest
 
 from pytikv.model import Index, Sequence, Table, UniqueViolation
-from tests.model.rows.test_round_trips import User, filled, simulate, trips_of
 from tests.support.model_tables import MessageUser
+from tests.support.round_trips import User, filled, simulate, trips_of
 
 PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
 

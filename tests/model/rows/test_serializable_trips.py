@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from tests.model.rows.test_round_trips import KINDS, TRIP_S, User, filled, simulate, trips_of
+from tests.support.round_trips import KINDS, TRIP_S, User, filled, simulate, trips_of
 
 KEYS = [b"k%04d" % number for number in range(1000)]
 

@@ -6,9 +6,9 @@ import pytikv
 from pytikv.model import Ref, ReferenceViolation, RowError, Table, UniqueViolation
 from pytikv.model.storage.layout import EncodedKey
 from tests.model.queries.conftest import db, new_prefix
-from tests.model.rows.test_round_trips import simulate, trips_of
-from tests.model.rows.test_upserts import PAST, Visit, visits_table
-from tests.model.select.test_writes import every_mode
+from tests.model.rows.visits import PAST, Visit, visits_table
+from tests.support.round_trips import simulate, trips_of
+from tests.support.txn_modes import every_mode
 
 __all__ = ["db", "new_prefix"]
 

@@ -17,10 +17,10 @@ from pytikv.model import Ref, RowError, SchemaError, Sequence, Table, bulk
 from pytikv.model.export import export
 from pytikv.model.rows.expiry import time_at
 from pytikv.model.storage import registry
-from tests.model.catalog.test_memory import release
-from tests.model.rows.test_revisions import batch_put
-from tests.model.rows.test_round_trips import simulate, trips_of
+from tests.model.rows.batch_writes import batch_put
 from tests.support.direct_writes import write_pairs
+from tests.support.round_trips import simulate, trips_of
+from tests.support.user_releases import release
 
 PAST, FUTURE = datetime(2001, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC)
 CHANGED = ("changed", datetime | None, None)

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import dataclasses
-import datetime
 import random
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
@@ -28,29 +27,11 @@ from pytikv.model import (
     UniqueViolation,
 )
 from tests.model.queries.conftest import db, new_prefix
-from tests.model.rows.test_round_trips import User, filled, simulate, trips_of
-from tests.model.select.test_writes import every_mode
+from tests.model.rows.visits import PAST, Visit, visits_table
+from tests.support.round_trips import User, filled, simulate, trips_of
+from tests.support.txn_modes import every_mode
 
 __all__ = ["db", "new_prefix"]
-
-PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
-
-
-@dataclasses.dataclass
-class Visit:
-    id: int | None
-    path: str | None
-    n: int = 1
-    note: str = ""
-    code: int | None = None
-    until: datetime.datetime | None = None
-    revision: int = 0
-    at: datetime.datetime | None = None
-
-
-def visits_table(prefix, **options):
-    options = {"unique": ["path", "code"], "index": ["n"], **options}
-    return Table("visit", Visit, key="id", prefix=prefix, **options)
 
 
 @pytest.mark.filterwarnings("ignore:.*upsert replaces the stored values")

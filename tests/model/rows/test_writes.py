@@ -10,9 +10,9 @@ from pytikv.model import Index, RowError, RowExists, Sequence, UniqueViolation
 from pytikv.model.rows.changes import PUT, decide
 from pytikv.model.rows.new_rows import SURELY_STORABLE
 from pytikv.model.storage.dispatch import in_client
-from tests.model.catalog.test_memory import CENTS, NAME, filled, release
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, logins
+from tests.support.user_releases import CENTS, NAME, filled, release
 
 
 def entries(db, table, index="name"):

@@ -5,8 +5,8 @@ import pytest
 from pytikv import AsyncTransaction, InvalidArgument
 from pytikv.client.txn.for_tables.access import core_of
 from pytikv.model import Progress, UniqueViolation
-from tests.model.rows.test_round_trips import simulate
 from tests.model.select.conftest import Item, items_table
+from tests.support.round_trips import simulate
 
 
 def test_only_the_returned_changes_are_stored(db, items):

@@ -12,9 +12,10 @@ import pytest
 
 import pytikv
 from pytikv.model import Count, Desc, Index, Max, RowError, SchemaError, Sum, Table
-from tests.model.rows.test_round_trips import simulate, trips_of
 from tests.model.select.chains import all_pages
+from tests.model.select.costs import Meter
 from tests.support.rivals import as_rival
+from tests.support.round_trips import simulate, trips_of
 
 
 @dataclasses.dataclass
@@ -45,23 +46,6 @@ def orders(db, new_prefix):
     table = orders_table(new_prefix())
     table.put_many(db, some_orders(1500))
     return table
-
-
-class Meter:
-    """An interceptor that counts the bytes of the responses to reads."""
-
-    def __init__(self):
-        self.size = 0
-
-    async def __call__(self, rpc, proceed):
-        response = await proceed(rpc)
-        if rpc.name in ("KvScan", "KvBatchGet", "KvGet"):
-            self.size += len(response)
-        return response
-
-    async def of(self, call):
-        self.size = 0
-        return await call, self.size
 
 
 # --- cost -------------------------------------------------------------------------------------------------------------

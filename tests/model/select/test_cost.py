@@ -1,16 +1,15 @@
 """What queries cost: round trips in the simulation, and work and memory as the rows grow."""
 
 import dataclasses
-import gc
 import sys
-import tracemalloc
 
 import pytest
 
 import pytikv
 from pytikv.client.pages import Paging
 from pytikv.model import Desc, Index, Table
-from tests.model.rows.test_round_trips import simulate, trips_of
+from tests.model.select.costs import peak_bytes_of
+from tests.support.round_trips import simulate, trips_of
 
 ROWS = 2000
 
@@ -127,16 +126,6 @@ def calls_of(function):
     finally:
         sys.setprofile(before)
     return calls
-
-
-def peak_bytes_of(function):
-    gc.collect()
-    tracemalloc.start()
-    try:
-        function()
-        return tracemalloc.get_traced_memory()[1]
-    finally:
-        tracemalloc.stop()
 
 
 @pytest.fixture

@@ -8,35 +8,11 @@ import pytest
 
 import pytikv
 from pytikv.model import Count, Desc, Has, Ref, RowError, SchemaError, Table
-from tests.model.rows.test_round_trips import simulate, trips_of
 from tests.model.select.chains import all_pages
-from tests.model.select.test_cheapest_path import Meter
+from tests.model.select.costs import Meter
+from tests.model.select.shop import Customer, Order, shop_tables
 from tests.support.rivals import as_rival
-
-
-@dataclasses.dataclass
-class Customer:
-    shop: int
-    id: int
-    city: int
-    sponsor: int | None = None
-
-
-@dataclasses.dataclass
-class Order:
-    shop: int
-    id: int
-    customer: int | None
-    status: str
-    total: int = 0
-
-
-def shop_tables(prefix, *, by_shop=False):
-    """With `by_shop`, the key of a customer has two fields."""
-    key, fields = (("shop", "id"), ("shop", "customer")) if by_shop else ("id", "customer")
-    customers = Table("customer", Customer, key=key, index=["city"], prefix=prefix)
-    orders = Table("order", Order, key="id", index=[fields, "status"], refs={fields: Ref(customers)}, prefix=prefix)
-    return customers, orders
+from tests.support.round_trips import simulate, trips_of
 
 
 @pytest.mark.long(on_tikv=True)

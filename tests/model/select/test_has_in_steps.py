@@ -7,9 +7,9 @@ import pytest
 from pytikv import InvalidArgument
 from pytikv.model import Has, Ref, Table
 from pytikv.model.queries.writing import related_steps
-from tests.model.rows.test_round_trips import simulate
-from tests.model.select.test_has import Customer, Order, shop_tables
+from tests.model.select.shop import Customer, Order, shop_tables
 from tests.support.rivals import as_rival
+from tests.support.round_trips import simulate
 
 QUERIES = {
     "no child": lambda customers, orders: customers.select(~Has(orders)).allow_scan(),

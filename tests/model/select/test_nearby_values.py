@@ -6,7 +6,7 @@ import random
 import pytest
 
 from pytikv.model import Desc, Table
-from tests.model.rows.test_round_trips import simulate, trips_of
+from tests.support.round_trips import simulate, trips_of
 
 
 @dataclasses.dataclass

@@ -6,9 +6,9 @@ import pytest
 
 from pytikv import InvalidArgument, WrongType
 from pytikv.model import Desc, Ref, RowError, Table
-from tests.model.rows.test_round_trips import simulate
 from tests.model.select.conftest import Item, items_table, six_items
-from tests.model.select.test_writes import every_mode
+from tests.support.round_trips import simulate
+from tests.support.txn_modes import every_mode
 
 
 @pytest.mark.long(after=1, on_tikv=True)

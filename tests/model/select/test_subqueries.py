@@ -10,8 +10,8 @@ from pytikv import InvalidArgument
 from pytikv.model import RowError, Table
 from pytikv.model.queries.language.conditions import MAX_DEPTH
 from pytikv.model.queries.language.subqueries import MAX_LEVELS
-from tests.model.rows.test_round_trips import simulate
 from tests.model.select.conftest import Item, items_table
+from tests.support.round_trips import simulate
 
 
 @pytest.fixture

@@ -21,8 +21,8 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Avg, Count, Desc, Index, Max, Min, RowError, Sum, Table, columns
 from pytikv.model.queries.language.aggregates import checked_aggregates, checked_groups
 from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals, elements_or_values
-from tests.model.rows.test_round_trips import simulate, trips_of
-from tests.model.select.test_cost import peak_bytes_of
+from tests.model.select.costs import peak_bytes_of
+from tests.support.round_trips import simulate, trips_of
 
 
 class Size(enum.Enum):

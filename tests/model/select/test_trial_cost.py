@@ -8,8 +8,8 @@ import pytest
 import pytikv
 from pytikv.model import Has, Index, Ref, Table
 from pytikv.model.queries.planning.key_ranges import PlanBuilder
-from tests.model.rows.test_round_trips import simulate
 from tests.model.select.chains import all_pages
+from tests.support.round_trips import simulate
 
 
 @dataclasses.dataclass

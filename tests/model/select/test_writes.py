@@ -10,18 +10,9 @@ import pytest
 
 import pytikv
 from pytikv.model import Desc, RowError, Table, UniqueViolation
-from tests.model.rows.test_round_trips import simulate
 from tests.model.select.conftest import Item, items_table, six_items
-
-MODES = {
-    "optimistic": {},
-    "pessimistic": {"pessimistic": True},
-    "read committed": {"isolation": "RC"},
-    "pessimistic read committed": {"pessimistic": True, "isolation": "RC"},
-    "serializable": {"isolation": "serializable"},
-    "pessimistic serializable": {"pessimistic": True, "isolation": "serializable"},
-}
-every_mode = pytest.mark.parametrize("options", MODES.values(), ids=MODES)
+from tests.support.round_trips import simulate
+from tests.support.txn_modes import every_mode
 
 
 def stocks(items, txn):

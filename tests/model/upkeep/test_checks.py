@@ -10,6 +10,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, Table
 from pytikv.model.upkeep import checks
 from pytikv.model.upkeep.claims import Claims
+from tests.support.stopped_jobs import Interruption
 
 
 @dataclasses.dataclass
@@ -105,18 +106,6 @@ def test_the_entries_of_a_row_in_the_wrong_shard_are_dangling(db):
         txn.put(wrong, txn.get(right))
         txn.delete(right)
     assert [(one.kind, one.key) for one in table.check(db).problems] == [("dangling", entry_of(table, person).key)]
-
-
-class Interruption:
-    """Ends a check at its nth report, and keeps the last position."""
-
-    def __init__(self, reports):
-        self.left, self.position = reports, None
-
-    def __call__(self, progress):
-        self.left, self.position = self.left - 1, progress.position
-        if not self.left:
-            raise InterruptedError
 
 
 def continued(db, table, reports, **options):

@@ -10,8 +10,8 @@ import pytest
 from pytikv.errors import ConnectionFailed, InvalidArgument
 from pytikv.model import Index, RowError, Table, UniqueViolation
 from pytikv.model.catalog.transitions import Transitions
-from tests.model.catalog.test_memory import NAME, filled, release
 from tests.support.cases import each_value
+from tests.support.user_releases import NAME, filled, release
 
 NOON = datetime.datetime(2024, 5, 1, 12, tzinfo=datetime.UTC)
 

@@ -8,7 +8,7 @@ from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep import sizes
 from pytikv.model.upkeep.footprint import Place, footprint, later_sequence, renamed, sequence_name
-from tests.model.catalog.test_memory import NAME, filled, release
+from tests.support.user_releases import NAME, filled, release
 
 TUPLES, TEXTS = Place("user", b"", is_text=False), Place("user", b"", is_text=True)
 CATALOG = CatalogRow({"name": "ready"}, {"build age": b"key"}).encode()

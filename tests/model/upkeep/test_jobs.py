@@ -12,8 +12,9 @@ import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Progress, SchemaError, Table, UniqueViolation, apply
 from pytikv.model.catalog.leases import LEASE_S
-from tests.model.upkeep.test_leases import simulated
 from tests.support.cases import each_value
+from tests.support.stopped_jobs import stop_after
+from tests.support.two_clients import simulated
 
 _prefixes = itertools.count()
 
@@ -42,14 +43,6 @@ def declare():
 
 def older(row):
     return dataclasses.replace(row, age=row.age + 10)
-
-
-def stop_after(rows, error=InterruptedError):
-    def stop(progress):
-        if progress.rows >= rows:
-            raise error
-
-    return stop
 
 
 @pytest.mark.long(after=1, on_tikv=True)

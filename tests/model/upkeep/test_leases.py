@@ -8,17 +8,15 @@ import itertools
 
 import pytest
 
-from pytikv import AsyncTransactionClient, deadline
+from pytikv import deadline
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
 from pytikv.model import Index, SchemaError, Table, UniqueViolation
 from pytikv.model.catalog.leases import LEASE_S, Leases
 from pytikv.model.catalog.transitions import Transitions
-from pytikv.server.config import ServeConfig
-from pytikv.server.serve import Server
-from pytikv.testing.sim import World
 from pytikv.types import Timestamp
 from tests.support.model_simulation import Work, run
+from tests.support.two_clients import PROTOCOLS, simulated
 
 
 @dataclasses.dataclass
@@ -37,32 +35,6 @@ def declared(*index):
 
 
 PLAIN, BY_CITY, BY_TOWN = declared(), declared("city"), declared("town")
-PROTOCOLS = {
-    "1PC": {},
-    "async commit": {"one_pc": False},
-    "2PC": {"one_pc": False, "async_commit": False},
-    "pessimistic": {"pessimistic": True},
-    "pipelined": {"pipelined": True},
-}
-
-
-def simulated(test):
-    """Run `test(rt, one, other)` with two connections to a server."""
-
-    async def main(world):
-        addresses = {"pd_addr": "main:2379", "addr": "main:20160", "status_addr": "main:20180"}
-        server = Server(world.process("main"), ServeConfig(**addresses, insecure=True, sync=False))
-        await server.start()
-        clients = [await AsyncTransactionClient._open(server.rt, "tikv://main:2379", {}) for _ in range(2)]
-        try:
-            await test(server.rt, *clients)
-        finally:
-            for client in clients:
-                await client.close()
-            await server.stop()
-
-    with World(1) as world:
-        world.run(main(world), 1000)
 
 
 async def ids(table, db, **query):

@@ -11,8 +11,8 @@ from pytikv.model import Index, Table
 from pytikv.model.catalog import leases
 from pytikv.model.upkeep import named_checks
 from tests.jobs.counting import stored_jobs
-from tests.jobs.test_engine import Inline
-from tests.model.upkeep.test_checks import Interruption
+from tests.support.executors import Elsewhere
+from tests.support.stopped_jobs import Interruption
 
 
 @dataclasses.dataclass
@@ -85,7 +85,7 @@ def test_the_report_covers_all_calls_and_counts_each_problem_once(db, damaged, h
     assert {problem.kind for problem in whole.problems} == {"missing", "wrong", "unreadable", "dangling"}
     with ThreadPoolExecutor(3) as pool:
         ways = {"alone": {}, "jobs": {"jobs": 3}, "threads": {"executor": pool}}
-        report, calls = continued(db, damaged, **ways.get(how, {"executor": Inline(times=2)}))
+        report, calls = continued(db, damaged, **ways.get(how, {"executor": Elsewhere(times=2)}))
     assert (in_order(report), stored_jobs(db)) == (in_order(whole), [])
     assert calls > 1
 

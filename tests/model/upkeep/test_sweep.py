@@ -23,10 +23,10 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import Timestamp
-from tests.model.upkeep.test_leases import simulated
 from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys
+from tests.support.two_clients import simulated
 from tests.support.waiting import until
 
 __all__ = ["at"]

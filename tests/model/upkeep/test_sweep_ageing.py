@@ -12,9 +12,9 @@ from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
 from pytikv.types import Timestamp
-from tests.model.upkeep.test_leases import simulated
 from tests.support.deleted_keys import skipped
 from tests.support.expiry import Login, at, logins, stored_ids
+from tests.support.two_clients import simulated
 
 __all__ = ["at", "skipped"]
 

@@ -11,9 +11,9 @@ from pytikv.model.inferred.changes.migrating import RowMigration
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
 from tests.jobs.counting import stored_jobs
-from tests.model.catalog.test_memory import CENTS, NAME, edit_catalog, filled, release
 from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only
+from tests.support.user_releases import CENTS, NAME, edit_catalog, filled, release
 
 
 def values(db, table):

@@ -15,20 +15,14 @@ import pytikv
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe import metrics, telemetry
 from pytikv.observe.metrics.histogram import FULL
+from tests.observe.exporters import registry
 from tests.support.scraping import counts, samples
 from tests.support.serving import Serving
 
+__all__ = ["registry"]
+
+
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
-
-
-@pytest.fixture
-def registry() -> Iterator[CollectorRegistry]:
-    """Return a registry, with the metrics installed during the test."""
-    registry = CollectorRegistry()
-    metrics.install(registry)
-    yield registry
-    metrics.uninstall(registry)
-    assert telemetry.sinks() == ()
 
 
 @pytest.fixture(scope="module")

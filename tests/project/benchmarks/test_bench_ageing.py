@@ -7,7 +7,7 @@ import datetime
 import pytest
 
 import pytikv
-from tests.project.benchmarks.test_bench_contention import benchmark_module, printed_rows
+from tests.project.benchmarks.running import benchmark_module, printed_rows
 from tests.support.deleted_keys import skipped
 
 __all__ = ["benchmark_module", "skipped"]

@@ -3,29 +3,19 @@
 from __future__ import annotations
 
 import dataclasses
-import importlib
 import random
 
 import pytest
 
 import pytikv
+from tests.project.benchmarks.running import benchmark_module, printed_rows
 from tests.support.paths import ROOT
+
+__all__ = ["benchmark_module"]
+
 
 SMALL_SHOP = ["--warehouses=1", "--workers=4", "--items=50"]
 SMALL_CROWD = ["--guests=6", "--places=4", "--clients", "1", "2"]
-
-
-@pytest.fixture
-def benchmark_module(monkeypatch):
-    monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
-    return importlib.import_module
-
-
-def printed_rows(capsys) -> dict[str, dict[str, str]]:
-    """Return the cells of the printed table, by the first cell of their row and the title of their column."""
-    lines = [line for line in capsys.readouterr().out.splitlines() if line.startswith("| ")]
-    head, *rows = [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
-    return {row[0]: dict(zip(head, row, strict=True)) for row in rows}
 
 
 def keys_left(url: str) -> list[object]:

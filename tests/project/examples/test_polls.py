@@ -16,7 +16,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Table
-from tests.project.examples.test_shop import environment
+from tests.project.examples.running import environment
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tests.support.waiting import until

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import re
 import shlex
 import shutil
@@ -19,6 +18,7 @@ import httpx2
 import pytest
 
 from pytikv.cluster import LocalCluster
+from tests.project.examples.running import environment
 from tests.support.paths import ROOT
 from tests.support.waiting import until
 
@@ -27,10 +27,6 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
 GUIDE = (ROOT / "docs" / "howto" / "service.md").read_text()
 ADA = {"email": "ada@example.org", "password": "analytical engine"}
 PATIENCE_S = 90
-
-
-def environment(**more):
-    return {name: value for name, value in os.environ.items() if not name.startswith(("PYTIKV_", "PYTEST_"))} | more
 
 
 @contextlib.contextmanager

@@ -6,15 +6,11 @@ import pytest
 
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.server.metrics.store import StoreMetrics
-from pytikv.server.raftstore.context import StoreContext, TimestampPool
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
-from pytikv.server.storage.api_version import ApiVersion
 from pytikv.tools.simulation.disk import Disk
+from tests.server.raftstore.driving import NOW_TS, leaders_of
 from tests.support.wired_stores import REGION, Wire, member, run
-
-NOW_TS = 1 << 40
 
 
 async def follower(wire: Wire) -> tuple[Leaders, Peer]:
@@ -28,16 +24,6 @@ async def follower(wire: Wire) -> tuple[Leaders, Peer]:
     store.wake(leader)
     await wire.until(lambda: 1 in other.peers and other.peers[1].region.peers)
     return leaders_of(wire, 2), other.peers[1]
-
-
-def leaders_of(wire: Wire, store_id: int, pd_delay_s: float = 0.0) -> Leaders:
-    async def fetch(count: int) -> int:
-        await wire.rt.sleep(pd_delay_s)
-        return NOW_TS
-
-    store, clock = wire.stores[store_id], TimestampPool(wire.rt, fetch)
-    context = StoreContext(wire.rt, store._engine, store_id, 1, ApiVersion.V1, clock, StoreMetrics())
-    return Leaders(context, store)
 
 
 def test_a_read_that_was_confirmed_together_with_the_removal_fails() -> None:

@@ -7,7 +7,7 @@ from pytikv.server.raft.step import ProposalDropped
 from pytikv.server.raftstore.peer import _MAX_ENTRY_BYTES
 from pytikv.server.raftstore.serving import ProposalLost
 from pytikv.tools.simulation.disk import Disk
-from tests.server.raftstore.test_follower_reads import leaders_of
+from tests.server.raftstore.driving import leaders_of
 from tests.support.wired_stores import REGION, Wire, run
 
 

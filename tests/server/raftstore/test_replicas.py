@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import weakref
-from collections.abc import Callable
 
 import pytest
 
@@ -20,29 +19,12 @@ from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.regions import RegionError, split_parts
 from pytikv.tools.simulation.disk import Disk
+from tests.server.raftstore.driving import REMOVE, Recorder, done, started
 from tests.support.wired_stores import REGION, Wire, member, run
-
-REMOVE = pdpb.ChangePeer(peer=metapb.Peer(id=12, store_id=2), change_type=eraftpb.RemoveNode)
 
 
 def borders(peer: Peer) -> tuple[bytes, bytes]:
     return peer.region.start_key, peer.region.end_key
-
-
-class Recorder(Disk):
-    """A disk that keeps all writes apart, so that a crash can be tried after each write."""
-
-    def flush(self, ticket: int | None = None) -> None:
-        return
-
-
-async def started(wire: Wire, store_id: int = 1) -> tuple[Recorder, RaftStore]:
-    """Start a store with the only replica of a region."""
-    disk = Recorder()
-    RaftStore(wire.rt, disk, store_id, wire).create(REGION)
-    store = wire.start(store_id, disk)
-    await wire.until(lambda: store.peers[1].can_serve())
-    return disk, store
 
 
 async def joined(wire: Wire, leader: Peer, disk: Disk, store_id: int = 2) -> RaftStore:
@@ -52,15 +34,6 @@ async def joined(wire: Wire, leader: Peer, disk: Disk, store_id: int = 2) -> Raf
     await done(wire, wire.stores[1], lambda tell: leader.propose_conf_change(add, tell))
     await wire.until(lambda: 1 in store.peers and store.peers[1].region.peers)
     return store
-
-
-async def done(wire: Wire, store: RaftStore, propose: Callable[[Callable[[bool], None]], None]) -> None:
-    """Propose a change, and wait until it is applied."""
-    told: list[bool] = []
-    propose(told.append)
-    store.wake(store.peers[1])
-    await wire.until(lambda: told)
-    assert told == [True]
 
 
 def test_a_crash_during_a_split_loses_no_part() -> None:

@@ -16,7 +16,7 @@ from pytikv.server.services.results import Blocking
 from pytikv.server.services.tikv import AsyncKvService
 from pytikv.server.services.txn import DETAILS
 from pytikv.server.storage.request_cost import DeadlineExceeded, RequestCost
-from tests.server.services.test_txn_service import Kv, ask, in_world
+from tests.server.services.txn_calls import Kv, ask, in_world
 from tests.support.performing import execute, handle
 
 MS = 1_000_000  # nanoseconds

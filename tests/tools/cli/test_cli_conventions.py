@@ -18,7 +18,7 @@ from pytikv.model.export import export
 from pytikv.settings.units import parse_duration
 from pytikv.tools.cli import durations, output
 from pytikv.tools.cli.console import SafeConsole
-from tests.tools.cli.test_cli_help import COMMANDS
+from tests.support.command_tree import COMMANDS
 
 CONTROLS = "\x1b]0;title\x07\x1b[2J\x9b31m\x08\r\x7f"
 

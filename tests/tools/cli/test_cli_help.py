@@ -11,18 +11,9 @@ import typer
 from pytikv.tools.cli.app import app
 from pytikv.tools.cli.word_order import in_usual_order
 from tests.support.command_line import on_disk
+from tests.support.command_tree import COMMANDS, ROOT
 
-ROOT = typer.main.get_command(app)
 SERVERS = {"serve", "pd-server", "tikv-server"}
-
-
-def walk(command, path=()):
-    yield " ".join(path), command
-    for name, subcommand in getattr(command, "commands", {}).items():
-        yield from walk(subcommand, (*path, name))
-
-
-COMMANDS = dict(walk(ROOT))
 
 
 @pytest.fixture(scope="module")

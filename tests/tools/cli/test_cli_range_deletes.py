@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import pytikv
-from tests.backup.test_commands import run
+from tests.support.command_results import run
 
 KEYS = [b"a", b"b1", b"b2", b"b3", b"c", b"\xff\xff"]
 

@@ -7,7 +7,7 @@ import pytest
 import pytikv
 from pytikv.tools.doctor import examine
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, Folder, column, fill, pairs, users
-from tests.model.migrations.runner.test_failures import interrupt
+from tests.support.stopped_jobs import interrupt
 
 
 @pytest.fixture

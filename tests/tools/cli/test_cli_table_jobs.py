@@ -7,7 +7,7 @@ import pytikv
 from pytikv import model
 from pytikv.model.upkeep.checks import Check
 from pytikv.tools.cli import progress_lines
-from tests.tools.cli.test_cli_table_changes import MODULE, shop
+from tests.tools.cli.shop import MODULE, shop
 
 __all__ = ["shop"]
 

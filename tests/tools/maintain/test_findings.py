@@ -16,6 +16,7 @@ from pytikv.model.upkeep.backlog import backlog
 from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.doctor.findings import Kind
 from pytikv.tools.monitoring.rules import ALERTS, alert_rules_yaml
+from tests.support.promtool import PROMTOOL, run_unit_tests
 from tests.tools.maintain.faults import (
     FAULTS,
     PAST,
@@ -27,7 +28,6 @@ from tests.tools.maintain.faults import (
     stopped_restore,
     unchecked_reference,
 )
-from tests.tools.monitoring.test_rules import PROMTOOL, run_unit_tests
 
 FIRING = 'count by (alertname) (ALERTS{alertstate="firing",alertname!="TikvClientGone"})'
 

@@ -13,7 +13,7 @@ from pytikv.tools.maintain.maintainer import Pauses, Plan, maintain, maintain_on
 from pytikv.tools.maintain.status import Status
 from pytikv.tools.maintain.turn import RENEW_S, TTL_S
 from pytikv.types import Timestamp
-from tests.client.txn.admin.test_gc import PD, Cluster
+from tests.support.gc_cluster import PD, Cluster
 
 PAST = datetime.datetime(1971, 1, 1, tzinfo=datetime.UTC)
 

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from pytikv.tools.monitoring import yaml
 from pytikv.tools.monitoring.board import metric_names
 from pytikv.tools.monitoring.rules import ALERTS, FAILURES, RECORDINGS, alert_rules_yaml, recording_yaml
+from tests.support.promtool import PROMTOOL, promtool, run_unit_tests
 from tests.tools.maintain.faults import FAULTS
 
-PROMTOOL = shutil.which("promtool")
 needs_promtool = pytest.mark.skipif(PROMTOOL is None, reason="promtool (Debian package prometheus) is not installed")
 
 COUNT = "tikv_request_duration_seconds_count"
@@ -26,13 +23,6 @@ def rules(tmp_path: Path) -> Path:
     (tmp_path / "recording.yml").write_text(recording_yaml())
     (tmp_path / "alerts.yml").write_text(alert_rules_yaml())
     return tmp_path
-
-
-def promtool(*words: str, cwd: Path) -> str:
-    assert PROMTOOL is not None
-    done = subprocess.run([PROMTOOL, *words], cwd=cwd, capture_output=True, text=True, check=False, timeout=60)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 @needs_promtool
@@ -250,12 +240,6 @@ def unit_test(name: str, case: Case) -> dict[str, object]:
         "input_series": [{"series": series, "values": values} for series, values in case.series.items()],
         "promql_expr_test": [firing(case)],
     }
-
-
-def run_unit_tests(rules: Path, tests: list[dict[str, object]], every: str = "1m") -> None:
-    suite = {"rule_files": ["recording.yml", "alerts.yml"], "evaluation_interval": every, "tests": tests}
-    (rules / "tests.yml").write_text(yaml.dump(suite))
-    promtool("test", "rules", "tests.yml", cwd=rules)
 
 
 @pytest.mark.long

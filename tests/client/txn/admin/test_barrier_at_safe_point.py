@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pytikv import InvalidArgument, Outcome
-from tests.client.txn.admin.test_gc import play
+from tests.support.gc_cluster import play
 
 __all__ = ["play"]
 

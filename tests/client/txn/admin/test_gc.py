@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 import pytest
@@ -13,65 +12,15 @@ from pytikv.client.connections.rpcs import KV_COMMIT
 from pytikv.client.txn.admin.gc import GcReport
 from pytikv.client.txn.backend.interface import GcState
 from pytikv.client.txn.backend.key_batches import send_to_key
-from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.writes.committer import Committer
 from pytikv.errors import ClientClosed, ConnectionFailed, SnapshotTooOld, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.server.config import ServeConfig
 from pytikv.server.pd import services
-from pytikv.server.serve import Server
-from pytikv.testing.sim import SimRuntime, World
+from tests.support.gc_cluster import Cluster, play
 from tests.support.txn_world import error_of, simulated
 
-PD = "pd:2379"
-
-
-class Cluster:
-    """A simulated server with API v2, and its clients."""
-
-    def __init__(self, world: World) -> None:
-        self.world = world
-        self.here: SimRuntime = world.process("main")
-        config = ServeConfig(
-            pd_addr=PD,
-            addr="pd:20160",
-            status_addr="pd:20180",
-            api_version="2",
-            keyspaces=("a", "b"),
-            insecure=True,
-        )
-        self.server = Server(world.process("pd"), config)
-        self.clients: list[Any] = []
-
-    async def connect(self, keyspace: str = "a", **options: Any) -> AsyncTransactionClient:
-        client = await AsyncTransactionClient._open(self.here, f"tikv://{PD}/{keyspace}", options)
-        self.clients.append(client)
-        return client
-
-    async def put(self, client: AsyncTransactionClient, **pairs: bytes) -> int:
-        async with client.begin() as txn:
-            for key, value in pairs.items():
-                await txn.put(key.encode(), value)
-        assert txn.commit_ts is not None
-        return txn.commit_ts
-
-    async def run(self, scenario: Callable[[Cluster], Awaitable[None]]) -> None:
-        self.world.process("pd").spawn(self.server.start(), name="server")
-        await self.here.sleep(1)
-        try:
-            await scenario(self)
-        finally:
-            for client in self.clients:
-                await client.close()
-            await self.here.sleep(10)
-
-
-@pytest.fixture
-def play() -> Iterator[Callable[[Callable[[Cluster], Awaitable[None]]], None]]:
-    with World(1) as world:
-        cluster = Cluster(world)
-        yield lambda scenario: world.run(cluster.run(scenario), 3600)
+__all__ = ["play"]
 
 
 class Collector:

@@ -21,7 +21,7 @@ from pytikv.errors import InvalidArgument, SnapshotTooOld
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.storage.txn_reads import TxnReads
 from pytikv.tools.doctor import data as doctor_data
-from tests.client.txn.admin.test_gc import PD, Cluster, play  # noqa: F401  # `play` is a fixture
+from tests.support.gc_cluster import PD, Cluster, play  # noqa: F401  # `play` is a fixture
 from tests.support.serving import Serving
 
 # ruff: noqa: F811 (the fixture)

@@ -18,7 +18,7 @@ from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.types import MAX_TIMESTAMP
-from tests.client.txn.admin.test_gc import Cluster, play  # noqa: F401  # `play` is a fixture
+from tests.support.gc_cluster import Cluster, play  # noqa: F401  # `play` is a fixture
 from tests.support.older_tikv import MAIN_RELEASES, MAIN_TESTS
 from tests.support.serving import Serving
 

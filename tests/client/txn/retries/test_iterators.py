@@ -24,9 +24,9 @@ from pytikv.model import Table
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.regions import arrow_part, regions
-from tests.project.test_signatures import COMMAND, is_ours, public_names
 from tests.support.cases import each_pair, each_value
 from tests.support.every_call import done, inside
+from tests.support.public_names import COMMAND, is_ours, public_names
 from tests.support.retrying import LEVELS, MODES, STORES, STRICTNESS, TWINS, WAYS, places, play
 
 __all__ = ["places"]

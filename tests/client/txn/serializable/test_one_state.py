@@ -9,8 +9,7 @@ import pytest
 
 import pytikv
 from pytikv import KeyExists, KeyLocked, ReadConflict
-from tests.client.txn.serializable.test_protocol import put
-from tests.client.txn.serializable.test_reads import begin, write
+from tests.client.txn.serializable.transactions import begin, put, write
 from tests.support.rivals import as_rival
 from tests.support.txn_world import Fault
 

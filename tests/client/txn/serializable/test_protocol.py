@@ -8,6 +8,7 @@ from pytikv import CommitUndetermined, Outcome, ReadConflict, TikvError, WriteCo
 from pytikv.client.txn.serializable import decisions
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
+from tests.client.txn.serializable.transactions import put
 from tests.support.txn_world import LATENCY_S, Fault
 
 BOTH = pytest.mark.parametrize("pessimistic", [False, True], ids=["optimistic", "pessimistic"])
@@ -27,12 +28,6 @@ async def outcome_of(commit):
     except TikvError as error:
         return error
     return None
-
-
-async def put(node, pairs, **options):
-    async with node.begin(**options) as txn:
-        await txn.batch_put(pairs)
-    return txn
 
 
 @BOTH

@@ -15,22 +15,13 @@ import pytikv
 from pytikv import InvalidArgument, KeyExists, Outcome, ReadConflict
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.client.txn.serializable import read_log
+from tests.client.txn.serializable.transactions import begin, write
 from tests.support.rivals import as_rival
 
 BOTH = pytest.mark.parametrize("pessimistic", [False, True], ids=["optimistic", "pessimistic"])
 KEYS = [b"k%02d" % number for number in range(12)]
 OUT = b"out"
 OUTS = itertools.count()
-
-
-def write(db, pairs):
-    with db.begin() as txn:
-        for key, value in pairs.items():
-            txn.delete(key) if value is None else txn.put(key, value)
-
-
-def begin(db, pessimistic=False, **options):
-    return db.begin(pessimistic, isolation="serializable", **options)
 
 
 def commits(txn):

@@ -12,7 +12,8 @@ from pytikv.client.txn.writes import lock_places
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import World
-from pytikv.tools.simulation.fleet import URL, Fleet
+from pytikv.tools.simulation.fleet import Fleet
+from tests.support.lock_holders import add, holding, run
 from tests.support.places import EMBEDDED
 from tests.support.waiting import until
 
@@ -36,30 +37,6 @@ def fleet():
 @pytest.fixture
 def rt(fleet):
     return fleet.world.process("main")
-
-
-def run(fleet, rt, options, use):
-    async def main():
-        async with await pytikv.AsyncTransactionClient._open(rt, URL, {"api_version": 1, **options}) as db:
-            return await use(db)
-
-    return fleet.world.run(main())
-
-
-async def holding(db, *keys):
-    txn = await db.begin(pessimistic=True)
-    await txn.lock_keys(keys)
-    return txn
-
-
-async def add(txn, key):
-    """Add one to a key and commit. Return the name of the outcome."""
-    try:
-        async with txn:
-            await txn.put(key, b"%d" % (int(await txn.get_for_update(key) or 0) + 1))
-    except pytikv.TikvError as error:
-        return type(error).__name__
-    return "committed"
 
 
 async def crowd(rt, db, count):

@@ -15,8 +15,6 @@ from pytikv.model.upkeep.dropping import drop_table
 from tests.model.catalog.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps
 from tests.model.managed.stores import managed
 
-OF_REFERENCES = {Change.REFERENCE_ADDED, Change.REFERENCE_REMOVED, Change.ON_DELETE_CHANGED, Change.PARENT_CHANGED}
-
 
 def drop(db, table):
     return on_whole_table(table.schema, "drop", db, drop_table, table.rows)

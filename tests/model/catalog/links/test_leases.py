@@ -11,7 +11,7 @@ from pytikv.model.catalog.leases import LEASE_S
 from pytikv.model.catalog.referrers import referrers
 from pytikv.model.catalog.stored_links import read_links
 from tests.model.catalog.links.support import Post, User, release
-from tests.model.upkeep.test_leases import PROTOCOLS, simulated
+from tests.support.two_clients import PROTOCOLS, simulated
 
 every_protocol = pytest.mark.parametrize("options", PROTOCOLS.values(), ids=PROTOCOLS)
 

@@ -11,8 +11,8 @@ from pytikv.backup.store.writer import Writer
 from pytikv.model import Ref, Table, apply, plan
 from tests.backup.conftest import make_parts_small
 from tests.backup.following import at_once
-from tests.backup.test_advice import damage
 from tests.model.catalog.links.support import Post, User, catalog, duty, filled, referrers_of, release, states, steps
+from tests.support.damaged_backups import damage
 
 LINK = [("link", "post.author")]
 

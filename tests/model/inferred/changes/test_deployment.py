@@ -18,7 +18,7 @@ from pytikv.model.patterns import Counter
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep import discovery
-from tests.model.catalog.test_memory import edit_catalog
+from tests.support.user_releases import edit_catalog
 
 
 def release(*fields, **options):

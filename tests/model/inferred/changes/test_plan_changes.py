@@ -10,7 +10,6 @@ import json
 import msgspec
 import pydantic
 import pytest
-from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import Index, SchemaError, Sequence, Table, UniqueViolation, apply, plan
 from pytikv.model.description.value import Description, FieldDescription
@@ -18,10 +17,8 @@ from pytikv.model.inferred.description.changes import Change
 from pytikv.model.inferred.description.differences import COMPARED, differences
 from pytikv.model.inferred.description.misreads import misreads
 from pytikv.model.storage.place import Place
-from tests.model.catalog.links.test_apply import OF_REFERENCES
-from tests.model.catalog.test_memory import OF_THE_PAST
-from tests.model.description.test_meanings import OF_MEANINGS
-from tests.model.inferred.changes.test_upgrade_trial import OF_UPGRADES
+from tests.support.changed_meanings import OF_MEANINGS
+from tests.support.item_tables import message, of_class
 from tests.support.table_changes import (
     BASE,
     CENTS,
@@ -34,6 +31,7 @@ from tests.support.table_changes import (
     index,
     releases,
 )
+from tests.support.tested_changes import OF_REFERENCES, OF_THE_PAST, OF_UPGRADES
 
 NOT_DESCRIBED = (
     *(Change.VALIDATOR_CHANGED, Change.CONVERTED_IN_PLACE, Change.SECRET_CHANGED, Change.DEFAULT_UNUSED),
@@ -61,23 +59,8 @@ def changes(old, new):
     return [(one.change, one.name) for one in differences(old.description, new.description)]
 
 
-def of_class(cls, **options):
-    return Table("item", cls, key="id", **options)
-
-
 def record(name, *fields):
     return dataclasses.make_dataclass(name, fields)
-
-
-def message(*fields):
-    """Declare a table of messages. Each field is a name, a number and a type."""
-    file = descriptor_pb2.FileDescriptorProto(name="item.proto", syntax="proto3")
-    item = file.message_type.add(name="Item")
-    for name, number, kind in (("id", 1, "int64"), *fields):
-        item.field.add(name=name, number=number, type=f"TYPE_{kind.upper()}", label="LABEL_OPTIONAL")
-    pool = descriptor_pool.DescriptorPool()
-    pool.AddSerializedFile(file.SerializeToString())
-    return of_class(message_factory.GetMessageClass(pool.FindMessageTypeByName("Item")))
 
 
 # --- the list ---------------------------------------------------------------------------------------------------------

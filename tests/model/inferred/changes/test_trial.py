@@ -17,9 +17,9 @@ from pytikv.model.inferred.changes.trial import Trial
 from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place
-from tests.model.catalog.test_memory import CENTS, CREDIT, NAME, edit_catalog, filled, release
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only
 from tests.support.expiry import Login, logins
+from tests.support.user_releases import CENTS, CREDIT, NAME, edit_catalog, filled, release
 
 
 def lower(row):

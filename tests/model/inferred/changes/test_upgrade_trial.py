@@ -9,10 +9,8 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import Table, Upgrade, apply, plan
-from pytikv.model.inferred.description.changes import Change
 from tests.support.record_kinds import KINDS, record_class
 
-OF_UPGRADES = {Change.UPGRADE_VARIES, Change.UPGRADE_READS_CLOCK, Change.DEFAULT_IGNORED, Change.UPGRADE_REMOVES}
 LABEL = {"label": (str, "")}
 
 

@@ -13,18 +13,15 @@ import pytest
 from pytikv import model
 from pytikv.model import Index, Ref, SchemaError, Table, columns
 from pytikv.model.catalog import leases
-from tests.jobs import test_released_jobs as jobs_0_4
 from tests.jobs.counting import stored_jobs
-from tests.model.description import test_earlier_descriptions
 from tests.model.managed import stores
 from tests.model.migrations.runner.shop import ORDER, USER, User, fill, pairs, users
-from tests.strict import test_released_facts as facts_0_4
-from tests.strict import test_released_sample as sample_0_3
 from tests.strict.changed_tables import table
-from tests.support import earlier_release, released_rows, unconverted_rows
+from tests.support import earlier_release, released_classes, released_items, released_rows, unconverted_rows
 from tests.support.frozen import opened
 from tests.support.paths import ROOT
 from tests.support.releases import RELEASES, environment_of
+from tests.support.sample_paths import EARLIER_DESCRIPTIONS, FACTS_0_4, JOBS_0_4, REVIEWS_0_3
 
 
 def store_hex(db, stored):
@@ -77,25 +74,25 @@ def test_keys_with_another_class_of_number(folder, db):
 
 @pytest.mark.long
 def test_the_first_descriptions(folder, db):
-    store_hex(db, json.loads(test_earlier_descriptions.SAMPLE.read_text()))
+    store_hex(db, json.loads(EARLIER_DESCRIPTIONS.read_text()))
     cls = earlier_release.Plain
     plain = Table("plain", cls, key="id", index=["status", "item", Index("size", where=columns(cls).id > 0)], version=2)
     adopt(folder, db, [plain, *(one for one, _ in earlier_release.tables()[1:4])])
 
 
 def test_the_references_of_0_3(folder, db):
-    store_hex(db, json.loads(sample_0_3.SAMPLE.read_text()))
-    adopt(folder, db, sample_0_3.release("free"))
+    store_hex(db, json.loads(REVIEWS_0_3.read_text()))
+    adopt(folder, db, released_classes.release("free"))
 
 
 SAMPLES_0_4 = {
-    facts_0_4.SAMPLES / "lacking": lambda: [table(name=(str, ""), quota=(int, 3))],
-    facts_0_4.SAMPLES / "classes": lambda: [table(name=(str, ""), city=(str, "Oslo"))],
-    facts_0_4.SAMPLES / "lineage": lambda: [table(name=str, nick=str, bio=str, points=int)],
-    facts_0_4.SAMPLES / "unstored": lambda: [table(facts_0_4.Lowered)],
-    jobs_0_4.SAMPLES / "build": lambda: [jobs_0_4.items(index=["shelf"])],
-    jobs_0_4.SAMPLES / "new_version": lambda: [jobs_0_4.items(version=1)],
-    jobs_0_4.SAMPLES / "reference": jobs_0_4.with_reference,
+    FACTS_0_4 / "lacking": lambda: [table(name=(str, ""), quota=(int, 3))],
+    FACTS_0_4 / "classes": lambda: [table(name=(str, ""), city=(str, "Oslo"))],
+    FACTS_0_4 / "lineage": lambda: [table(name=str, nick=str, bio=str, points=int)],
+    FACTS_0_4 / "unstored": lambda: [table(released_classes.Lowered)],
+    JOBS_0_4 / "build": lambda: [released_items.items(index=["shelf"])],
+    JOBS_0_4 / "new_version": lambda: [released_items.items(version=1)],
+    JOBS_0_4 / "reference": released_items.with_reference,
 }
 
 

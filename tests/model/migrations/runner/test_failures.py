@@ -12,6 +12,7 @@ import pytikv
 from pytikv.model import RowError, SchemaError, Table, UniqueViolation
 from tests.jobs.counting import stored_jobs
 from tests.model.migrations.runner.shop import BACKFILL, ORDER, RAISE, USER, Order, User, column, orders, users
+from tests.support.stopped_jobs import interrupt
 
 TYPING = "from typing import Annotated"
 RULES = {
@@ -27,15 +28,6 @@ CHECKED = 'AddCheck("user", "some", c.credit > 0)'
 def break_rules(db, *keys):
     users().put_many(db, [User(key, "", 9) for key in keys])
     orders().put_many(db, [Order(key, -1) for key in keys])
-
-
-def interrupt(call, db):
-    def stop(step, progress):
-        if progress.rows:
-            raise KeyboardInterrupt
-
-    with pytest.raises(KeyboardInterrupt):
-        call(db, batch=2, on_progress=stop)
 
 
 @pytest.mark.long(on_tikv=True)

@@ -8,7 +8,7 @@ from pytikv import AsyncTransactionClient
 from pytikv.model import SchemaError, Table
 from tests.model.managed.stores import dataclass
 from tests.model.migrations.runner.shop import USER, User, users
-from tests.model.rows.test_round_trips import simulate
+from tests.support.round_trips import simulate
 
 
 @pytest.fixture

@@ -24,7 +24,7 @@ from tests.model.migrations.runner.shop import (
     texts,
     users,
 )
-from tests.model.migrations.runner.test_failures import interrupt
+from tests.support.stopped_jobs import interrupt
 
 pytestmark = pytest.mark.own_server("it shortens the leases")
 

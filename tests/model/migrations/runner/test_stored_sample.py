@@ -21,8 +21,8 @@ from tests.model.migrations.runner.shop import (
     texts,
     users,
 )
-from tests.model.migrations.runner.test_failures import interrupt
 from tests.support.frozen import freeze, opened
+from tests.support.stopped_jobs import interrupt
 
 SAMPLES = Path(__file__).with_name("samples")
 

@@ -10,7 +10,7 @@ from pytikv import errors
 from pytikv.calls.blocks import surrounding_transactions
 from pytikv.model import Table
 from pytikv.model.patterns import GroupCommit
-from tests.model.patterns.group_commit.test_groups import Order, among_others, ending_of, in_order
+from tests.model.patterns.group_commit.grouped_calls import Order, among_others, ending_of, in_order
 from tests.support.crowds import Counted, add_one, in_simulation
 from tests.support.rivals import as_rival
 

@@ -13,7 +13,7 @@ from pytikv.client.txn.for_tables.access import core_of
 from pytikv.client.txn.for_tables.lending import Borrower, run_shared
 from pytikv.model.patterns import GroupCommit
 from pytikv.model.patterns.group_commit.queue import Limits, Member, Queue, Signal
-from tests.model.patterns.group_commit.test_groups import Refused, ending_of, in_order
+from tests.model.patterns.group_commit.grouped_calls import Refused, ending_of, in_order
 from tests.support.crowds import add_one, in_simulation
 from tests.support.interrupts import Interrupt, TimeLimit
 

@@ -1,0 +1,37 @@
+"""The table `user` as different releases of a program declare it, without migration files."""
+
+import dataclasses
+import json
+
+from pytikv.model import Table, plan
+from pytikv.model.storage import registry
+
+NAME, CREDIT, CENTS = ("name", str, ""), ("credit", float, 0), ("cents", int, 0)
+
+
+def release(*fields, members=None, **options):
+    registry._registered.clear()
+    cls = dataclasses.make_dataclass("User", [("id", int), *fields], namespace=members)
+    return Table("user", cls, **{"key": "id", "version": 1} | options)
+
+
+def filled(db, table, count=40, **values):
+    table.put_many(db, [table.cls(at, **values) for at in range(count)])
+    return table
+
+
+def warnings(db, table, **options):
+    steps = plan(db, [table], **options)
+    return [(step.action, step.name, step.when) for step in steps if step.action in ("unsafe", "note")]
+
+
+def edit_catalog(db, table, edit):
+    with db.begin() as txn:
+        row = json.loads(txn.get(table.rows.catalog.key))
+        edit(row)
+        txn.put(table.rows.catalog.key, json.dumps(row).encode())
+
+
+def named(*names, **options):
+    """Declare a release that reads one field under these names, the present one last."""
+    return release((names[-1], str, ""), renamed=dict.fromkeys(names[:-1], names[-1]), **options)
