@@ -25,6 +25,7 @@ from tests.application.truth.replay import Disagreement, Event, after
 from tests.application.truth.rules import Rules
 from tests.application.truth.schema import Key, Schema
 from tests.application.workload.jobs import Job
+from tests.support.table_parts import layout_of
 
 _NEVER = 1 << 62
 _current: contextvars.ContextVar[Activity | None] = contextvars.ContextVar("activity", default=None)
@@ -51,7 +52,7 @@ class Witness:
         """Every call that begins now must see the commits up to this timestamp."""
         self._schema = schema
         self._guessed = empty(schema)
-        self._layouts = {table.name: table.rows.layout for table in tables}
+        self._layouts = {table.name: layout_of(table) for table in tables}
         self._activities: list[Activity] = []
         self._backfills: dict[str, Activity] = {}
         self._made: list[AsyncTransaction] = []

@@ -13,6 +13,7 @@ from pytikv.backup.follow import other_writers
 from pytikv.backup.store import comparing
 from pytikv.model import SchemaError, Table
 from tests.backup.following import at_once, running
+from tests.support.table_parts import catalog_key_of
 
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
 
@@ -104,7 +105,7 @@ def test_a_catalog_row_that_an_earlier_release_has_changed_is_repaired(data, mon
     with pytikv.TransactionClient.connect(source) as old:
         table.put(old, Refund(1, "Oslo"))
     with running(copy, source, target):
-        key = table.rows.layout.catalog_key
+        key = catalog_key_of(table)
         data.put(target, {key: data.txn(source)[key].replace(b"city", b"town")})
     copy(source, target, follow=at_once())
     verify(source, target)

@@ -44,6 +44,7 @@ from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import ConnectionLost, RpcError, Status
 from tests.support.expiry import Login, logins
 from tests.support.serving import Serving
+from tests.support.table_parts import encoded_row
 
 KEYS = [b"a", b"k", b"u"]
 BORDERS = [b"h", b"p"]
@@ -187,7 +188,7 @@ async def damaged_index(db: Any) -> None:
     await rows_of(ROWS)(db)
     async with db.begin() as txn:
         for row in (Row(1, 10), Row(2, 20)):
-            await txn.delete(ROWS.rows.new_row(row).entries[0].key)
+            await txn.delete(encoded_row(ROWS, row).entries[0].key)
 
 
 async def leave_locks(db: Any) -> None:

@@ -18,6 +18,7 @@ from tests.support.paths import ROOT
 from tests.support.releases import environment_of
 from tests.support.stopped_jobs import Interruption
 from tests.support.stored_data import stored_data
+from tests.support.table_parts import layout_of
 
 
 @pytest.fixture(autouse=True)
@@ -35,7 +36,7 @@ def write(db, table, number):
 
 
 def damage(db):
-    layout = final_table().rows.layout
+    layout = layout_of(final_table())
     with db.begin() as txn:
         txn.batch_delete([key for key, _ in txn.scan(*layout.ranges("customer")[0])][::9])
         for number in range(500, 510):
@@ -46,7 +47,7 @@ def damage(db):
 def disturbed_run(place, run_with_kills):
     """Run all jobs beside a writer that also splits regions. Return the stored data, and the number of writes."""
     table, has_ended = final_table(), threading.Event()
-    layout, allowed = table.rows.layout, threading.Semaphore(0)
+    layout, allowed = layout_of(table), threading.Semaphore(0)
 
     def write_all():
         for number in itertools.count():

@@ -20,6 +20,7 @@ from tests.jobs.counting import call, stored_jobs
 from tests.jobs.order_jobs import backfill, elsewhere, filled, place, raised, served
 from tests.jobs.orders import ROWS, Order, orders, raise_by_one
 from tests.support.executors import Elsewhere
+from tests.support.table_parts import index_range_of
 
 __all__ = ["filled", "place", "served"]
 
@@ -68,7 +69,7 @@ def test_a_lost_task_writes_nothing_after_its_call_and_only_a_safe_repeat_is_adv
 def test_a_check_whose_call_has_ended_repairs_nothing(served, monkeypatch, name):
     table, executor = orders(index=["customer"]), Losing()
     table.build_index(served, "customer")
-    entries = [key for key, _ in served.snapshot().scan(*table.rows.layout.index_range("customer"))]
+    entries = [key for key, _ in served.snapshot().scan(*index_range_of(table, "customer"))]
     served.run(lambda txn: txn.batch_delete(entries))
     before = served.current_timestamp()
     with monkeypatch.context() as patch:

@@ -33,6 +33,7 @@ from tests.support.frozen import backdate, freeze, opened, reserved_pairs
 from tests.support.released_items import Item, Shelf, items, with_reference
 from tests.support.sample_paths import JOBS_0_4
 from tests.support.stored_data import stored_data
+from tests.support.table_parts import encoded_key_of, layout_of, row_key_of
 
 ITEMS = [Item(number, number % 3) for number in range(12)]
 PAIRS = {b"key %02d" % number: b"value %d" % number for number in range(12)}
@@ -106,8 +107,7 @@ def write_second_pass(db):
 def test_the_second_pass_of_a_build_continues(db):
     table, reports = items(index=["shelf"]), []
     table.build_index(db.with_options(strict=False, isolation="SI"), "shelf", batch=1, on_progress=reports.append)
-    layout = table.rows.layout
-    assert (reports[0].position, reports[-1].rows) == (layout.row_key(layout.encoded(5)), 0)
+    assert (reports[0].position, reports[-1].rows) == (row_key_of(table, 5), 0)
     assert table.select(shelf=1).all(db) == ITEMS[1::3]
     assert (table.check(db).problems, job_keys(db)) == ([], [])
 
@@ -142,7 +142,7 @@ def test_a_migration_continues_and_then_proves_that_all_rows_have_the_new_field(
     assert [step.name for step in plan(db, [with_stock(5)]) if step.is_refused] == ["stock"]
     assert with_stock(3).migrate(db) == Progress(4, 4, None)
     assert [row.stock for row in with_stock(5).select().all(db)] == [3] * 12
-    assert not any(b"price" in value for _, value in db.snapshot().scan(*items().rows.layout.ranges(None)[0]))
+    assert not any(b"price" in value for _, value in db.snapshot().scan(*layout_of(items()).ranges(None)[0]))
     assert job_keys(db) == []
 
 
@@ -170,7 +170,7 @@ def write_check(db):
     table = fill(db, index=["shelf"])
     with db.begin() as txn:
         for item in (ITEMS[1], ITEMS[10]):
-            txn.delete(table.rows.layout.entries(item, table.rows.encoded_of(item), (item.id,))[0].key)
+            txn.delete(layout_of(table).entries(item, encoded_key_of(table, item), (item.id,))[0].key)
     interrupt(table.check, db, name="nightly", batch=4, after=8)
 
 

@@ -22,8 +22,6 @@ from pytikv.jobs.errors import JobCancelled, WorkerFailed
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Index, Progress, UniqueViolation, apply
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.storage.dispatch import in_client
-from pytikv.model.upkeep.dropping import drop_table
 from tests.jobs.counting import call, process_pool, stored_jobs
 from tests.jobs.order_jobs import elsewhere, filled, interrupted, place, raised, served
 from tests.jobs.orders import (
@@ -37,16 +35,14 @@ from tests.jobs.orders import (
     some_orders,
     with_reference,
 )
+from tests.support.dropped_tables import drop_stored_table
 from tests.support.executors import Elsewhere
 from tests.support.paths import ROOT
 from tests.support.stopped_jobs import stop_after
+from tests.support.table_parts import catalog_key_of, inner_table, layout_of, row_key_of
 from tests.support.waiting import until
 
 __all__ = ["filled", "place", "served"]
-
-
-def row_key(table, id):
-    return table.rows.layout.row_key(table.rows.layout.encoded(id))
 
 
 # --- builds -----------------------------------------------------------------------------------------------------------
@@ -108,12 +104,12 @@ def test_a_build_and_a_migration_of_version_0_3_continue(filled, strict):
         interrupted(job, 50)
         call(db, cancel_job, stored_jobs(db)[0].label.name)
         with db.begin() as txn:
-            row = CatalogRow.decode(txn.get(table.rows.catalog.key))
-            row.work[work] = row_key(table, 49)
-            txn.put(table.rows.catalog.key, row.encode())
+            row = CatalogRow.decode(txn.get(catalog_key_of(table)))
+            row.work[work] = row_key_of(table, 49)
+            txn.put(catalog_key_of(table), row.encode())
         assert job(jobs=2) == Progress(70, 70, None)
     assert (table.check(db).problems, table.needs_migration(db)) == ([], False)
-    assert CatalogRow.decode(db.snapshot().get(table.rows.catalog.key)).work == {}
+    assert CatalogRow.decode(db.snapshot().get(catalog_key_of(table))).work == {}
 
 
 def test_a_cancelled_build_starts_again_and_a_failed_one_leaves_no_job(filled):
@@ -175,7 +171,7 @@ def test_a_named_backfill_changes_each_row_once_despite_splits_and_writers(place
     def disturb(progress):
         # Waiting here would hold up the steps whose locks the writer needs.
         at = progress.rows % ROWS
-        rivals.append(rival.submit(place.split, row_key(table, at)))
+        rivals.append(rival.submit(place.split, row_key_of(table, at)))
         rivals.append(rival.submit(table.update, served, (at + 7) % ROWS, customer=at))
 
     rivals = []
@@ -204,7 +200,7 @@ def test_a_name_belongs_to_one_query_until_its_job_ends(filled):
     assert query.delete_in_steps(filled, name="old") == Progress(90, 13, None)
 
     interrupted(functools.partial(query.delete_in_steps, filled, name="old"), 30)
-    in_client(filled, drop_table, table.rows)
+    drop_stored_table(filled, table)
     assert stored_jobs(filled) == []
 
 
@@ -355,11 +351,11 @@ def test_a_job_that_workers_cannot_get_leaves_the_catalog_alone(served, filled):
 
 def test_pickled_rows_bring_the_tables_that_refer_to_them():
     customers, table = with_reference()
-    pickled = pickle.dumps(customers.rows)
+    pickled = pickle.dumps(inner_table(customers))
     del customers, table
     gc.collect()
     assert [one.name for one in pickle.loads(pickled).relatives] == ["customer", "order", "customer"]
-    assert pickle.loads(pickle.dumps(orders(version=3).rows)).codec.version == 3
+    assert pickle.loads(pickle.dumps(inner_table(orders(version=3)))).codec.version == 3
 
 
 def all_jobs(db, executor):
@@ -382,17 +378,17 @@ def test_all_jobs_run_in_a_process_pool_with_both_kinds_of_clients(place, served
             for step in all_jobs(db, pool):
                 await step
 
-    place.split(row_key(orders(), 50))
+    place.split(row_key_of(orders(), 50))
     with process_pool() as pool:
         asyncio.run(main(pool))
         _, table = with_reference()
         left = [dataclasses.replace(row, raised=int(row.customer == 2)) for row in some_orders() if row.customer < 5]
         assert table.select().allow_scan().all(served) == left
 
-        layout = table.rows.layout
+        layout = layout_of(table)
         with served.begin() as txn:
             txn.delete(layout.entries(left[0], layout.encoded(0), (0,))[0].key)
-            txn.delete(row_key(table, 1))
+            txn.delete(row_key_of(table, 1))
         report = table.check(served, repair=True, batch=10, executor=pool)
         assert sorted(one.kind for one in report.problems) == ["dangling", "missing"]
         assert (report.rows, report.repaired) == (len(left) - 1, 2)

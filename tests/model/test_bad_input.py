@@ -24,6 +24,7 @@ from pytikv.errors import redact_keys
 from pytikv.model import Desc, Index, RowError, RowExists, SchemaError, Table, UniqueViolation
 from pytikv.model.storage import registry
 from tests.support.model_tables import DataUser, MessageUser, StructUser, make_table
+from tests.support.table_parts import codec_of, field_names_of, layout_of, row_key_of
 
 
 class Color(enum.Enum):
@@ -421,18 +422,14 @@ def test_messages_need_no_msgspec(monkeypatch: pytest.MonkeyPatch, txn: Any) -> 
 # --- stored bytes -----------------------------------------------------------------------------------------------------
 
 
-def row_key(table: Table[Any], key: Any) -> bytes:
-    return table.rows.layout.row_key(table.rows.layout.encoded(key))
-
-
 def test_bytes_of_another_codec(txn: Any) -> None:
     declare().put(txn, DataUser(1))
     with pytest.raises(RowError, match="table 'declared' has a stored row of the codec 'json', but declares"):
         declare(codec="msgpack").get(txn, 1)
-    txn.put(row_key(declare(), 2), b"\x7f\0x")
+    txn.put(row_key_of(declare(), 2), b"\x7f\0x")
     with pytest.raises(RowError, match="of the codec 'number 127'"):
         declare().get(txn, 2)
-    txn.put(row_key(declare(), 3), b"")
+    txn.put(row_key_of(declare(), 3), b"")
     with pytest.raises(RowError, match="truncated"):
         declare().get(txn, 3)
 
@@ -483,7 +480,7 @@ def test_an_update_keeps_the_fields_of_a_newer_class(txn: Any, options: dict[str
     newer.put(txn, user)
     older.update(txn, 1, age=31)
     assert newer.get(txn, 1) == dataclasses.replace(user, age=31)
-    written = newer.rows.codec.version_of(txn.get(row_key(newer, 1)))
+    written = codec_of(newer).version_of(txn.get(row_key_of(newer, 1)))
     assert written == (0 if "keys" in options else 2)  # so that it is not converted again
     older.put(txn, older.get(txn, 1))
     # Rows with text keys store no version, so `put` cannot tell that a newer class wrote the row.
@@ -520,11 +517,11 @@ def test_a_field_that_was_moved_to_a_group(txn: Any, monkeypatch: pytest.MonkeyP
 def test_a_compressed_value_with_a_false_size(txn: Any) -> None:
     table = declare(compress=True)
     table.put(txn, DataUser(1, note="n" * 1000))
-    value = txn.get(row_key(table, 1))
+    value = txn.get(row_key_of(table, 1))
     assert value[0] == 0x81
     assert len(value) < 200
     # Magic number, then a header with a content size of 8 bytes.
-    txn.put(row_key(table, 1), value[:2] + b"\x28\xb5\x2f\xfd\xe0" + (2**50).to_bytes(8, "little") + value[10:])
+    txn.put(row_key_of(table, 1), value[:2] + b"\x28\xb5\x2f\xfd\xe0" + (2**50).to_bytes(8, "little") + value[10:])
     with pytest.raises(RowError, match="1125899906842624 bytes when decompressed"):
         table.get(txn, 1)
 
@@ -549,12 +546,12 @@ SAMPLES = {
 @settings(max_examples=150)
 @given(data=st.data(), table=st.sampled_from(TABLES))
 def test_damaged_bytes_are_a_record_or_an_error(data: Any, table: Table[Any]) -> None:
-    codec = table.rows.codec
+    codec = codec_of(table)
     value = bytearray(codec.encode(SAMPLES[table.cls]))
     for _ in range(data.draw(st.integers(1, 4))):
         at = data.draw(st.integers(0, len(value)))
         value[at : at + data.draw(st.integers(0, 3))] = data.draw(st.binary(max_size=3))
-    names = list(table.rows.records.fields)
+    names = list(field_names_of(table))
     for read in (codec.decode_one, lambda one: codec.decode((one,)), lambda one: codec.decode_fields((one,), names)):
         with contextlib.suppress(RowError):
             assert isinstance(read(bytes(value)), (table.cls, dict))
@@ -565,19 +562,19 @@ def test_damaged_bytes_are_a_record_or_an_error(data: Any, table: Table[Any]) ->
 @given(body=st.binary(max_size=30), table=st.sampled_from(TABLES), head=st.sampled_from([0, 1, 2, 3, 0x81, 0x82, 0x83]))
 def test_any_bytes_are_a_record_or_an_error(body: bytes, table: Table[Any], head: int) -> None:
     with contextlib.suppress(RowError):
-        assert isinstance(table.rows.codec.decode_one(bytes((head, 0)) + body), table.cls)
+        assert isinstance(codec_of(table).decode_one(bytes((head, 0)) + body), table.cls)
 
 
 def test_unlimited_nesting(txn: Any) -> None:
     table = everything()
-    txn.put(row_key(table, 1), b'\x01\x00{"id":1,"anything":' + b"[" * 100_000)
+    txn.put(row_key_of(table, 1), b'\x01\x00{"id":1,"anything":' + b"[" * 100_000)
     with pytest.raises(RowError, match="table 'thing'"):
         table.get(txn, 1)
 
 
 @pytest.fixture(scope="module")
 def layout() -> Any:
-    return make_table("dataclass", prefix=b"damaged").rows.layout
+    return layout_of(make_table("dataclass", prefix=b"damaged"))
 
 
 @pytest.mark.long

@@ -33,6 +33,7 @@ from pytikv.model.batch import multi_get
 from pytikv.model.queries.language.conditions import MAX_DEPTH
 from tests.support.cases import each_pair, each_value
 from tests.support.rivals import as_rival
+from tests.support.table_parts import layout_of, row_key_of
 
 
 @dataclasses.dataclass
@@ -77,7 +78,7 @@ def test_a_record_with_an_unset_key_replaces_no_row(db, key):
             batch.put(orders, order)
     assert ["still has its default None" in str(error) for error in batch.result.errors.values()] == [True, True]
     assert list(orders.query(db)) == [Order(1, 30), Order(2, 50)]
-    assert orders.update(db, orders.rows.layout.key_of(Order(1, 0)), total=50) == Order(1, 50)
+    assert orders.update(db, layout_of(orders).key_of(Order(1, 0)), total=50) == Order(1, 50)
 
 
 def test_none_in_a_leading_field_of_the_key_is_a_value(db):
@@ -160,8 +161,8 @@ def test_by_for_update_reads_the_newest_row_and_locks_a_free_value(place):
         assert users.by(txn, email="ada") is None
         assert users.by_for_update(txn, email="ada") == users.by_for_update(txn, id=1) == ada
         assert users.by_for_update(txn, email="bob") is None
-        free = users.rows.layout.unique_key(users.schema.indexes["email"], ["bob"])
-        for key in (free, users.rows.layout.row_key(users.rows.layout.encoded(1))):
+        free = layout_of(users).unique_key(users.schema.indexes["email"], ["bob"])
+        for key in (free, row_key_of(users, 1)):
             with db.begin(pessimistic=True) as other, pytest.raises(KeyLocked):
                 other.lock_keys([key], wait=0)
         with pytest.raises(WrongType, match="needs a transaction"):

@@ -17,6 +17,7 @@ from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.batch import multi_get
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.model.read_conflicts import conflict_of
+from tests.support.table_parts import row_key_of, row_value_of
 
 LATER = datetime.datetime(2200, 1, 1, tzinfo=datetime.UTC)
 IDS = range(4)
@@ -217,10 +218,6 @@ class Bare:
         return self.sales > 0
 
 
-def row_key_of(table, id):
-    return table.rows.layout.row_key(table.rows.layout.encoded(id))
-
-
 def store_sales(db, table):
     """Change `sales` of row 1 as another program would, without the code of the class."""
     key = row_key_of(table, 1)
@@ -260,7 +257,7 @@ def test_a_row_that_needs_an_upgrade_again_has_changed(db):
     old = Table("shop", Bare, key="id")
     shops = Table("shop", Bare, key="id", version=1, upgrade={0: lambda row: row | {"tax": 9}})
     shops.put(db, Bare(1))
-    value, key = old.rows.codec.encode(Bare(1)), row_key_of(shops, 1)
+    value, key = row_value_of(old, Bare(1)), row_key_of(shops, 1)
     assert conflicts(db, lambda txn: shops.get(txn, 1, fields=["tax"]), lambda: db.run(lambda txn: txn.put(key, value)))
 
 
@@ -348,7 +345,7 @@ def prewrite(db, shops, id, shop):
     key = backend.codec.encode_key(row_key_of(shops, id))
     mutation = kvrpcpb.Mutation(op=kvrpcpb.Del, key=key)
     if shop is not None:
-        mutation = kvrpcpb.Mutation(op=kvrpcpb.Put, key=key, value=shops.rows.codec.encode(shop))
+        mutation = kvrpcpb.Mutation(op=kvrpcpb.Put, key=key, value=row_value_of(shops, shop))
     request = kvrpcpb.PrewriteRequest(mutations=[mutation], primary_lock=key, start_version=start_ts, lock_ttl=60_000)
 
     async def send(region, _, call):

@@ -20,6 +20,7 @@ from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation
 from tests.support.cases import each_value, only
 from tests.support.model_tables import CLASSES, DataUser, MessageUser, make_table
 from tests.support.table_fixtures import every_driver
+from tests.support.table_parts import catalog_key_of
 
 
 class Kind(enum.IntEnum):
@@ -78,7 +79,7 @@ def test_entries_contain_the_values_as_read(driver: Any, codec: str, values: dic
         assert driver.do(table.check(driver.db)).is_sound
     txn = driver.begin()
     driver.do(table.delete(txn, 1))
-    assert [key for key, _ in driver.rows(txn.scan()) if key < table.rows.layout.catalog_key] == []
+    assert [key for key, _ in driver.rows(txn.scan()) if key < catalog_key_of(table)] == []
     driver.do(txn.rollback())
 
 

@@ -21,6 +21,7 @@ from pytikv.model import Desc, Index, Table
 from pytikv.model.records.scalars import BY_CLASS
 from pytikv.model.storage.tuples import decode, encode
 from tests.support.model_tables import MessageUser
+from tests.support.table_parts import catalog_key_of, codec_of, inner_table, layout_of, row_value_of
 
 PATH = pathlib.Path(__file__).with_name("vectors.json")
 
@@ -92,7 +93,7 @@ def spelled(value: Any) -> Any:
 
 def stored(table: Table[Any], records: list[Any]) -> list[dict[str, Any]]:
     """Return the stored keys and values of a table, sorted by key."""
-    core = table.rows
+    core = inner_table(table)
     found = []
     for record in records:
         key = core.layout.key_of(record)
@@ -128,7 +129,7 @@ def tables() -> dict[str, tuple[Table[Any], list[Any]]]:
 
 @functools.cache
 def vectors() -> dict[str, Any]:
-    catalog = tables()["json"][0].rows.layout.catalog_key
+    catalog = catalog_key_of(tables()["json"][0])
     return {
         "tuples": [{"tuple": spelled(one)["tuple"], "bytes": encode(one).hex()} for one in TUPLES],
         "records": [spelled_record(user) for user in USERS],
@@ -161,12 +162,12 @@ def test_tables(name: str) -> None:
     table, records = tables()[name]
     rows = [one for one in HELD["tables"][name] if one["what"] == "row"]
     groups = [bytes.fromhex(one["value"]) for one in HELD["tables"][name] if one["what"] == "group"]
-    found = [table.rows.codec.decode([bytes.fromhex(one["value"])]) for one in rows]
+    found = [codec_of(table).decode([bytes.fromhex(one["value"])]) for one in rows]
     assert {user.id: user.email or None for user in found} == {user.id: user.email or None for user in records}
     assert len(groups) == (len(records) if table.schema.groups else 0)
     for one in rows:
-        assert table.rows.layout.key_of_row(bytes.fromhex(one["key"])) in {
-            table.rows.layout.key_of(record) for record in records
+        assert layout_of(table).key_of_row(bytes.fromhex(one["key"])) in {
+            layout_of(table).key_of(record) for record in records
         }
 
 
@@ -180,10 +181,10 @@ def test_other_values() -> None:
 def test_a_compressed_value_is_read() -> None:
     """Compressed bytes may differ between libraries, so they are not compared."""
     table = Table("user", User, key="id", compress=True, prefix=b"8/")
-    value = table.rows.codec.encode(User(1, "x" * 500, 1, []))
+    value = row_value_of(table, User(1, "x" * 500, 1, []))
     assert value[:2] == b"\x81\x00"
     assert value[2:6] == b"\x28\xb5\x2f\xfd"
-    assert table.rows.codec.decode_one(value) == User(1, "x" * 500, 1, [])
+    assert codec_of(table).decode_one(value) == User(1, "x" * 500, 1, [])
 
 
 if __name__ == "__main__":

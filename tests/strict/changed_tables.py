@@ -9,6 +9,7 @@ import pytikv
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import SchemaError, Table, plan
 from pytikv.model.catalog.leases import Leases
+from tests.support.table_parts import catalog_key_of
 
 
 @pytest.fixture
@@ -37,7 +38,7 @@ def running(db, one, **values):
 def aged(db, one, **values):
     """Like `running`, in a table of which the catalog does not know that its rows have all fields."""
     running(db, one, **values)
-    key = one.rows.catalog.key
+    key = catalog_key_of(one)
 
     def forget(txn):
         txn.put(key, json.dumps({**json.loads(txn.get(key)), "facts": {}}).encode())
@@ -49,7 +50,7 @@ def aged(db, one, **values):
 
 def restart(db):
     """Make the client forget which declarations it has let in, as a new process has."""
-    Leases.of(backend_of(core_of(db)), table().rows.catalog.key).admitted.clear()
+    Leases.of(backend_of(core_of(db)), catalog_key_of(table())).admitted.clear()
 
 
 def again(db, one):

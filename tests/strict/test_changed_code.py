@@ -21,6 +21,7 @@ from pytikv.model.inferred.rows.stored_values import StoredValues
 from tests.model.description.sources import load
 from tests.strict.changed_tables import assert_refused, db, restart, running, table
 from tests.support.releases import environment_of
+from tests.support.table_parts import codec_of, row_key_of
 
 __all__ = ["db"]
 
@@ -448,8 +449,8 @@ def read_with(db, hint, stored, change):
 
     old = table(Old)
     apply(db, [old])
-    value = old.rows.codec.head + json.dumps({"id": 1, "value": stored, "newer": 1}).encode()
-    db.run(lambda txn: txn.put(old.rows.layout.row_key(old.rows.layout.encoded(1)), value))
+    value = codec_of(old).head + json.dumps({"id": 1, "value": stored, "newer": 1}).encode()
+    db.run(lambda txn: txn.put(row_key_of(old, 1), value))
     return table(New).get(db, 1).value, old.get(db, 1).value
 
 

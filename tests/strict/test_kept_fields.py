@@ -8,6 +8,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import Table, accept, apply, bulk, plan
 from tests.strict.changed_tables import again, db, record, running, table
+from tests.support.table_parts import row_key_of
 
 __all__ = ["db"]
 
@@ -75,7 +76,7 @@ def test_a_put_never_lowers_the_version_of_a_row(db, caplog):
 def test_a_damaged_row_is_replaced(db):
     one = running(db, table(**FIELDS))
     with db.begin() as txn:
-        txn.put(one.rows.layout.row_key(one.rows.layout.encoded(1)), b"{broken")
+        txn.put(row_key_of(one, 1), b"{broken")
     assert running(db, one, name="ann").get(db, 1).name == "ann"
 
 

@@ -14,6 +14,7 @@ from pytikv.model import Index, SchemaError, Table, Upgrade, accept, apply, plan
 from pytikv.model.inferred.description import fingerprints, releases
 from tests.strict.changed_tables import again, aged, assert_refused, db, restart, running, table
 from tests.support.command_line import run, url
+from tests.support.table_parts import catalog_of
 
 __all__ = ["db", "run", "url"]
 
@@ -258,8 +259,8 @@ def test_a_reader_with_the_class_of_the_writers_writes_nothing_and_asks_once(db,
     assert list(db.snapshot().scan(b"", b"\xff")) == before
 
     running(db, one)
-    monkeypatch.delattr(type(one.rows.catalog.inferred.admission), "review")
-    monkeypatch.delattr(type(one.rows.catalog.inferred.admission), "_edit")
+    monkeypatch.delattr(type(catalog_of(one).inferred.admission), "review")
+    monkeypatch.delattr(type(catalog_of(one).inferred.admission), "_edit")
     assert running(db, one).select().all(db) == [one.cls(1)]
 
 

@@ -17,6 +17,7 @@ from pytikv.model.catalog import leases
 from pytikv.model.storage import registry
 from tests.strict.changed_tables import aged, assert_refused, db, record, restart, running, table
 from tests.support.cases import each_value
+from tests.support.table_parts import catalog_key_of
 
 __all__ = ["db"]
 
@@ -251,7 +252,7 @@ def test_programs_whose_default_differs_at_each_start_leave_the_catalog_alone_af
     for _ in range(3):
         for one in programs:
             running(client, one)
-            seen.append(db.snapshot().get(one.rows.catalog.key))
+            seen.append(db.snapshot().get(catalog_key_of(one)))
     assert len(set(seen[15:])) == 1
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from pytikv.model import Migrations, Ref, Table
 from tests.model.managed.stores import dataclass
+from tests.support.table_parts import field_names_of
 
 ROWS = 4
 FIELDS = {"until": datetime.datetime | None, "owner": int, "rank": int, "size": int}
@@ -44,7 +45,7 @@ def deploy(db, folder, release, until=None):
     migrations.apply(db)
     owners.put(db, owners.cls(id=1))
     old.put_many(db, [old.cls(id=id, until=until, owner=1, rank=id, size=id) for id in range(ROWS)])
-    drops = [f"item.{field}" for field in FIELDS if field not in new[1].rows.records.fields]
+    drops = [f"item.{field}" for field in FIELDS if field not in field_names_of(new[1])]
     migrations.make(new, "second", drops=drops, values=dict.fromkeys(drops, 0))
 
     @functools.cache

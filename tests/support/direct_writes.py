@@ -7,6 +7,7 @@ from typing import Any
 
 from pytikv import TransactionClient
 from pytikv.model import Table
+from tests.support.table_parts import encoded_row
 
 
 def write_pairs(db: TransactionClient, pairs: Mapping[bytes, bytes | None]) -> None:
@@ -21,10 +22,10 @@ def write_pairs(db: TransactionClient, pairs: Mapping[bytes, bytes | None]) -> N
 
 def write_row_only(db: TransactionClient, table: Table[Any], *values: Any) -> None:
     """Store the main value of the record with these fields, and leave all entries as they are."""
-    row = table.rows.new_row(table.cls(*values))
+    row = encoded_row(table, table.cls(*values))
     write_pairs(db, {row.row_key: row.puts[row.row_key]})
 
 
 def entry_of(table: Table[Any], *values: Any) -> Any:
     """Return the first index entry of the record with these fields."""
-    return table.rows.new_row(table.cls(*values)).entries[0]
+    return encoded_row(table, table.cls(*values)).entries[0]

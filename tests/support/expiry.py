@@ -10,6 +10,7 @@ import pytest
 
 from pytikv.model import Table
 from pytikv.model.storage.tuples import prefix_range
+from tests.support.table_parts import layout_of
 
 
 class Clock:
@@ -43,10 +44,10 @@ def logins(**options: Any) -> Table[Login]:
 
 def stored_ids(db: Any, table: Table[Any]) -> list[int]:
     """Return the keys of the rows in the store, expired or not."""
-    layout = table.rows.layout
+    layout = layout_of(table)
     return sorted(layout.key_of_row(key)[0] for span in layout.ranges(None) for key, _ in db.snapshot().scan(*span))
 
 
 def sweep_keys(db: Any, table: Table[Any]) -> list[bytes]:
     """Return the stored keys of the sweeps' position and of the late notes."""
-    return [key for key, _ in db.snapshot().scan(*prefix_range(table.rows.layout.sweep_key(table.schema.expiry_index)))]
+    return [key for key, _ in db.snapshot().scan(*prefix_range(layout_of(table).sweep_key(table.schema.expiry_index)))]

@@ -11,6 +11,7 @@ from pytikv.model import RowExists, Table
 from pytikv.model.storage.tuples import encode
 from pytikv.testing import linearizability
 from pytikv.testing.history import History, Kind, Status
+from tests.support.table_parts import inner_table
 
 
 @dataclasses.dataclass
@@ -96,7 +97,7 @@ class OneLineCalls:
         linearizability.check(self.history).raise_for_violation()
         assert (await self.table.check(db)).is_sound
 
-        rows, committed_at = self.table.rows, {}
+        rows, committed_at = inner_table(self.table), {}
         for id in self.ids:
             for version in (await db.mvcc(rows.layout.row_key(rows.layout.encoded(id)))).versions:
                 if version.kind == "Put":

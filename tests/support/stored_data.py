@@ -1,11 +1,12 @@
 """The data of a table in a form that tests can compare."""
 
 from pytikv.model.storage.upgrades import plain_fields
+from tests.support.table_parts import inner_table
 
 
 def stored_data(db, table):
     """Return the version and the fields of each row, in any order of the fields, and the bytes of each index entry."""
-    rows, snapshot = table.rows, db.snapshot()
+    rows, snapshot = inner_table(table), db.snapshot()
 
     def pairs(index):
         return [pair for span in rows.layout.ranges(index) for pair in snapshot.scan(*span)]

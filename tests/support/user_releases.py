@@ -5,6 +5,7 @@ import json
 
 from pytikv.model import Table, plan
 from pytikv.model.storage import registry
+from tests.support.table_parts import catalog_key_of
 
 NAME, CREDIT, CENTS = ("name", str, ""), ("credit", float, 0), ("cents", int, 0)
 
@@ -27,9 +28,9 @@ def warnings(db, table, **options):
 
 def edit_catalog(db, table, edit):
     with db.begin() as txn:
-        row = json.loads(txn.get(table.rows.catalog.key))
+        row = json.loads(txn.get(catalog_key_of(table)))
         edit(row)
-        txn.put(table.rows.catalog.key, json.dumps(row).encode())
+        txn.put(catalog_key_of(table), json.dumps(row).encode())
 
 
 def named(*names, **options):

@@ -22,6 +22,7 @@ from pytikv.model.arrow.columns import Columns
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.support.generated_classes import INTEGERS, MOMENTS, TEXTS, Colour, Level, Rights
+from tests.support.table_parts import codec_of, field_names_of, inner_table
 
 numbers = itertools.count()
 AWARE = MOMENTS.filter(lambda moment: moment.tzinfo)
@@ -77,7 +78,7 @@ def class_with(kind, fields):
 
 def is_decoded_alike(table, fields, bodies):
     """Return whether the reader took the page. If so, its batch must be that of the codec."""
-    format, codec = BatchFormat(table.rows, fields, None), table.rows.codec
+    format, codec = BatchFormat(inner_table(table), fields, None), codec_of(table)
     values = [codec.head + body for body in bodies]
     batch = format.json_pages and format.json_pages.batch(values, None)
     if batch is not None:
@@ -94,9 +95,9 @@ def test_every_odd_member_in_every_type(kind):
     taken = 0
     for hint, _ in TYPES:
         table = Table(f"t{next(numbers)}", class_with(kind, [("a", hint | None, REQUIRED)]), key="id")
-        decoder = BatchFormat(table.rows, None, None).json_pages
+        decoder = BatchFormat(inner_table(table), None, None).json_pages
         for body in (b'{"id":1,"a":%s}' % member for member in ODD if decoder):
-            if decoder.batch([table.rows.codec.head + body], None) is not None:
+            if decoder.batch([codec_of(table).head + body], None) is not None:
                 taken += is_decoded_alike(table, None, [body])
     assert taken > 50
 
@@ -206,7 +207,7 @@ class Configured(pydantic.BaseModel, str_to_upper=True):
 
 
 def values_of(table, snapshot):
-    return [{name: getattr(row, name) for name in table.rows.records.fields} for row in table.query(snapshot)]
+    return [{name: getattr(row, name) for name in field_names_of(table)} for row in table.query(snapshot)]
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -229,7 +230,7 @@ def values_of(table, snapshot):
 def test_old_rows_have_the_values_of_a_query(db, cls, both, options):
     db.run(Table("row", Old, key="id", **both).put_many, [Old(at, "old" * at) for at in range(0, 60, 5)])
     table = Table("row", cls, key="id", **both, **options)
-    names = list(table.rows.records.fields)
+    names = list(field_names_of(table))
     db.run(table.put_many, [cls(id=at, **{names[1]: "NEW"}) for at in range(60, 68)])
     snapshot = db.snapshot()
     assert table.arrow(snapshot).read_all().to_pylist() == values_of(table, snapshot)
@@ -287,10 +288,10 @@ def test_the_reader_takes_the_usual_forms_up_to_their_limits():
         (positive, None, None, 0),
     ]:
         table = Table(f"t{next(numbers)}", class_with("pydantic", [("a", hint, REQUIRED)]), key="id")
-        decoder = BatchFormat(table.rows, None, kind and {"a": kind}).json_pages
+        decoder = BatchFormat(inner_table(table), None, kind and {"a": kind}).json_pages
         assert (decoder is None) == (taken is None), hint
         for member in (taken, left) if decoder else ():
-            batch = decoder.batch([table.rows.codec.head + msgspec.json.encode({"id": 1, "a": member})], None)
+            batch = decoder.batch([codec_of(table).head + msgspec.json.encode({"id": 1, "a": member})], None)
             assert (batch is None) == (member is left), member
 
 
@@ -330,5 +331,5 @@ def test_the_reader_drops_a_row_at_the_moment_when_it_expires():
     table = Table("row", class_with("struct", [("at", datetime.datetime | None, None)]), key="id", expires="at")
     now = datetime.datetime(2026, 3, 4, tzinfo=datetime.UTC)
     rows = [table.cls(id=id, at=at) for id, at in enumerate([now, now.replace(microsecond=1), None])]
-    batch = BatchFormat(table.rows, ["id"], None).json_pages.batch(list(map(table.rows.codec.encode, rows)), now)
+    batch = BatchFormat(inner_table(table), ["id"], None).json_pages.batch(list(map(codec_of(table).encode, rows)), now)
     assert batch.to_pydict() == {"id": [1, 2]}

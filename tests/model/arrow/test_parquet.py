@@ -18,6 +18,7 @@ from pytikv.model.export import export
 from tests.support.bulk_tables import flights, made, sharded
 from tests.support.cases import only
 from tests.support.generated_classes import exposed, records
+from tests.support.table_parts import inner_table
 
 numbers = itertools.count()
 
@@ -127,7 +128,7 @@ def test_targets_that_cannot_be_written(db, tmp_path, monkeypatch, name, options
 def test_a_row_group_ends_when_it_is_full_and_a_damaged_part_is_not_joined(db, tmp_path, monkeypatch):
     load(db, flights, made(2))
     (part,) = export(db, flights, tmp_path / "part.parquet").files
-    files, joined = parquet.ParquetFiles(flights.rows, None), tmp_path / "joined.parquet"
+    files, joined = parquet.ParquetFiles(inner_table(flights), None), tmp_path / "joined.parquet"
     size = pq.read_table(part).nbytes
     for limit, expected in [(2 * size, [4, 4, 2]), (2 * size + 1, [6, 4])]:
         monkeypatch.setattr(parquet, "_GROUP_BYTES", limit)

@@ -11,6 +11,7 @@ import pickle
 import cloudpickle
 
 from pytikv.model import Desc, Index, Sequence, Table, columns
+from tests.support.table_parts import row_value_of
 
 
 @dataclasses.dataclass
@@ -59,7 +60,7 @@ def test_an_unpickled_table_has_every_option(db):
     third = copy.insert(db, New(None, "c"))
     assert (third.id, third.rev, third.changed >= stored[0].changed) == (7, 1, True)
     long = New(3, "c" * 500)
-    assert copy.rows.codec.encode(long) == table.rows.codec.encode(long)
+    assert row_value_of(copy, long) == row_value_of(table, long)
     assert copy.upgrades.version == 1
     assert copy.schema.checks == table.schema.checks != {}
 

@@ -12,6 +12,7 @@ from pytikv.model.inferred.catalog import misread_rows
 from tests.model.catalog.descriptions import CALLS, KEY, NAME, release, stored, write
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
+from tests.support.table_parts import catalog_key_of, layout_of, row_pairs_of, row_value_of
 
 TEXT, BINARY = ("data", str | None, None), ("data", bytes | None, None)
 
@@ -24,7 +25,7 @@ def filled(db, table, values):
 def without_description(db, table, values):
     """Write rows as the releases without descriptions did."""
     filled(db, table, values)
-    key = table.rows.catalog.key
+    key = catalog_key_of(table)
     with db.begin() as txn:
         txn.delete(KEY)
         txn.put(key, txn.get(key).partition(b', "description"')[0] + b"}")
@@ -110,8 +111,8 @@ def test_another_codec_is_not_written_to_a_table_without_a_description(db):
 def test_rows_that_an_earlier_release_has_given_another_codec_are_read(db):
     filled(db, release(TEXT), ["a"])
     other = release(TEXT, codec="msgpack")
-    layout, row = other.rows.layout, other.cls(id=0, data="b")
-    db.run(lambda txn: txn.put(layout.row_key(layout.encoded(0)), other.rows.codec.encode(row)))
+    layout, row = layout_of(other), other.cls(id=0, data="b")
+    db.run(lambda txn: txn.put(layout.row_key(layout.encoded(0)), row_value_of(other, row)))
     assert other.get(db, 0) == row
     other.put(db, row)
     assert stored(db) == other.description
@@ -138,7 +139,7 @@ def test_another_codec_needs_more_than_half_of_the_rows(db):
     for at, wanted in enumerate([True, True, False]):
         other = release(TEXT, codec="msgpack")
         with db.begin() as txn:
-            txn.batch_put(other.rows.new_row(other.cls(id=at)).puts)
+            txn.batch_put(row_pairs_of(other, other.cls(id=at)))
         assert is_refused(db, other) == wanted
 
 
@@ -163,5 +164,5 @@ def test_one_text_that_is_no_base64_disproves_bytes_at_any_depth(db):
     filled(db, nesting(bytes)[0], [{}])
     for value, wanted in [("", False), ("abcd", True), ("ab cd", False)]:
         table, inner = nesting(str)
-        write_pairs(db, table.rows.new_row(table.cls(id=1, data={"key": [inner(value, "no base64")]})).puts)
+        write_pairs(db, row_pairs_of(table, table.cls(id=1, data={"key": [inner(value, "no base64")]})))
         assert is_refused(db, table) == wanted, value

@@ -12,6 +12,7 @@ from pytikv.model.catalog.index_forms import difference, widened
 from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.inferred.description.memory import Memory
 from tests.model.description.built import choice, described, field, nested
+from tests.support.table_parts import catalog_of
 from tests.support.user_releases import NAME, release
 
 
@@ -20,7 +21,7 @@ def row_of(**members):
 
 
 def declaration(*fields, **options):
-    return release(*fields, **options).rows.catalog.declaration
+    return catalog_of(release(*fields, **options)).declaration
 
 
 def test_a_row_keeps_its_bytes_and_the_members_of_later_releases():

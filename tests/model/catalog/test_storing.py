@@ -17,11 +17,12 @@ from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place
 from tests.model.catalog.descriptions import CALLS, KEY, NAME, release, stored, write
 from tests.support.direct_writes import write_pairs
+from tests.support.table_parts import catalog_key_of, catalog_of
 from tests.support.user_releases import edit_catalog
 
 
 def catalog_value(db, table):
-    return db.snapshot().get(table.rows.catalog.key)
+    return db.snapshot().get(catalog_key_of(table))
 
 
 def test_a_write_stores_the_description_and_a_read_does_not(db):
@@ -91,7 +92,7 @@ def test_a_digest_that_an_older_release_dropped_is_noted_again(db):
     users = release(NAME)
     write(db, users)
     before = catalog_value(db, users)
-    db.run(lambda txn: txn.put(users.rows.catalog.key, before.partition(b', "description"')[0] + b"}"))
+    db.run(lambda txn: txn.put(catalog_key_of(users), before.partition(b', "description"')[0] + b"}"))
     write(db, release(("other", int)))
     assert (stored(db), CatalogRow.decode(catalog_value(db, users)).description) == (
         users.description,
@@ -183,7 +184,7 @@ def test_a_repair_is_noted_only_for_the_description_that_it_was_made_for(db):
 
 def test_a_writer_is_noted_once_and_needs_no_transaction_after_that(db):
     async def settle(core, table):
-        catalog = table.rows.catalog
+        catalog = catalog_of(table)
         return await catalog.inferred.comparisons.settle(backend_of(core), await catalog.load(backend_of(core)))
 
     for fields in [(), (NAME,)]:
@@ -192,7 +193,7 @@ def test_a_writer_is_noted_once_and_needs_no_transaction_after_that(db):
 
 
 def test_a_description_is_remembered_only_under_its_own_digest(db):
-    first, second, reader = release(), release(NAME), release(version=1).rows.catalog.inferred.comparisons
+    first, second, reader = release(), release(NAME), catalog_of(release(version=1)).inferred.comparisons
     row = CatalogRow({}, {}, description=digest_of(first.description))
     for held, wanted in [(second, second), (first, first), (second, first)]:
         write_pairs(db, {KEY: encode(held.description)})

@@ -16,10 +16,11 @@ from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.storage.dispatch import in_client
-from pytikv.model.upkeep.dropping import drop_table
 from pytikv.model.upkeep.table_job import require, revise
 from tests.support.direct_writes import write_pairs, write_row_only
+from tests.support.dropped_tables import drop_stored_table
 from tests.support.expiry import Clock
+from tests.support.table_parts import catalog_key_of, catalog_of, row_pairs_of
 from tests.support.user_releases import CENTS, NAME, edit_catalog, filled, release
 
 
@@ -42,7 +43,7 @@ def other(place):
 
 
 def catalog(db, table):
-    return json.loads(db.snapshot().get(table.rows.catalog.key))
+    return json.loads(db.snapshot().get(catalog_key_of(table)))
 
 
 def test_a_view_holds_below_the_end_of_its_lease_unless_it_is_revoked(db):
@@ -63,7 +64,7 @@ def test_an_index_becomes_ready_only_in_the_period_that_its_build_began(db):
     table = release(NAME, index=["name"])
 
     async def check(core):
-        steps = Transitions(table.rows.catalog.declaration, backend_of(core))
+        steps = Transitions(catalog_of(table).declaration, backend_of(core))
         first = await steps.begin(["name"])
         assert await steps.begin(["name"]) == first
         assert not await steps.finish(first, if_empty=True)
@@ -81,7 +82,7 @@ def test_a_request_for_notes_keeps_its_time_until_a_migration_has_reached_its_ve
     second, third = (release(version=version, upgrade={version - 1: dict}) for version in (2, 3))
 
     def ask(table):
-        in_client(db, lambda core: Transitions(table.rows.catalog.declaration, backend_of(core)).ask_for_notes())
+        in_client(db, lambda core: Transitions(catalog_of(table).declaration, backend_of(core)).ask_for_notes())
         return catalog(db, table)["noted"]
 
     assert ask(second)["2"] == ask(second)["2"] > 0
@@ -98,7 +99,7 @@ def test_a_step_is_refused_only_by_the_newest_catalog_row(db):
         in_client(
             db,
             lambda core: core.run(
-                lambda txn: require(table.rows.catalog, txn, lambda row: work in row.work), attempts=1
+                lambda txn: require(catalog_of(table), txn, lambda row: work in row.work), attempts=1
             ),
         )
 
@@ -140,7 +141,7 @@ def test_a_migration_leaves_no_mark_and_no_position_if_an_older_release_writes(d
 def test_a_table_that_gets_a_row_during_its_drop_keeps_all_of_that_row(db, other):
     table = filled(db, release(NAME, groups={"large": ["name"]}), 1)
     with pytest.raises(SchemaError, match="a program used it meanwhile"):
-        in_client(db, drop_table, table.rows, lambda _: table.put(other, table.cls(7, "Ann")))
+        drop_stored_table(db, table, lambda _: table.put(other, table.cls(7, "Ann")))
     assert list(table.query(db)) == [table.cls(7, "Ann")]
 
 
@@ -159,11 +160,11 @@ def test_only_the_ranges_in_the_marker_of_a_follower_are_followed(db):
 
 
 def steps_of(db, table):
-    return Transitions(table.rows.catalog.declaration, backend_of(core_of(db)))
+    return Transitions(catalog_of(table).declaration, backend_of(core_of(db)))
 
 
 def leases_of(db, table):
-    return Leases.of(backend_of(core_of(db)), table.rows.catalog.key)
+    return Leases.of(backend_of(core_of(db)), catalog_key_of(table))
 
 
 def during_the_next_wait(monkeypatch, action):
@@ -221,29 +222,29 @@ def test_an_index_that_is_built_again_while_it_leaves_stays_ready(db, monkeypatc
 def test_a_new_index_of_an_empty_table_needs_a_build_if_a_row_arrives_meanwhile(db, monkeypatch):
     old = filled(db, release(NAME), 1)
     old.truncate(db)
-    pairs = old.rows.new_row(old.cls(1)).puts
+    pairs = row_pairs_of(old, old.cls(1))
     during_the_next_wait(monkeypatch, lambda: core_of(db).run(lambda txn: txn.batch_put(pairs)))
     assert release(NAME, index=["name"]).index_states(db) == {"name": "building"}
 
 
 def test_a_drop_gives_the_catalog_back_to_a_row_that_was_written_under_a_lease(db, monkeypatch):
     table = filled(db, release(), 1)
-    before, pairs = list(db.snapshot().scan()), table.rows.new_row(table.cls(0)).puts
+    before, pairs = list(db.snapshot().scan()), row_pairs_of(table, table.cls(0))
     during_the_next_wait(monkeypatch, lambda: core_of(db).run(lambda txn: txn.batch_put(pairs)))
     with pytest.raises(SchemaError, match="a program used it meanwhile"):
-        in_client(db, drop_table, table.rows)
+        drop_stored_table(db, table)
     assert list(db.snapshot().scan()) == before
 
 
 def test_a_drop_takes_the_indexes_out_of_use_first_and_leaves_no_key(db, other):
     table, seen = filled(db, release(NAME, index=["name"]), 2), []
-    assert in_client(db, drop_table, table.rows, lambda _: seen.append(catalog(other, table))) == 2
+    assert drop_stored_table(db, table, lambda _: seen.append(catalog(other, table))) == 2
     assert (seen[0]["indexes"], seen[0]["versions"]) == ({"name": "missing"}, {"1": "ready"})
-    assert (list(db.snapshot().scan()), in_client(db, drop_table, table.rows)) == ([], None)
+    assert (list(db.snapshot().scan()), drop_stored_table(db, table)) == ([], None)
     write_row_only(db, table, 1)
-    assert in_client(db, drop_table, table.rows) == 1
+    assert drop_stored_table(db, table) == 1
     table.index_states(db)
-    assert in_client(db, drop_table, table.rows) == 0
+    assert drop_stored_table(db, table) == 0
 
 
 @pytest.mark.own_server("only an embedded store waits for running commits")
@@ -301,7 +302,7 @@ def test_a_step_writes_the_catalog_row_only_if_it_changes(db):
     table = filled(db, release(), 1)
 
     async def reach(txn, position):
-        is_written = await revise(table.rows.catalog, txn, lambda row: row.work.update(position))
+        is_written = await revise(catalog_of(table), txn, lambda row: row.work.update(position))
         assert is_written == has_writes(txn)
         return is_written
 
@@ -314,7 +315,7 @@ def test_a_step_that_writes_the_catalog_row_must_fulfil_the_duty_of_that_row(db)
 
     async def step(txn):
         await table.put(txn, table.cls(1))
-        await revise(table.rows.catalog, txn, lambda row: row.indexes.update(unknown="building"))
+        await revise(catalog_of(table), txn, lambda row: row.indexes.update(unknown="building"))
 
     with pytest.raises(TransactionAborted, match="changed while the transaction ran"):
         in_client(db, lambda core: core.run(step, attempts=1))
@@ -323,7 +324,7 @@ def test_a_step_that_writes_the_catalog_row_must_fulfil_the_duty_of_that_row(db)
 @pytest.mark.parametrize(("keys", "state"), [("text", "ready"), ("tuple", "unbuilt")])
 def test_rows_without_a_catalog_have_their_indexes_only_with_text_keys(db, keys, state):
     table = release(NAME, index=["name"], keys=keys)
-    write_pairs(db, table.rows.new_row(table.cls(1)).puts)
+    write_pairs(db, row_pairs_of(table, table.cls(1)))
     assert table.index_report(db)["name"].state == state
     table.put(db, table.cls(2))
     assert (table.index_report(db)["name"].state, catalog(db, table).get("versions")) == (state, None)
@@ -367,4 +368,4 @@ def test_only_the_first_write_of_a_lease_reads_the_catalog(db):
         for seconds, is_known in [(1.5, True), (1, False)]:
             clock.now += seconds
             with db.begin() as txn:
-                assert (table.rows.catalog.known_duty(core_of(txn)) is not None) == is_known
+                assert (catalog_of(table).known_duty(core_of(txn)) is not None) == is_known

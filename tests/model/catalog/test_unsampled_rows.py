@@ -7,6 +7,7 @@ import pytest
 from pytikv.model import Index, SchemaError, Upgrade, apply, plan
 from pytikv.model.inferred.changes.trial import Trial
 from tests.support.cases import each_value
+from tests.support.table_parts import layout_of
 from tests.support.user_releases import CENTS, CREDIT, NAME, filled, named, release, warnings
 
 # --- proofs for the rows outside the sample ---------------------------------------------------------------------------
@@ -191,7 +192,7 @@ def test_migrate_deletes_a_removed_group_and_apply_does_not(db):
     apply(db, [release(version=2)])
     assert old.get(db, 1).name == "Ann"
     assert release(version=3).migrate(db).changed == 3
-    assert list(db.snapshot().scan(*old.rows.layout.group_range())) == []
+    assert list(db.snapshot().scan(*layout_of(old).group_range())) == []
 
 
 @pytest.mark.long(after=1, on_tikv=True)

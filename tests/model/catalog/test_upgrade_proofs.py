@@ -5,6 +5,7 @@ import pytest
 from pytikv.model import SchemaError
 from pytikv.model.catalog.row import CatalogRow
 from tests.support.direct_writes import write_row_only
+from tests.support.table_parts import catalog_key_of, layout_of
 from tests.support.user_releases import NAME, edit_catalog, filled, release
 
 pytestmark = pytest.mark.own_server("on a cluster, notes count only after a lease")
@@ -43,7 +44,7 @@ def query(new, tried):
 
 
 def catalog(db, table):
-    return CatalogRow.decode(db.snapshot().get(table.rows.catalog.key))
+    return CatalogRow.decode(db.snapshot().get(catalog_key_of(table)))
 
 
 def test_once_notes_count_only_the_rows_with_new_notes_are_tried(db, old, query, caplog):
@@ -103,7 +104,7 @@ def test_a_migration_keeps_the_notes_that_a_later_release_relies_on(db, old, new
     later.count(db, name="")
     for table, notes in [(new, 5), (later, 0)]:
         table.migrate(db)
-        assert len(list(db.snapshot().scan(*old.rows.layout.note_range()))) == notes
+        assert len(list(db.snapshot().scan(*layout_of(old).note_range()))) == notes
 
 
 def test_a_migration_notes_the_indexes_that_its_upgrade_changes(db, old, new):

@@ -6,6 +6,7 @@ from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import Ref, Table
 from pytikv.model.catalog.leases import Leases
 from tests.model.managed.stores import dataclass
+from tests.support.table_parts import catalog_key_of
 
 User = dataclass("User", id=int)
 Doc = dataclass("Doc", id=int, owner=int)
@@ -33,7 +34,7 @@ def story(db, users, docs, has_child):
 def test_leases_may_end_at_any_moment_after_a_wipe(db, moment, ending, has_child):
     users = Table("user", User, key="id")
     docs = Table("doc", Doc, key="id", index=["owner"], refs={"owner": Ref(users, "cascade")})
-    keys = [table.rows.catalog.key for table in (users, docs) if table.schema.name in ending]
+    keys = [catalog_key_of(table) for table in (users, docs) if table.schema.name in ending]
     list(story(db, users, docs, has_child=True))
     with db.begin() as txn:
         txn.batch_delete([key for key, _ in txn.scan(b"", b"")])

@@ -10,6 +10,7 @@ import pytest
 import pytikv
 from pytikv.model import RowError, SchemaError, apply, plan
 from tests.model.description import sources
+from tests.support.table_parts import row_key_of
 
 ROWS = 6
 
@@ -27,7 +28,7 @@ def write(rng, db, table, keys):
 def write_as_the_first_release(rng, db, table, key):
     """Store a row from before the class got its fields with defaults."""
     write(rng, db, table, [key])
-    description, row_key = table.description, table.rows.layout.row_key(table.rows.layout.encoded(key))
+    description, row_key = table.description, row_key_of(table, key)
     indexed = {field for index in table.schema.indexes.values() for field in index.fields}
     defaults = {
         name

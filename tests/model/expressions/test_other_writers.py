@@ -11,6 +11,7 @@ from pytikv.model import Index, SchemaError, Table, UniqueViolation, apply, colu
 from pytikv.model.catalog import leases
 from pytikv.model.catalog.row import CatalogRow
 from tests.support.releases import environment_of
+from tests.support.table_parts import catalog_key_of, catalog_of
 
 
 def class_of(**fields):
@@ -36,7 +37,7 @@ def ids_of(db, users, email):
 
 
 def test_the_stored_form(db):
-    key = filled(db).rows.layout.catalog_key
+    key = catalog_key_of(filled(db))
     form = json.loads(db.snapshot().get(key))["forms"]["login"]
     assert form["fields"] == ["email.lower()"]
     assert form["expressions"] == {
@@ -119,9 +120,9 @@ def test_apply_builds_a_new_index(db):
 @pytest.mark.parametrize("edit", [dict.clear, lambda forms: forms["login"]["expressions"].update(format=2)])
 def test_entries_of_an_unknown_form_are_neither_read_nor_maintained(db, edit):
     users = filled(db)
-    row = CatalogRow.decode(db.snapshot().get(users.rows.layout.catalog_key))
+    row = CatalogRow.decode(db.snapshot().get(catalog_key_of(users)))
     edit(row.forms)
-    duty = users.rows.catalog.declaration.duty(row)
+    duty = catalog_of(users).declaration.duty(row)
     assert (list(duty.usable), list(duty.blocked)) == ([], ["login"])
 
 

@@ -22,6 +22,7 @@ from pytikv.model.files.text_rows import TextRows
 from pytikv.model.loading import parallel_survey
 from pytikv.model.loading.load_options import release_of
 from tests.support.executors import Elsewhere
+from tests.support.table_parts import record_access_of
 
 DUMPS = Path(__file__).parent / "dumps"
 
@@ -189,13 +190,13 @@ def test_bytea_intervals_and_arrays(db, kind, name):
 )
 def test_a_value_that_its_field_cannot_hold_is_refused(field, text):
     with pytest.raises(RowError, match=field):
-        TextRows(Table("typed", CLASSES["dataclass"], key="id").rows.records).value(field, text)
+        TextRows(record_access_of(Table("typed", CLASSES["dataclass"], key="id"))).value(field, text)
 
 
 @pytest.mark.parametrize("hint", [list, list[int | str]])
 def test_an_array_needs_one_type_for_its_items(hint):
     cls = dataclasses.make_dataclass("Loose", [("id", int), ("items", hint)])
-    texts = TextRows(Table("loose", cls, key="id").rows.records)
+    texts = TextRows(record_access_of(Table("loose", cls, key="id")))
     assert texts.value("items", '[1,"2"]') == [1, "2"]
     with pytest.raises(RowError, match="one type for the items"):
         texts.value("items", "{1,2}")

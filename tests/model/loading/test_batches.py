@@ -20,6 +20,7 @@ from tests.support.cases import each_value, only
 from tests.support.model_drivers import DRIVERS
 from tests.support.older_tikv import OWN_REGIONS
 from tests.support.table_fixtures import every_driver
+from tests.support.table_parts import row_key_of, writer_of
 from tests.support.waiting import until
 
 
@@ -216,7 +217,7 @@ def test_a_row_has_one_place_and_counts_with_all_its_bytes(driver: Any, options:
     assert fill(driver, work).result.written == 20
     assert sorted(stored(driver, table), key=lambda row: row.id) == [user(n, age=50) for n in range(0, 20, 2)]
     assert driver.do(table.check(driver.db)).is_sound
-    operation = table.rows.writer.put_operation(user(1, photo=b"photo"))
+    operation = writer_of(table).put_operation(user(1, photo=b"photo"))
     assert operation.size == sum(len(key + value) for key, value in operation.row.puts.items())
 
 
@@ -399,7 +400,7 @@ def test_a_hundred_keys_take_one_round_of_requests(new_place: Any) -> None:
                 writer.put(users, user(n, photo=b"p" * 5000))
         # Secondary keys are committed in the background, and a read that meets a lock is sent again.
         until(lambda: not db.list_locks())
-        db.split([users.rows.layout.row_key(users.rows.layout.encoded(50))])
+        db.split([row_key_of(users, 50)])
         snapshot = db.snapshot()
         users.get_many(snapshot, range(100))  # now the client knows the regions
         with requests() as sent:

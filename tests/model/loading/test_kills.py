@@ -18,17 +18,17 @@ from tests.model.loading.item_files import exported, save
 from tests.model.loading.worked_items import Item, die_at, items
 from tests.support.paths import ROOT
 from tests.support.releases import environment_of
+from tests.support.table_parts import key_ranges_of, row_key_of
 
 MANY = [Item(number, f"n{number}") for number in range(300)]
 
 
 def split(place, *ids):
-    layout = items.rows.layout
-    place.split(*(layout.row_key(layout.encoded(id)) for id in ids))
+    place.split(*(row_key_of(items, id) for id in ids))
 
 
 def pairs(db):
-    return [pair for low, high in items.rows.layout.everything() for pair in db.snapshot().scan(low, high)]
+    return [pair for low, high in key_ranges_of(items) for pair in db.snapshot().scan(low, high)]
 
 
 CALLER = """

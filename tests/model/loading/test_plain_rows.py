@@ -22,6 +22,7 @@ from pytikv.model.files.arrow_input import arrow_values
 from pytikv.model.loading import loader
 from pytikv.model.loading.plain_rows import PlainRows
 from pytikv.model.storage.key_columns import key_columns, key_fields
+from tests.support.table_parts import codec_of, key_ranges_of, layout_of, record_access_of
 
 FAR = datetime.datetime(2100, 1, 1, tzinfo=datetime.UTC)
 
@@ -55,8 +56,8 @@ TABLES = [Table(f"plain{number}", Row, **declaration) for number, declaration in
 @pytest.mark.long
 @given(st.sampled_from(TABLES), st.lists(ROWS, min_size=1, max_size=6))
 def test_the_columns_of_keys_are_those_of_each_row(table, records) -> None:
-    layout, fields = table.rows.layout, key_fields(table.rows.layout)
-    picked = map(table.rows.records.key_picker(fields), records)
+    layout, fields = layout_of(table), key_fields(layout_of(table))
+    picked = map(record_access_of(table).key_picker(fields), records)
     found = key_columns(layout, dict(zip(fields, zip(*picked, strict=True), strict=True)))
     for at, record in enumerate(records):
         key = layout.key_of(record)
@@ -93,8 +94,8 @@ def outcome(table: Table[Row], rows: Any, **options: Any) -> Any:
         load(db, table, [Row(250, "old", until=FAR)])
         report = load(db, table, rows, max_bytes=8000, **options)
         snapshot = db.snapshot()
-        pairs = [list(snapshot.scan(*span)) for span in table.rows.layout.everything()]
-        notes = [note for _, note in snapshot.scan_prefix(table.rows.layout.sweep_key("until"))]
+        pairs = [list(snapshot.scan(*span)) for span in key_ranges_of(table)]
+        notes = [note for _, note in snapshot.scan_prefix(layout_of(table).sweep_key("until"))]
         return pairs, notes, report.errors, report.acknowledged, report.is_complete, report.duplicates
 
 
@@ -146,7 +147,7 @@ def test_rows_of_a_file_are_checked_in_runs_as_they_are_one_by_one(tmp_path, max
 @pytest.mark.long
 @given(st.lists(ROWS | st.builds(Row, st.booleans() | st.integers(), weight=st.floats()), min_size=1, max_size=3))
 def test_records_are_encoded_together_only_as_they_are_alone(records) -> None:
-    codec = TABLES[0].rows.codec
+    codec = codec_of(TABLES[0])
     if (values := codec.encode_all(records)) is not None:
         assert values == [codec.encode(codec.settled(record)[0]) for record in records]
 

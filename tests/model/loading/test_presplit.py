@@ -4,6 +4,7 @@ import dataclasses
 
 from pytikv.model import Table
 from pytikv.model.loading import presplit
+from tests.support.table_parts import inner_table, key_ranges_of
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("rank", int)])
 
@@ -20,7 +21,7 @@ def test_a_sample_is_bounded_and_comes_from_all_rows(monkeypatch):
 def test_rows_and_entries_are_divided_separately():
     table = Table("row", Row, key="id", index=["rank"])
     records = [Row(at, -at) for at in range(9)]
-    rows = list(map(table.rows.new_row, records))
-    heads = [start for start, _ in table.rows.layout.everything()]
+    rows = list(map(inner_table(table).new_row, records))
+    heads = [start for start, _ in key_ranges_of(table)]
     thirds = [rows[3].row_key, rows[6].row_key, rows[5].entries[0].key, rows[2].entries[0].key]
     assert presplit.borders_of(table, [Row("bad", 0), *records], 3) == sorted(heads + thirds)

@@ -33,6 +33,7 @@ from tests.model.loading.stopped_runs import OneByOne, Stop, stop_at
 from tests.model.loading.worked_items import Item, items
 from tests.support.executors import Elsewhere
 from tests.support.paths import ROOT
+from tests.support.table_parts import inner_table
 
 
 @pytest.fixture(autouse=True)
@@ -139,7 +140,7 @@ def test_without_a_progress_file_the_store_keeps_the_positions_of_unchanged_file
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
-    "emptying", [items.truncate, lambda db: call(db, drop_table, items.rows)], ids=["truncate", "drop"]
+    "emptying", [items.truncate, lambda db: call(db, drop_table, inner_table(items))], ids=["truncate", "drop"]
 )
 def test_a_stored_load_does_not_outlive_its_rows(db, pool, tmp_path, emptying):
     with pytest.raises(Stop):

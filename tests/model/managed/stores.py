@@ -16,6 +16,7 @@ from pytikv.model.managed.binding import rows_of
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.storage.dispatch import in_client
+from tests.support.table_parts import inner_table
 
 
 def create(db, *tables):
@@ -61,7 +62,7 @@ async def _changing(db, places, store):
 
 def stored(db, table, key):
     """Return the members that all values of a row have in the store, without a class or a schema."""
-    rows = table.rows
+    rows = inner_table(table)
     values = [db.snapshot().get(place) for place in rows.stored.places(rows.layout.encoded(key))]
     library = getattr(msgspec, rows.codec.name)
     parts = [library.decode(rows.codec.opened(value)) for value in values if value is not None]

@@ -14,6 +14,7 @@ from pytikv.model.references.cascade import Cascade
 from pytikv.model.upkeep.orphans import LinkCheck
 from tests.model.managed.stores import dataclass
 from tests.model.migrations.runner.shop import Folder, rows
+from tests.support.table_parts import record_access_of
 
 pytestmark = pytest.mark.long(after=2)
 
@@ -249,7 +250,7 @@ def filled_with_schools(db, path, on_delete):
     folder.make(tables, "first")
     folder.deploy(db)
     schools.put(db, Writer(id=1))
-    writers.put_many(db, [writers.rows.records.cls(id=number, school=1) for number in (1, 2)])
+    writers.put_many(db, [record_access_of(writers).cls(id=number, school=1) for number in (1, 2)])
     essays.put(db, Essay(id=1, author=1))
     return folder
 

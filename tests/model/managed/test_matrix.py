@@ -30,6 +30,7 @@ from pytikv.model.migrations import AddCheck, AddField, DropField, RenameField, 
 from pytikv.model.regions import arrow_part, regions, scan_part
 from tests.model.managed.stores import KINDS, change, create, dataclass, stored
 from tests.support.cases import each_pair
+from tests.support.table_parts import catalog_of, inner_table
 
 PAST, FUTURE = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2001, 2201))
 MOMENT = (datetime.datetime | None, None)
@@ -118,7 +119,7 @@ class World:
         report = self.users.check(self.db)
         assert (report.problems, report.skipped) == ([], [])
         # A path that had used the declaration itself would have loaded the rules for tables without migrations.
-        assert "inferred" not in vars(self.users.rows.catalog)
+        assert "inferred" not in vars(catalog_of(self.users))
 
 
 @pytest.fixture
@@ -261,7 +262,7 @@ DELETES = {
 def entries(world):
     """Return the keys of the entries in all indexes, and those that the first class gives the stored rows."""
     found, expected = dict(world.db.snapshot().scan(b"", b"\xff")), set()
-    rows = world.first.rows
+    rows = inner_table(world.first)
     for id in (1, 2, 3):
         if members := stored(world.db, world.first, id):
             members |= {"credit": "", "address": {"city": "", "zip": ""}}

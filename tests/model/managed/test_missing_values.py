@@ -14,6 +14,7 @@ from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
 from tests.model.managed.stores import dataclass, model, users, validating_model
+from tests.support.table_parts import record_access_of
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -66,7 +67,7 @@ def test_records_that_differ_only_in_types_get_the_right_tags(db, tmp_path):
 def test_a_table_that_began_with_tags_or_exact_defaults_needs_no_translation(field):
     table = users(model, pays=field)
     schema = schema_of(table)
-    assert not ManagedCodec(table.rows.records, schema, fit(schema, schema)).is_translated
+    assert not ManagedCodec(record_access_of(table), schema, fit(schema, schema)).is_translated
 
 
 @pytest.mark.parametrize("kind", [dataclass, model, validating_model])

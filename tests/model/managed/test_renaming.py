@@ -13,6 +13,7 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
 from tests.model.managed.stores import KINDS, dataclass, model, struct, users
+from tests.support.table_parts import record_access_of
 
 SHAPES = {
     "record": (lambda line: line, lambda one: one),
@@ -40,7 +41,7 @@ def codec_of(kind, shape, steps, codec):
     Line = kind("Line", note=str, n=(int, 0), tags=dict[str, int])
     table = users(kind, options, lines=around(Line))
     record = table.cls(id=1, lines=SHAPES[shape][1](Line(note='"note":', tags={"note": 1})))
-    return ManagedCodec(table.rows.records, schema, fit(schema_of(table), schema)), record
+    return ManagedCodec(record_access_of(table), schema, fit(schema_of(table), schema)), record
 
 
 @pytest.mark.long(after=6)
@@ -84,7 +85,7 @@ def renamed_codec(kind, outer="c", outer_type=str, default=()):
     old = users(dataclass, lines=list[dataclass("Line", a=str | None)], **{outer: outer_type})
     schema = RenameField("user", "lines.a", "b").apply(schema_of(old))
     table = users(kind, lines=list[Line], **{outer: outer_type})
-    return ManagedCodec(table.rows.records, schema, fit(schema_of(table), schema)), table.cls, Line
+    return ManagedCodec(record_access_of(table), schema, fit(schema_of(table), schema)), table.cls, Line
 
 
 @pytest.mark.long(after=1)

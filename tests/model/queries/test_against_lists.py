@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 import pytikv
 from pytikv.model import Desc, Index, Prefix, Table, UniqueViolation
+from tests.support.table_parts import encoded_key_of
 
 
 @dataclasses.dataclass
@@ -204,7 +205,7 @@ def test_queries_match_filtered_lists(
                 table.put(txn, one)
             except UniqueViolation:
                 continue
-            rows[table.rows.encoded_of(one)] = one
+            rows[encoded_key_of(table, one)] = one
 
     with db.begin() as txn:
         write(txn, people[:committed])

@@ -12,6 +12,7 @@ import pytikv
 from pytikv.model import Index, RowError, Table
 from pytikv.model.records import bodies, codecs
 from pytikv.model.storage import layout
+from tests.support.table_parts import record_access_of
 
 FIELDS = ("name", "city", "age")
 
@@ -76,7 +77,7 @@ def test_missing_fields_get_their_default(new_place) -> None:
 
 
 def test_the_invalid_field_is_named() -> None:
-    body = codecs.RowCodec(people.rows.records, "json")
+    body = codecs.RowCodec(record_access_of(people), "json")
     head = body.encode(Person(1, "Ada", "London"))[:2]
     with pytest.raises(RowError, match="age"):
         body.decode_fields((head + b'{"name":"Ada","age":"old"}',), ("name", "age"))

@@ -11,6 +11,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model import Desc, Index, Table
 from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.running import ranges
+from tests.support.table_parts import layout_of
 
 
 @dataclasses.dataclass
@@ -139,7 +140,7 @@ def test_cursors_pass_between_this_version_and_those_that_scanned_single_keys(db
 
     short, long = [1, 2, 3, 4], list(range(1100))
     with monkeypatch.context() as patch:
-        patch.setattr(items.queries, "planner", Planner(items.rows.layout, items.queries.types, has_points=False))
+        patch.setattr(items.queries, "planner", Planner(layout_of(items), items.queries.types, has_points=False))
         of_short, of_long = page(short).cursor, page(long).cursor
     assert page(short).cursor == of_short
     assert [item.id for item in page(long, cursor=of_long).rows] == [2, 3]

@@ -8,6 +8,7 @@ import pytest
 
 from pytikv.model import Desc, Index, Not, Prefix, RowError, SchemaError, Table
 from pytikv.model.queries.planning import key_ranges
+from tests.support.table_parts import encoded_row, layout_of
 
 
 @dataclasses.dataclass
@@ -111,7 +112,7 @@ def test_ranges_that_touch_are_joined_and_empty_ones_left_out():
 
 def test_a_plan_holds_the_keys_of_its_half_open_ranges():
     table = table_of()
-    id, queries, layout = table.c.id, table.queries, table.rows.layout
+    id, queries, layout = table.c.id, table.queries, layout_of(table)
     plan = queries.planner.plan(table._parser.parse("query", [((id >= 2) & (id < 4)) | (id > 6)], {}))
     assert [at for at in range(9) if plan.holds(layout.row_key(layout.encoded(at)))] == [2, 3, 7, 8]
     assert not plan.holds(b"x" + layout.row_key(layout.encoded(2))[1:])
@@ -141,7 +142,7 @@ def test_the_entries_of_a_lost_row_hide_no_other_row(db, new_prefix):
     table = table_of(prefix=new_prefix(), unique=["a"], index=[TAGS])
     lost, kept = table.put_many(db, [Row(1, 1, tags=["x"]), Row(2, 2, tags=["x"])])
     with db.begin() as txn:
-        txn.delete(table.rows.new_row(lost).row_key)
+        txn.delete(encoded_row(table, lost).row_key)
     assert list(table.query(db, tags="x")) == list(table.query(db, a=[1, 2])) == [kept]
     assert table.by(db, a=1) is None
     assert db.run(lambda txn: table.by_for_update(txn, a=1)) is None
@@ -206,7 +207,7 @@ def test_the_advised_index_can_be_declared():
 
 def test_no_range_is_left_after_the_last_position():
     table = table_of()
-    queries, position = table.queries, table.rows.layout.encoded
+    queries, position = table.queries, layout_of(table).encoded
     for keywords, after, left in [
         ({"id": [1, 2, 3]}, 1, 2),
         ({"id": [1, 2, 3]}, 3, 0),

@@ -9,6 +9,7 @@ from pytikv.model import Table
 from pytikv.model.queries.running import ranges
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.storage.dispatch import in_transaction
+from tests.support.table_parts import inner_table
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("kind", int)])
 NO_ROWS = list(range(1000, 1030))
@@ -118,7 +119,7 @@ def test_a_first_wave_has_fewer_scans_if_they_return_rows(db, table, monkeypatch
 def test_the_rows_of_entries_are_fetched_in_pages_that_double(db, table):
     async def sizes(snapshot, keywords):
         query = table._parser.parse("query", (), keywords)
-        pages, found = RowPages(snapshot, table.rows, table.queries.planner.plan(query), query), []
+        pages, found = RowPages(snapshot, inner_table(table), table.queries.planner.plan(query), query), []
         while not pages.is_done:
             found.append(len(await pages.next_page()))
         return found

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from pytikv.model import Desc, Index, Prefix, Table
+from tests.support.table_parts import encoded_row, inner_table, row_pairs_of
 
 COMPARISONS = [operator.lt, operator.le, operator.gt, operator.ge, operator.eq, operator.ne]
 Cell = dataclasses.make_dataclass("Cell", [("id", int), ("a", int), ("b", int), ("tags", list[int])])
@@ -162,7 +163,7 @@ def test_a_bulk_change_reports_each_step_and_changes_a_moved_row_once(db, cells)
 def test_a_stale_entry_counts_only_for_a_row_in_the_ranges_that_has_no_other(db, holding):
     for index, wrap in [(Index("value"), int), (Index("value", each="value"), lambda number: [number])]:
         table = holding(list[int] if index.each else int, map(wrap, [1, 2, 3, 4]), index)
-        left, moved, bare = (table.rows.new_row(table.cls(id, wrap(value))) for id, value in enumerate([9, 5, 6]))
+        left, moved, bare = (encoded_row(table, table.cls(id, wrap(value))) for id, value in enumerate([9, 5, 6]))
         with db.begin() as txn:
             txn.batch_put(left.puts | moved.puts)
         assert ids(table.query(db, value=(0, 8))) == [2, 3, 1]
@@ -177,7 +178,7 @@ def test_a_stale_unique_entry_finds_no_row(db, holding):
     table = holding(int, [1, 2], Index("value", unique=True, where=lambda row: row.value > 0))
     with db.begin() as txn:
         for record in (table.cls(0, 5), table.cls(1, -2)):
-            txn.batch_put(table.rows.new_row(record).puts)
+            txn.batch_put(row_pairs_of(table, record))
     with db.begin() as txn:
         assert [by(txn, value=value) for by in (table.by, table.by_for_update) for value in (1, 2)] == [None] * 4
         assert list(table.query(txn, index="value")) == [table.cls(0, 5)]
@@ -185,7 +186,7 @@ def test_a_stale_unique_entry_finds_no_row(db, holding):
 
 def test_a_transaction_without_locked_writes_takes_fields_from_entries(db, cells, monkeypatch):
     table = cells(index=["a"])
-    monkeypatch.setattr(table.rows, "load_fields", None)
+    monkeypatch.setattr(inner_table(table), "load_fields", None)
     for pessimistic in (False, True):
         with db.begin(pessimistic=pessimistic) as txn:
             if not pessimistic:

@@ -10,6 +10,7 @@ import pytest
 from pytikv.model import Index, Not, Prefix, RowError, Table
 from pytikv.model.queries.planning.projection import Projection, may_drop_rows, needed_groups, projection_of
 from pytikv.model.queries.planning.searches import searches_of
+from tests.support.table_parts import inner_table
 
 
 @dataclasses.dataclass
@@ -41,7 +42,7 @@ def search(*expressions, **keywords):
 
 def planned(table, **keywords):
     query = table._parser.parse("query", (), keywords)
-    return table.rows, table.queries.planner.plan(query), query
+    return inner_table(table), table.queries.planner.plan(query), query
 
 
 def test_the_kind_of_a_search_and_the_number_of_filters_that_it_saves():
@@ -118,7 +119,7 @@ def test_with_an_expiry_entries_must_also_have_the_time():
 def test_only_the_groups_of_the_needed_fields_are_read():
     table = Table("row", Row, key="id", groups={"one": ["name"], "two": ["tags"]})
     for fields, groups in [(None, ["one", "two"]), (("id",), []), (("id", "tags"), ["two"])]:
-        assert needed_groups(table.rows, Projection(fields)) == groups
+        assert needed_groups(inner_table(table), Projection(fields)) == groups
 
 
 def test_only_calls_that_return_rows_keep_an_order():

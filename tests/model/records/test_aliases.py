@@ -14,6 +14,7 @@ from typing_extensions import TypedDict
 
 from pytikv.model import RowError, Table
 from pytikv.model.bulk import load
+from tests.support.table_parts import codec_of
 
 ALIASES = {
     "alias": ({"alias": "price"}, {}),
@@ -50,14 +51,14 @@ def priced(base, alias, config):
 
 def read(cls, stored):
     """Return the record of a stored body, after checking that it survives a write."""
-    codec = Table("row", cls, key="id").rows.codec
+    codec = codec_of(Table("row", cls, key="id"))
     record = codec.decode([codec.closed(json.dumps(stored).encode(), 0)])
     assert codec.settled(record)[0] == record
     return record
 
 
 def part(cls, stored, name):
-    codec = Table("row", cls, key="id").rows.codec
+    codec = codec_of(Table("row", cls, key="id"))
     return codec.body.decode_fields([json.dumps(stored).encode()], {}, [name]).get(name)
 
 

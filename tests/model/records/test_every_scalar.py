@@ -18,6 +18,7 @@ from pytikv.model.export import export
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage import tuples
+from tests.support.table_parts import record_access_of
 from tests.support.workbooks import write_workbook
 
 VALUES = {
@@ -158,7 +159,7 @@ def test_every_file_format(scalar, db, tmp_path):
 @pytest.mark.long(after=3)
 def test_the_words_of_a_command_line(scalar):
     cls, rows = rows_of(scalar)
-    texts = TextRows(Table("row", cls, key="id").rows.records, null="")
+    texts = TextRows(record_access_of(Table("row", cls, key="id")), null="")
     for row in rows:
         _, value, _, many = texts.to_cells(row)
         assert (texts.value("value", value), texts.value("many", many)) == (row.value, row.many)

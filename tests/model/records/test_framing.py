@@ -11,6 +11,7 @@ import zstandard
 from pytikv.model import RowError, SchemaError, Table
 from pytikv.model.records import framing
 from pytikv.model.records.codecs import RowCodec
+from tests.support.table_parts import codec_of, record_access_of
 
 COMPRESSED = b"\x81\x00"
 
@@ -26,7 +27,7 @@ def body(number):
 
 
 def test_threads_read_whole_values_between_damaged_ones():
-    codec = Table("note", Note, key="id", compress=True).rows.codec
+    codec = codec_of(Table("note", Note, key="id", compress=True))
 
     def read(number):
         value = COMPRESSED + zstandard.compress(body(number))
@@ -39,14 +40,14 @@ def test_threads_read_whole_values_between_damaged_ones():
 
 
 def test_the_buffer_for_a_frame_without_a_size_is_not_kept():
-    codec, stream = Table("note", Note, key="id", compress=True).rows.codec, zstandard.ZstdCompressor().compressobj()
+    codec, stream = codec_of(Table("note", Note, key="id", compress=True)), zstandard.ZstdCompressor().compressobj()
     for packed in (stream.compress(body(1)) + stream.flush(), zstandard.compress(body(1))):
         assert codec.decode_one(COMPRESSED + packed) == Note(1, "1 " * 5000)
     assert max(one.memory_size() for one in framing._idle_decompressors) < 1 << 20
 
 
 def test_versions_have_up_to_32_bits():
-    records = Table("note", Note, key="id").rows.records
+    records = record_access_of(Table("note", Note, key="id"))
     for version, written in [(0, b"\0"), (127, b"\x7f"), (128, b"\x80\1"), (2**32 - 1, b"\xff\xff\xff\xff\x0f")]:
         value = RowCodec(records, "msgpack", version=version).encode(Note(1, "a"))
         other = RowCodec(records, "msgpack", version=1)
@@ -64,7 +65,7 @@ def test_versions_have_up_to_32_bits():
 
 
 def test_only_a_long_body_that_shrinks_is_compressed(monkeypatch):
-    codec = Table("note", Note, key="id", compress=True).rows.codec
+    codec = codec_of(Table("note", Note, key="id", compress=True))
     for data in (bytes(127), bytes(range(256))):
         assert codec.closed(data, 0) == b"\1\0" + data
     assert codec.closed(bytes(128), 0).startswith(COMPRESSED)

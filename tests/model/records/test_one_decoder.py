@@ -16,6 +16,7 @@ import pytest
 from pytikv.model import RowError, Table
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.kinds import records_of
+from tests.support.table_parts import codec_of
 
 T = TypeVar("T")
 
@@ -121,7 +122,7 @@ def test_a_call_that_changes_rows_does_not_decode_single_fields(db, monkeypatch,
     table = Table("row", Owned, key="id", index=["value"])
     table.put_many(db, [Owned(uuid.UUID(int=id), id) for id in (1, 2)])
     for name in ("decode_fields", "decode_page_fields", "stored_fields"):
-        monkeypatch.setattr(table.rows.codec, name, None)
+        monkeypatch.setattr(codec_of(table), name, None)
     changes = [{"value": uuid.UUID(int=9)}] if method == "update_where" else []
     other = table.c.value != uuid.UUID(int=1)
     assert getattr(table, method)(db, *changes, other, table.c.id > 0).changed == 1

@@ -15,6 +15,7 @@ from pytikv.model import RowError, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.support.generated_classes import exposed, records
+from tests.support.table_parts import field_names_of
 
 numbers = itertools.count()
 
@@ -65,7 +66,7 @@ def test_a_record_comes_back_equal_or_is_refused(db, tmp_path_factory, codec, da
         # A CSV file does not say who wrote it, so a lone `1.125` gets a note even in an export.
         notes = [note for note in report.notes if suffix != "csv" or "is read as a decimal mark" not in note]
         # JSON leaves out a field that is UNSET, and the load says so.
-        if suffix == "jsonl" and any(getattr(record, name) is msgspec.UNSET for name in table.rows.records.fields):
+        if suffix == "jsonl" and any(getattr(record, name) is msgspec.UNSET for name in field_names_of(table)):
             notes = [note for note in notes if not note.startswith("the source lacks ")]
         assert (report.errors, notes) == ([], []), file.read_text()
         assert exposed(copy.get(db.snapshot(), 1)) == wanted, file.read_text()

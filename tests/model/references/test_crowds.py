@@ -9,6 +9,7 @@ from pytikv.model.references import guards
 from tests.support.crowds import in_simulation, sim
 from tests.support.racing_references import Row
 from tests.support.rivals import as_rival
+from tests.support.table_parts import row_key_of
 
 __all__ = ["sim"]
 
@@ -20,8 +21,7 @@ async def family(sim, db):
     await users.put(db, Row(1))
     await posts.put(db, Row(-1))
     await sim.rt.sleep(10)
-    layout = users.rows.layout
-    return users, posts, guards.mark_key(users.schema.place, layout.row_key(layout.encoded(1)))
+    return users, posts, guards.mark_key(users.schema.place, row_key_of(users, 1))
 
 
 @pytest.mark.long

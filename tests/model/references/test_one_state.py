@@ -13,6 +13,7 @@ from pytikv import ReadConflict
 from pytikv.model import Ref, ReferenceViolation, RowExists, Table, UniqueViolation
 from tests.support.racing_references import Row
 from tests.support.rivals import as_rival
+from tests.support.table_parts import row_key_of
 
 OPTIONS = {"pessimistic": True, "isolation": "serializable"}
 
@@ -167,8 +168,7 @@ def test_a_parent_that_was_there_all_the_time_leaves_a_rollback_unchecked(db):
 
 def test_the_parent_of_an_orphan_is_read_at_the_start(db):
     forum = Forum(db)
-    layout = forum.users.rows.layout
-    db.run(lambda txn: txn.delete(layout.row_key(layout.encoded(2))))
+    db.run(lambda txn: txn.delete(row_key_of(forum.users, 2)))
     with db.begin(**OPTIONS) as txn:
         assert not forum.users.exists(txn, 2)
         forum.users.insert(db, Row(2))

@@ -10,6 +10,7 @@ from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.references import guards
 from tests.support.places import place
 from tests.support.racing_references import MODES, PROTOCOLS, Row
+from tests.support.table_parts import row_key_of
 
 __all__ = ["place"]
 
@@ -31,8 +32,7 @@ class Family:
         return id
 
     def mark(self, id):
-        layout = self.users.rows.layout
-        return guards.mark_key(self.users.schema.place, layout.row_key(layout.encoded(id)))
+        return guards.mark_key(self.users.schema.place, row_key_of(self.users, id))
 
     def is_spread(self, id):
         return self.db.snapshot().get(self.mark(id)) is not None

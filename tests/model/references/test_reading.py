@@ -17,6 +17,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Desc, Ref, RowError, SchemaError, Table
 from tests.model.queries.conftest import db, new_prefix
 from tests.support.round_trips import simulate, trips_of
+from tests.support.table_parts import inner_table
 
 __all__ = ["db", "new_prefix"]
 
@@ -268,8 +269,8 @@ def test_children_are_searched_by_their_parent_even_if_another_index_fits(db, ne
     assert "'status'" in str(query.where(author=1).explain())
 
     read = []
-    decode = posts.rows.records_of
-    posts.rows.records_of = lambda txn, found: read.extend(found) or decode(txn, found)
+    decode = inner_table(posts).records_of
+    inner_table(posts).records_of = lambda txn, found: read.extend(found) or decode(txn, found)
     users.select().with_children(query, via="author").all(db)
     assert sorted(judged) == list(range(50))
     assert len(read) == 50

@@ -32,6 +32,7 @@ from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.released_rows import SAMPLES
+from tests.support.table_parts import catalog_key_of, encoded_row, record_access_of, row_pairs_of, row_value_of
 from tests.support.user_releases import NAME, edit_catalog, filled, release
 
 PAST, FUTURE = NOON.replace(year=2000), NOON.replace(year=2200)
@@ -194,11 +195,11 @@ def test_an_index_that_was_built_before_its_field_was_renamed_is_used(db):
     old = dataclasses.make_dataclass("Old", [("id", int), ("mail", str)])
     Table("user", old, key="id", unique=[Index("mail", name="address")]).put(db, old(1, "a@x"))
     new = Table("user", User, key="id", unique=[Index("email", name="address")], renamed={"mail": "email"})
-    catalog = db.snapshot().get(new.rows.catalog.key)
+    catalog = db.snapshot().get(catalog_key_of(new))
     apply(db, [new])
     # Only the description knows the new name.
     with db.begin() as txn:
-        txn.put(new.rows.catalog.key, catalog)
+        txn.put(catalog_key_of(new), catalog)
     reflected = Table.reflect(db, "user")
     assert [row["id"] for row in reflected.query(db, email="a@x")] == [1]
     assert list(reflected.query(db, fields=["email"])) == [{"email": "a@x"}]
@@ -303,7 +304,7 @@ def test_a_damaged_row_of_any_version_is_named(db):
     for version in (1, 2):
         table = release(version=version)
         with db.begin() as txn:
-            txn.batch_put({key: value[:-1] for key, value in table.rows.new_row(table.cls(7)).puts.items()})
+            txn.batch_put({key: value[:-1] for key, value in row_pairs_of(table, table.cls(7)).items()})
         with pytest.raises(RowError, match="the row with the key 7"):
             Table.reflect(db, "user").get(db, 7)
 
@@ -321,7 +322,7 @@ def test_without_a_description_keys_and_indexes_show_the_types_of_their_fields(d
 
 def test_without_a_catalog_the_parts_of_a_key_are_numbered(db):
     table = release(NAME, key=("name", Desc("id")))
-    db.run(lambda txn: txn.batch_put(table.rows.new_row(table.cls(7, "Ann")).puts))
+    db.run(lambda txn: txn.batch_put(row_pairs_of(table, table.cls(7, "Ann"))))
     bare = Table.reflect(db, "user")
     assert (bare.get(db, ("Ann", 7))["@key2"], bare.seen_types["@key1"], bare.seen_types["@key2"]) == (
         7,
@@ -336,7 +337,7 @@ def test_the_map_of_a_message_is_a_dict_in_the_order_of_its_keys():
     value.struct_value.update({"b": 2, "c": 3, "a": 1})
     table = Table("value", struct_pb2.Value, key="string_value")
     codec = DictCodec(table.description, DictRecords(table.description, has_extras=False))
-    held = codec.decode([table.rows.codec.encode(value)])["struct_value"]["fields"]
+    held = codec.decode([row_value_of(table, value)])["struct_value"]["fields"]
     assert [(key, one["number_value"]) for key, one in held.items()] == [("a", 1), ("b", 2), ("c", 3)]
 
 
@@ -370,10 +371,10 @@ def test_the_first_and_the_last_sixteen_rows_show_fields_that_nothing_has_announ
     old, new = filled(db, release(), 34), release(NAME)
     for key, wanted in [(15, True), (16, False), (17, False), (18, True)]:
         write_row_only(db, new, key)
-        assert Table.reflect(db, "user").rows.records.has_extras == wanted
+        assert record_access_of(Table.reflect(db, "user")).has_extras == wanted
         write_row_only(db, old, key)
     edit_catalog(db, old, lambda row: row.update(memory={"retired": {"Home": ["city"]}}))
-    assert not Table.reflect(db, "user").rows.records.has_extras
+    assert not record_access_of(Table.reflect(db, "user")).has_extras
 
 
 def test_without_a_description_text_keys_have_the_types_and_the_codec_of_the_first_rows(db):
@@ -381,7 +382,7 @@ def test_without_a_description_text_keys_have_the_types_and_the_codec_of_the_fir
         db, release(NAME, ("new", bool, True), key=("id", "new", "name"), keys="text", index=["id"]), 1, name="a"
     )
     write_pairs(
-        db, {table.description.place.description_key: None, table.rows.new_row(table.cls(1, "a")).row_key: b"{"}
+        db, {table.description.place.description_key: None, encoded_row(table, table.cls(1, "a")).row_key: b"{"}
     )
     bare = Table.reflect(db, "user")
     types = [bare.description.type_text(field.schema) for field in bare.description.fields.values()]
@@ -392,13 +393,13 @@ def test_without_a_description_groups_have_their_fields_and_an_empty_table_its_k
     table = filled(db, release(NAME, groups={"large": ["name"]}, shards=2), 1)
     write_pairs(db, {Place("user", b"", is_text=False).description_key: None})
     assert Table.reflect(db, "user").description.groups == {"large": ("name",)}
-    write_pairs(db, dict.fromkeys(table.rows.new_row(table.cls(0)).puts))
+    write_pairs(db, dict.fromkeys(row_pairs_of(table, table.cls(0))))
     assert list(Table.reflect(db, "user").description.fields) == ["id"]
 
 
 def test_a_table_without_a_form_of_its_rows_keeps_its_description_and_its_expiry(db):
     table = filled(db, release(("until", datetime.datetime), expires="until"), 1, until=PAST)
-    write_pairs(db, {table.rows.catalog.key: None})
+    write_pairs(db, {catalog_key_of(table): None})
     reflected = Table.reflect(db, "user")
     assert (reflected.missing, reflected.get(db, 0)) == ("", None)
 

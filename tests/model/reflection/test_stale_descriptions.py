@@ -13,6 +13,7 @@ from pytikv.model import RowError, Table, apply
 from pytikv.model.export import export
 from tests.support.cases import each_value
 from tests.support.item_tables import message
+from tests.support.table_parts import row_key_of, row_value_of
 from tests.support.user_releases import NAME, edit_catalog, filled, release
 
 UNTIL = ("until", datetime.datetime | None, None)
@@ -51,9 +52,7 @@ def test_an_export_fails_for_a_field_that_nothing_has_announced(db, tmp_path, su
     assert not list(tmp_path.glob("rows.*"))
     assert "Ann" in exported(db, tmp_path / "rows.jsonl")
 
-    db.run(
-        lambda txn: txn.put(new.rows.layout.row_key(new.rows.layout.encoded(39)), new.rows.codec.encode(new.cls(39)))
-    )
+    db.run(lambda txn: txn.put(row_key_of(new, 39), row_value_of(new, new.cls(39))))
     assert "Ann" in exported(db, tmp_path / f"rows.{suffix}")
 
 

@@ -19,6 +19,7 @@ from tests.support.cases import each_value
 from tests.support.expiry import Clock
 from tests.support.model_drivers import DRIVERS
 from tests.support.model_tables import CLASSES, FIELDS, DataUser, PydanticUser, StructUser, make_table, plain
+from tests.support.table_parts import inner_table
 from tests.support.txn_world import Fault, Store
 
 IDS = st.integers(-1, 2)
@@ -205,7 +206,7 @@ class Player:
 
     def check_stored(self, rows: Rows) -> None:
         """Check that the stored keys are exactly those that the rows require, and that `check` finds no problem."""
-        core = self.table.rows
+        core = inner_table(self.table)
         expected: dict[bytes, bytes] = {}
         entries: dict[bytes, bytes] = {}
         for row in rows.values():

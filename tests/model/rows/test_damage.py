@@ -9,6 +9,7 @@ import pytest
 from pytikv.model import Index, RowError, Table
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.storage.tuples import encode
+from tests.support.table_parts import encoded_row, index_range_of, inner_table, layout_of
 
 
 @dataclasses.dataclass
@@ -34,7 +35,7 @@ def overwrite(db, key, value):
 def test_a_damaged_row_exists_is_named_and_can_be_deleted(db, options, kept_bytes):
     notes = Table("note", Note, key="id", revision="rev", **options)
     note = notes.put(db, Note(7))
-    row = notes.rows.new_row(note)
+    row = encoded_row(notes, note)
     overwrite(db, row.row_key, row.puts[row.row_key][:kept_bytes] + b"\xff")
     assert notes.exists(db, 7)
     for call in (
@@ -55,7 +56,7 @@ def test_a_damaged_row_exists_is_named_and_can_be_deleted(db, options, kept_byte
 def test_a_row_with_a_damaged_key_is_named_by_its_stored_key(db):
     notes = Table("note", Note, key="id")
     notes.put(db, Note(1))
-    row_key = notes.rows.layout.row_key(b"\x7f")
+    row_key = layout_of(notes).row_key(b"\x7f")
     overwrite(db, row_key, b"\xff")
     with pytest.raises(RowError) as caught:
         list(notes.query(db))
@@ -64,7 +65,7 @@ def test_a_row_with_a_damaged_key_is_named_by_its_stored_key(db):
 
 def test_a_damaged_unique_entry_is_neither_followed_nor_replaced(db):
     notes = Table("note", Note, key="id", unique=["title"])
-    (entry,) = notes.rows.new_row(notes.put(db, Note(1, "a"))).entries
+    (entry,) = encoded_row(notes, notes.put(db, Note(1, "a"))).entries
     for held in [(), (1,), ((1, 2),), (None,), ((1,), "covered")]:
         overwrite(db, entry.key, b"\x01" + encode(held))
         with pytest.raises(RowError, match="unreadable entry in index 'title'"):
@@ -75,7 +76,7 @@ def test_a_damaged_unique_entry_is_neither_followed_nor_replaced(db):
 
 def test_an_entry_with_a_damaged_text_names_its_index(db):
     notes = Table("note", Note, key="id", index=["title"])
-    (entry,) = notes.rows.new_row(notes.put(db, Note(1, "?"))).entries
+    (entry,) = encoded_row(notes, notes.put(db, Note(1, "?"))).entries
     overwrite(db, entry.key.replace(b"?", b"\xfe"), entry.value)
     with pytest.raises(RowError, match="unreadable entry in index 'title'"):
         list(notes.query(db, index="title", fields=["title"]))
@@ -89,7 +90,7 @@ def test_only_collections_of_hashable_values_are_indexed_by_their_elements(db):
 
 
 def test_a_key_may_be_exactly_as_long_as_the_limit():
-    rows = Table("note", Note, key="id", index=["title"]).rows
+    rows = inner_table(Table("note", Note, key="id", index=["title"]))
     room = MAX_KEY - len(rows.new_row(Note(1)).entries[0].key)
     assert len(rows.new_row(Note(1, "x" * room)).entries[0].key) == MAX_KEY
     with pytest.raises(RowError, match=f"in index 'title': the stored key would have {MAX_KEY + 1} bytes"):
@@ -100,10 +101,10 @@ def test_a_long_entry_is_deleted_while_another_index_is_missing(db):
     older = Table("note", Note, key="id", index=["title"])
     older.put(db, Note(1, "x" * 7050))
     assert Table("note", Note, key="id", index=["title", "rev"]).delete(db, 1)
-    assert list(db.snapshot().scan(*older.rows.layout.index_range("title"))) == []
+    assert list(db.snapshot().scan(*index_range_of(older, "title"))) == []
 
 
 @pytest.mark.parametrize("groups", [None, {"body": ["body"]}])
 def test_a_batch_counts_all_keys_and_values_of_a_row(groups):
-    row = Table("note", Note, key="id", index=["title"], groups=groups).rows.new_row(Note(1, "a", "b"))
+    row = encoded_row(Table("note", Note, key="id", index=["title"], groups=groups), Note(1, "a", "b"))
     assert row.size == sum(len(key) + len(value) for key, value in row.puts.items())

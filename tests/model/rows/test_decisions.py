@@ -17,6 +17,7 @@ from pytikv.model.rows.changes import DELETE, INSERT, PUT, UPDATE, RowChange, ap
 from pytikv.model.rows.expiry import is_expired, time_at
 from pytikv.model.storage import registry
 from pytikv.types import Timestamp
+from tests.support.table_parts import inner_table, row_pairs_of, writer_of
 
 NOW_TS = Timestamp.compose(1_700_000_000_000)
 NOW = time_at(NOW_TS)
@@ -53,12 +54,12 @@ def items(*names):
 
 
 def pairs_of(table, records):
-    return {key: value for record in records for key, value in table.rows.new_row(record).puts.items()}
+    return {key: value for record in records for key, value in row_pairs_of(table, record).items()}
 
 
 def decided(table, store, kind, given, changes=None, ts=NOW_TS, has_new_id=False):
     """Return the pairs that a request changes, without late notes. The dict `store` answers every read."""
-    rows, steps = table.rows, table.rows.writer.way.steps
+    rows, steps = inner_table(table), writer_of(table).way.steps
     write = rows.writer.request(kind)
     write.start_ts, write.now_ts, write.fields, write.seen = ts, NOW_TS, changes or {}, dict(store)
     if kind in (PUT, INSERT):
@@ -160,7 +161,7 @@ def test_a_table_has_only_the_participants_that_it_declares():
         "groups": set(),
     }
     for names in COMBINATIONS:
-        found = {type(one).__name__ for one in items(*names).rows.writer.way.steps.participants}
+        found = {type(one).__name__ for one in writer_of(items(*names)).way.steps.participants}
         # Without a sequence, the key may keep its default None.
         assert found == set().union(*map(wanted.get, names), [] if "ids" in names else ["UnsetKeys"]), names
 

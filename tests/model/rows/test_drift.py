@@ -13,6 +13,7 @@ import pytest
 from pytikv.model import Index, Table, UniqueViolation
 from pytikv.model.rows.drift import drift_of
 from tests.support.cases import each_value
+from tests.support.table_parts import inner_table, writer_of
 from tests.support.user_releases import release
 
 SEEN = datetime.datetime(2024, 5, 1, 12, 30, tzinfo=datetime.UTC)
@@ -170,9 +171,9 @@ def test_a_validator_of_a_nested_value(db):
 
 def test_only_code_of_the_class_or_an_index_that_looks_inside_can_make_rows_drift():
     def can_drift(hint, index, **members):
-        return release(
-            ("home", hint), index=[index], members={"text": property(str), **members}
-        ).rows.writer.encoder.can_drift
+        return writer_of(
+            release(("home", hint), index=[index], members={"text": property(str), **members})
+        ).encoder.can_drift
 
     for index in (Index("id", where=bool), Index("id", covering=["home"]), "text"):
         assert (can_drift(Plain, index), can_drift(int, index)) == (True, False)
@@ -182,7 +183,7 @@ def test_only_code_of_the_class_or_an_index_that_looks_inside_can_make_rows_drif
 
 def test_a_drift_has_the_fields_that_change_an_entry_alone_or_else_all_that_differ():
     def drift(index, *values):
-        old, new = (Table("user", cls, key="id", index=[index]).rows for cls in (Plain, Initialized))
+        old, new = (inner_table(Table("user", cls, key="id", index=[index])) for cls in (Plain, Initialized))
         row = old.new_row(Plain(1, *values))
         found = drift_of(new, new.layout, new.stored.at(row.row_key, row.puts[row.row_key]))
         assert (list(found.entries), found.is_unsure) == (row.entries if found.fields else [], False)

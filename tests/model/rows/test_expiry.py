@@ -20,6 +20,7 @@ from pytikv.types import MAX_TIMESTAMP, Timestamp
 from tests.support.cases import each_value
 from tests.support.expiry import Login, at, logins, stored_ids
 from tests.support.model_tables import MessageUser
+from tests.support.table_parts import layout_of
 
 __all__ = ["at"]
 
@@ -296,7 +297,7 @@ def test_the_index_on_the_time_is_a_declared_one_or_added():
 
 
 def test_notes_list_each_entry_that_expires_within_ten_seconds_once():
-    layout, start_ts = logins().rows.layout, Timestamp.compose(5000)
+    layout, start_ts = layout_of(logins()), Timestamp.compose(5000)
     name, limit = layout.schema.expiry_index, datetime.datetime.fromtimestamp(15, datetime.UTC)
     soon = [Entry(b"%d" % number, b"", name, (limit,), False) for number in range(600)]
     later = Entry(b"later", b"", name, (limit + datetime.timedelta(microseconds=1),), False)

@@ -27,6 +27,7 @@ from pytikv.model.storage.layout import Layout
 from tests.support.cases import each_pair, each_value, only
 from tests.support.model_tables import make_table
 from tests.support.table_fixtures import every_driver
+from tests.support.table_parts import catalog_key_of, encoded_row, row_key_of
 
 _prefixes = itertools.count()
 
@@ -155,7 +156,7 @@ def test_a_query_checks_the_rows_that_it_reads(db, caplog):
     """A released version that does not declare the index leaves stale entries."""
     users = Table("user", User, key="id", index=["city"], unique=["email"])
     db.run(users.put, User(1, "Oslo", "a", []))
-    row = users.rows.new_row(ROME)
+    row = encoded_row(users, ROME)
     db.run(lambda txn: txn.put(row.row_key, row.puts[row.row_key]))
     snapshot = db.snapshot()
     assert list(users.query(snapshot, city="Oslo")) == list(users.query(snapshot, city="Oslo", fields=["tags"])) == []
@@ -504,7 +505,7 @@ def test_the_row_is_replaced_or_deleted_with_its_entries(db, accounts, way):
 
 @pytest.mark.long(after=1, on_tikv=True)
 def test_a_damaged_row_is_deleted_with_its_entries(db, accounts):
-    db.run(lambda txn: txn.put(accounts.rows.layout.row_key(accounts.rows.layout.encoded(47)), b"\xff"))
+    db.run(lambda txn: txn.put(row_key_of(accounts, 47), b"\xff"))
     assert db.run(accounts.delete, 47)
     report = accounts.check(db)
     assert (report.problems, report.entries) == ([], 3)
@@ -527,7 +528,7 @@ def test_a_table_of_a_released_version(db, commit):
     db.run(Table("user", User, key="id").put, ROME)
     assert [users.count(db.snapshot(), city="Oslo"), users.count(db.snapshot(), tags="t")] == [1, 2]
     assert users.check(db).is_sound
-    stored = json.loads(db.snapshot().get(users.rows.catalog.key))
+    stored = json.loads(db.snapshot().get(catalog_key_of(users)))
     assert stored["indexes"] == {"email": "ready", "city": "ready", "tags": "ready"}
 
 

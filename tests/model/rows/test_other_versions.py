@@ -9,6 +9,7 @@ import pytest
 from pytikv.model import RowError, Table
 from pytikv.model.patterns import put_version
 from tests.support.cases import each_value
+from tests.support.table_parts import inner_table
 
 
 @dataclasses.dataclass
@@ -136,9 +137,9 @@ def test_only_a_row_that_keeps_another_version_is_remembered_and_an_older_one_gi
     for upgrade, is_other in [({}, True), ({0: dict}, False)]:
         table = declared(db, Item, version=1, upgrade=upgrade)
         table.get(db.snapshot(), 1)
-        assert not table.rows.other_versions.is_used
+        assert not inner_table(table).other_versions.is_used
         db.run(table.get, 1)
-        assert table.rows.other_versions.is_used == is_other
+        assert inner_table(table).other_versions.is_used == is_other
     assert caplog.messages == []
 
 

@@ -10,6 +10,7 @@ from pytikv.errors import TikvError
 from pytikv.model import Index, Ref, Table
 from pytikv.model.rows.plain_updates import PlainUpdates
 from tests.support.stored_data import stored_data
+from tests.support.table_parts import codec_of, layout_of
 
 PAST, FUTURE = datetime(2001, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC)
 
@@ -91,7 +92,7 @@ def misfit_at_12(item):
 
 
 def store_as(cls, db, table, rows):
-    layout, codec = table.rows.layout, Table(cls.__name__, cls, key="id", codec=table.rows.codec.name).rows.codec
+    layout, codec = layout_of(table), codec_of(Table(cls.__name__, cls, key="id", codec=codec_of(table).name))
     with db.begin() as txn:
         for row in rows:
             record = cls(row.id, row.shelf, row.label, getattr(row, "ends", None))

@@ -2,6 +2,7 @@
 
 from pytikv.model.storage.dispatch import in_client
 from tests.support.direct_writes import write_pairs
+from tests.support.table_parts import encoded_row, inner_table, layout_of
 from tests.support.user_releases import CENTS, NAME, filled, release
 
 GROUPS = {"large": ["name"], "money": ["cents"]}
@@ -9,16 +10,16 @@ GROUPS = {"large": ["name"], "money": ["cents"]}
 
 def read(db, table, *fields):
     """Return some fields of the row 0, and for each request the positions of the values that it asked for."""
-    encoded, asked = table.rows.layout.encoded(0), []
+    encoded, asked = layout_of(table).encoded(0), []
 
     async def run(core):
         snapshot = await core.snapshot()
 
         async def noting(keys):
-            asked.append(list(map(table.rows.stored.places(encoded).index, keys)))
+            asked.append(list(map(inner_table(table).stored.places(encoded).index, keys)))
             return await snapshot.batch_get(keys)
 
-        return await table.rows.load_fields(snapshot, noting, [encoded], fields)
+        return await inner_table(table).load_fields(snapshot, noting, [encoded], fields)
 
     return *in_client(db, run), asked
 
@@ -45,5 +46,5 @@ def test_a_field_that_has_left_a_group_is_still_found_there(db):
 
 def test_a_group_without_its_main_value_is_no_row(db):
     table = filled(db, release(NAME, CENTS, groups=GROUPS), 1)
-    write_pairs(db, {table.rows.new_row(table.cls(0)).row_key: None})
+    write_pairs(db, {encoded_row(table, table.cls(0)).row_key: None})
     assert table.get(db, 0) is None

@@ -12,6 +12,7 @@ from pytikv.model import Table
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import World
 from tests.support.model_tables import make_table
+from tests.support.table_parts import inner_table, layout_of
 from tests.support.txn_world import Store
 
 PREFIX = b"requests/"
@@ -105,8 +106,8 @@ CHANGES = {
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_pessimistic_write_locks_the_row_before_the_entries_that_it_changes(table: Table[Any], change: str) -> None:
     """With any other order, two transactions that change the same single row can deadlock."""
-    layout = table.rows.layout
-    places = table.rows.stored.places(layout.encoded(1))
+    layout = layout_of(table)
+    places = inner_table(table).stored.places(layout.encoded(1))
 
     async def work(txn: Any) -> None:
         await CHANGES[change](table, txn)

@@ -17,6 +17,7 @@ from pytikv.model.patterns import put_version
 from tests.model.rows.batch_writes import batch_put
 from tests.support.cases import each_value
 from tests.support.table_fixtures import every_driver
+from tests.support.table_parts import writer_of
 from tests.support.user_releases import CENTS, release
 
 PAST = datetime(2001, 1, 1, tzinfo=UTC)
@@ -238,4 +239,4 @@ def test_put_version_counts_in_the_revision_and_in_another_field_that_it_is_give
 def test_a_record_with_a_revision_needs_an_id_only_if_that_is_none():
     table = release(("line", int | None, 0), CENTS, key="line", ids=Sequence("line"), revision="cents")
     for line, revision, wanted in [(0, 0, True), (0, 1, False), (None, 1, True), (5, 0, False)]:
-        assert table.rows.writer.needs_id(table.cls(1, line, revision)) == wanted
+        assert writer_of(table).needs_id(table.cls(1, line, revision)) == wanted

@@ -10,6 +10,7 @@ import pytest
 from pytikv.model import Index, Sequence, Table, UniqueViolation
 from tests.support.model_tables import MessageUser
 from tests.support.round_trips import User, filled, simulate, trips_of
+from tests.support.table_parts import layout_of
 
 PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
 
@@ -88,7 +89,7 @@ def test_a_put_keeps_an_entry_only_if_the_values_give_the_same_one(db, old, new)
     readings = Table("reading", Reading, key="id", index=[Index("value")])
     readings.put(db, Reading(1, old))
     readings.put(db, Reading(1, new, 0.5))
-    layout = readings.rows.layout
+    layout = layout_of(readings)
     stored = [key for key, _ in db.snapshot().scan(*layout.index_range("value"))]
     assert stored == [entry.key for entry in layout.entries(Reading(1, new), layout.encoded(1), (1,))]
 

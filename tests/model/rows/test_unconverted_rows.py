@@ -11,6 +11,7 @@ import pytest
 from pytikv.model import RowError, RowExists, Table, apply, plan
 from pytikv.model.storage.dispatch import in_client
 from tests.support.direct_writes import write_pairs
+from tests.support.table_parts import encoded_row, row_pairs_of, writer_of
 from tests.support.unconverted_rows import HOST, OPENED, SAMPLES, TABLES, Account, Tile, accounts, halves, hosts, tiles
 
 
@@ -122,7 +123,7 @@ def test_plan_lists_the_repair(db):
 
 
 def test_repair_does_not_move_a_row_onto_another(db):
-    other = tiles.rows.new_row(Tile((1, 2), "other", 1))
+    other = encoded_row(tiles, Tile((1, 2), "other", 1))
     with db.begin() as txn:
         txn.batch_put(other.puts)
     assert not tiles.check(db, repair=True).is_sound
@@ -138,7 +139,7 @@ def test_a_row_that_expires_is_found_under_its_former_key(db):
 
 
 def test_repair_leaves_a_row_whose_unique_value_belongs_to_another(db):
-    write_pairs(db, tiles.rows.new_row(Tile((7, 7), "b", 1)).puts)
+    write_pairs(db, row_pairs_of(tiles, Tile((7, 7), "b", 1)))
     report = tiles.check(db, repair=True)
     assert (report.repaired, tiles.count(db), tiles.by(db, name="b").corner) == (1, 3, (7, 7))
     assert [problem.kind for problem in tiles.check(db).problems] == ["misplaced", "duplicate"]
@@ -147,7 +148,7 @@ def test_repair_leaves_a_row_whose_unique_value_belongs_to_another(db):
 def test_a_row_that_is_gone_counts_as_moved(db):
     problem = tiles.check(db).problems[0]
     tiles.delete(db, problem.row)
-    assert in_client(db, lambda core: core.run(tiles.rows.writer.move, problem.key))
+    assert in_client(db, lambda core: core.run(writer_of(tiles).move, problem.key))
     assert tiles.count(db) == 1
 
 

@@ -8,6 +8,7 @@ from pytikv.model.storage.layout import EncodedKey
 from tests.model.queries.conftest import db, new_prefix
 from tests.model.rows.visits import PAST, Visit, visits_table
 from tests.support.round_trips import simulate, trips_of
+from tests.support.table_parts import layout_of
 from tests.support.txn_modes import every_mode
 
 __all__ = ["db", "new_prefix"]
@@ -48,7 +49,7 @@ def test_one_refused_change_leaves_all_rows_as_they_were(db, new_prefix, pessimi
 
 def test_two_forms_of_one_key_are_refused(db, new_prefix):
     visits = visits_table(new_prefix())
-    encoded = EncodedKey(visits.rows.layout.encoded(1))
+    encoded = EncodedKey(layout_of(visits).encoded(1))
     with pytest.raises(RowError, match="twice"):
         visits.update_many(db, {1: {"n": 1}, encoded: {"n": 2}})
 

@@ -20,6 +20,7 @@ from pytikv.model.storage import registry
 from tests.model.rows.batch_writes import batch_put
 from tests.support.direct_writes import write_pairs
 from tests.support.round_trips import simulate, trips_of
+from tests.support.table_parts import encoded_row, row_value_of
 from tests.support.user_releases import release
 
 PAST, FUTURE = datetime(2001, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC)
@@ -262,8 +263,8 @@ def test_set_null_sets_the_time_of_the_children(db):
 
 def test_a_put_replaces_a_row_whose_time_is_missing_damaged_or_without_a_zone(db):
     table = posts()
-    key = table.rows.new_row(table.put(db, Post(1))).row_key
-    for value in (b"\xff", *(table.rows.codec.encode(Post(1, "", one)) for one in (None, FUTURE.replace(tzinfo=None)))):
+    key = encoded_row(table, table.put(db, Post(1))).row_key
+    for value in (b"\xff", *(row_value_of(table, Post(1, "", one)) for one in (None, FUTURE.replace(tzinfo=None)))):
         write_pairs(db, {key: value})
         with db.begin() as txn:
             assert table.put(txn, Post(1)).changed == time_at(txn.start_ts)

@@ -12,11 +12,12 @@ from pytikv.model.rows.new_rows import SURELY_STORABLE
 from pytikv.model.storage.dispatch import in_client
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, logins
+from tests.support.table_parts import encoded_row, index_range_of, writer_of
 from tests.support.user_releases import CENTS, NAME, filled, release
 
 
 def entries(db, table, index="name"):
-    return dict(db.snapshot().scan(*table.rows.layout.index_range(index)))
+    return dict(db.snapshot().scan(*index_range_of(table, index)))
 
 
 def refusal(txn, table, *values):
@@ -56,9 +57,9 @@ def test_a_pessimistic_update_lets_queries_find_the_newer_entries_that_it_keeps(
 
 def test_a_change_writes_and_claims_only_the_entries_that_differ():
     table = release(NAME, CENTS, unique=["name"], index=["cents"])
-    old = table.rows.new_row(table.cls(1))
+    old = encoded_row(table, table.cls(1))
     for changes, claims in [({"name": "Ann"}, ["name"]), ({"cents": 1}, [])]:
-        write = table.rows.writer.request(PUT)
+        write = writer_of(table).request(PUT)
         write.rows = [row := write.encoded(table.cls(1, **changes))]
         row.compare(old.entries)
         assert sorted(value is None for value in decide(write, ()).values()) == [False, False, True]
@@ -70,8 +71,8 @@ def test_a_batch_learns_whether_its_rows_have_removed_entries(db, index):
     table = release(NAME, index=index)
 
     def put(*names):
-        rows = [table.rows.new_row(table.cls(1, name)) for name in names]
-        return in_client(db, lambda core: core.run(table.rows.writer.put_rows, rows))
+        rows = [encoded_row(table, table.cls(1, name)) for name in names]
+        return in_client(db, lambda core: core.run(writer_of(table).put_rows, rows))
 
     assert [put(), put("a"), put("a"), put("b", "c")] == [False, False, False, bool(index)]
     assert (table.get(db, 1).name, len(entries(db, table))) == ("c", len(index))
@@ -111,7 +112,7 @@ def test_a_long_entry_of_an_unbuilt_index_is_deleted_only_if_it_exists(db):
 
 def test_a_damaged_row_is_deleted_with_all_its_elements_and_no_others(db):
     table = filled(db, release(("name", list[str]), index=[Index("name", each="name")]), 2, name=["a", "b"])
-    write_pairs(db, {table.rows.new_row(table.cls(0, [])).row_key: b"\xff"})
+    write_pairs(db, {encoded_row(table, table.cls(0, [])).row_key: b"\xff"})
     table.delete(db, 0)
     assert (len(entries(db, table)), table.check(db).problems) == (2, [])
 
@@ -119,9 +120,9 @@ def test_a_damaged_row_is_deleted_with_all_its_elements_and_no_others(db):
 def test_a_put_reads_groups_only_if_the_class_runs_code():
     for members, revision, count in [({}, None, 1), ({}, "cents", 1), ({"__post_init__": lambda _: None}, None, 2)]:
         table = release(NAME, CENTS, members=members, groups={"large": ["name"]}, revision=revision, index=["cents"])
-        write = table.rows.writer.request(PUT)
+        write = writer_of(table).request(PUT)
         write.rows = [row := write.encoded(table.cls(1))]
-        assert set(table.rows.writer.way.steps.first_keys(write)) == set(list(row.new.puts)[:count])
+        assert set(writer_of(table).way.steps.first_keys(write)) == set(list(row.new.puts)[:count])
 
 
 def test_only_revisions_and_keys_that_may_be_unset_make_a_put_depend_on_the_old_row():
@@ -132,7 +133,7 @@ def test_only_revisions_and_keys_that_may_be_unset_make_a_put_depend_on_the_old_
         ({"key": ("line", "cents")}, False),
         ({"key": "line", "ids": Sequence("line")}, False),
     ]:
-        assert release(CENTS, ("line", int | None, None), **options).rows.writer.put_needs_old_row == wanted
+        assert writer_of(release(CENTS, ("line", int | None, None), **options)).put_needs_old_row == wanted
 
 
 def test_a_declaration_takes_no_value_from_the_factory_of_its_key():

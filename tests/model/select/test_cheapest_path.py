@@ -16,6 +16,7 @@ from tests.model.select.chains import all_pages
 from tests.model.select.costs import Meter
 from tests.support.rivals import as_rival
 from tests.support.round_trips import simulate, trips_of
+from tests.support.table_parts import row_key_of
 
 
 @dataclasses.dataclass
@@ -299,9 +300,8 @@ def test_a_function_sees_each_row_once(db, orders):
 def test_an_unreadable_row_on_a_losing_path_does_no_harm(db, new_prefix):
     orders = orders_table(new_prefix())
     orders.put_many(db, some_orders(50))
-    layout = orders.rows.layout
     with db.begin() as txn:
-        txn.put(layout.row_key(layout.encoded((1, 0))), b"damaged")
+        txn.put(row_key_of(orders, (1, 0)), b"damaged")
     assert len(orders.select(tenant=1, customer=7).all(db)) == 5
     with pytest.raises(RowError):
         orders.select(tenant=1, customer=0).all(db)

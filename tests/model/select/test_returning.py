@@ -8,6 +8,7 @@ from pytikv import InvalidArgument, WrongType
 from pytikv.model import Desc, Ref, RowError, Table
 from tests.model.select.conftest import Item, items_table, six_items
 from tests.support.round_trips import simulate
+from tests.support.table_parts import row_key_of
 from tests.support.txn_modes import every_mode
 
 
@@ -48,7 +49,7 @@ def test_a_row_that_cannot_be_returned_is_not_deleted(db, new_prefix):
     table = Table("row", loose, key="id", prefix=prefix)
     table.put_many(db, [loose(1, 1), loose(2, 2)])
     with db.begin() as txn:
-        key = table.rows.layout.row_key(table.rows.layout.encoded(2))
+        key = row_key_of(table, 2)
         txn.put(key, txn.get(key)[:-1])
         both = table.select(table.c.id.in_([1, 2]))
         with pytest.raises(RowError):

@@ -11,6 +11,7 @@ from pytikv import ReadConflict
 from pytikv.client.txn.serializable import read_log
 from pytikv.model import Desc, Has, Index, Max, Min, Ref, RowError, SchemaError, Table
 from tests.model.select.chains import all_pages
+from tests.support.table_parts import layout_of, row_key_of
 
 
 @dataclasses.dataclass
@@ -185,8 +186,7 @@ def test_a_union_guards_a_property_wherever_it_stands(db, orders):
 def test_another_path_takes_over_if_the_winner_meets_a_damaged_row(db, new_prefix, index, monkeypatch):
     orders = orders_table(new_prefix(), index)
     orders.put_many(db, [Order(id, id % 50, "open" if id == 57 else "paid") for id in range(150)])
-    layout = orders.rows.layout
-    db.run(lambda txn: txn.put(layout.row_key(layout.encoded(57)), b"damaged"))
+    db.run(lambda txn: txn.put(row_key_of(orders, 57), b"damaged"))
     query = orders.select(customer=7, status="paid").values("id")
     assert sorted(query.all(db)) == query.limit(2).all(db) == [7, 107]
     assert outcome(orders.select(customer=7, status="open").all, db) == "raises"
@@ -197,7 +197,7 @@ def test_another_path_takes_over_if_the_winner_meets_a_damaged_row(db, new_prefi
 def test_a_damaged_row_in_a_page_does_not_start_a_scan_of_the_table(db, orders, monkeypatch):
     monkeypatch.setattr("pytikv.model.queries.running.trial._FALLBACK_BYTES", 100)
     orders.put_many(db, [Order(id, id // 600, "paid") for id in range(720)])
-    layout, seen = orders.rows.layout, []
+    layout, seen = layout_of(orders), []
     db.run(lambda txn: txn.put(layout.row_key(layout.encoded(600)), b"damaged"))
     monkeypatch.setattr(
         Order, "__getattribute__", lambda row, name: seen.append(name) or object.__getattribute__(row, name)

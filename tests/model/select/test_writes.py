@@ -12,6 +12,7 @@ import pytikv
 from pytikv.model import Desc, RowError, Table, UniqueViolation
 from tests.model.select.conftest import Item, items_table, six_items
 from tests.support.round_trips import simulate
+from tests.support.table_parts import encoded_row
 from tests.support.txn_modes import every_mode
 
 
@@ -189,7 +190,7 @@ def test_a_subquery_does_not_judge_a_row_that_is_newer_than_itself(db, items, is
 
 def test_a_stale_entry_changes_no_row(db, items):
     with db.begin() as txn:
-        for entry in items.rows.new_row(Item(1, shelf=9)).entries:
+        for entry in encoded_row(items, Item(1, shelf=9)).entries:
             txn.put(entry.key, entry.value)
     assert items.select(shelf=9).delete(db) == items.select(shelf=9).delete_in_steps(db).changed == 0
 

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from pytikv.model import Desc, Index, RowError, Table
 from pytikv.model.storage.entry_pages import EntryPage
+from tests.support.table_parts import codec_of, encoded_key_of, inner_table, layout_of
 
 PLAIN = st.one_of(
     st.none(),
@@ -57,12 +58,12 @@ TABLES = [
 
 
 def page_of(table, found):
-    layout = table.rows.layout
+    layout = layout_of(table)
     return EntryPage(layout, table.schema.indexes["i"], found, len(layout.spans("i", b"", b"")[0].head))
 
 
 def entry_of(table, row):
-    (entry,) = table.rows.layout.entries(row, table.rows.encoded_of(row), (row.a, row.b))
+    (entry,) = layout_of(table).entries(row, encoded_key_of(table, row), (row.a, row.b))
     return entry.key, entry.value
 
 
@@ -73,9 +74,9 @@ def test_a_page_has_the_values_of_its_rows(rows):
     for table in TABLES:
         found = [entry_of(table, row) for row in rows]
         page, index = page_of(table, found), table.schema.indexes["i"]
-        assert list(page.encoded_keys) == [table.rows.encoded_of(row) for row in rows]
+        assert list(page.encoded_keys) == [encoded_key_of(table, row) for row in rows]
         assert page.columns(tuple("abcd")) == {name: [getattr(row, name) for row in rows] for name in "abcd"}
-        assert page.covered() == [table.rows.layout.read_entry(index, *pair)[1] for pair in found]
+        assert page.covered() == [layout_of(table).read_entry(index, *pair)[1] for pair in found]
         assert page.belong_to(rows[:1] * len(rows)) <= all((row.c, row.d) == (rows[0].c, rows[0].d) for row in rows)
         assert page_of(table, found[:1]).belong_to(rows[:1])
 
@@ -83,7 +84,7 @@ def test_a_page_has_the_values_of_its_rows(rows):
 @pytest.mark.parametrize("table", [TABLES[0], TABLES[3]])
 def test_a_truncated_entry_is_an_error(table):
     key, value = entry_of(table, Row("a", 300, "c", 70_000))
-    for size in range(len(table.rows.layout.spans("i", b"", b"")[0].head), len(key)):
+    for size in range(len(layout_of(table).spans("i", b"", b"")[0].head), len(key)):
         with pytest.raises(RowError, match="unreadable entry"):
             page_of(table, [(key[:size], value), (key, value)]).columns(("a",))
 
@@ -94,16 +95,16 @@ def test_truncated_covered_fields_are_an_error_and_not_their_defaults():
     for size in range(3, len(value) - 1):
         page = page_of(table, [(key, value[:size] + b"\0")])
         with pytest.raises(RowError):
-            table.rows.fields_of_entries(page, ("note",))
+            inner_table(table).fields_of_entries(page, ("note",))
 
 
 def test_usual_entries_are_not_decoded_one_by_one(monkeypatch):
     rows, unique, covering = [Row(1, "a", 3, 4), Row(2, "b", 5, 6, "note")], TABLES[1], TABLES[3]
     for table in (unique, covering):
-        monkeypatch.setattr(table.rows.layout, "read_entry", None)
+        monkeypatch.setattr(layout_of(table), "read_entry", None)
         page = page_of(table, [entry_of(table, row) for row in rows])
         assert page.columns(("d", "a")) == {"a": [1, 2], "d": [4, 6]}
-    assert page.covered() == [covering.rows.codec.encode_covered(row, ["note"]) for row in rows]
+    assert page.covered() == [codec_of(covering).encode_covered(row, ["note"]) for row in rows]
 
 
 def test_an_entry_does_not_belong_to_a_row_that_can_have_none():

@@ -9,6 +9,7 @@ import pytest
 
 from pytikv.model import Desc, Index, RowError, Table
 from pytikv.model.storage.tuples import decode, encode
+from tests.support.table_parts import layout_of
 
 NOON = datetime.datetime(2026, 3, 25, 12, tzinfo=datetime.UTC)
 
@@ -22,8 +23,8 @@ class Row:
     tags: tuple[int, ...] = (1, 2, 1)
 
 
-def layout_of(key="id", **options):
-    return Table("t", Row, key=key, **options).rows.layout
+def new_layout(key="id", **options):
+    return layout_of(Table("t", Row, key=key, **options))
 
 
 def entries_of(layout, row):
@@ -31,7 +32,7 @@ def entries_of(layout, row):
 
 
 def test_the_keys_beside_the_entries():
-    layout = layout_of(groups={"g": ["name"]}, shards=7)
+    layout = new_layout(groups={"g": ["name"]}, shards=7)
     key = encode([5])
     row_key, shard = layout.row_key(key), 256 + zlib.crc32(key) % 7
     late = (256 + zlib.crc32(b"note") % 7, 9, int(hashlib.sha256(b"note").hexdigest()[:16], 16))
@@ -56,14 +57,14 @@ def test_the_forms_of_entries():
         (Index("age", covering=["name"]), Row(5), {(30, 5): (None, b'\1\0{"name":"a"}')}),
         (Index("age", "tags", "name", each="tags"), Row(5), {(30, 1, "a", 5): (None,), (30, 2, "a", 5): (None,)}),
     ]:
-        layout = layout_of(index=[Index("name", where=lambda row: False), index])
+        layout = new_layout(index=[Index("name", where=lambda row: False), index])
         found = [(decode(entry.key)[2:], entry.value) for entry in entries_of(layout, row)]
         assert found == [(key, b"\1" + encode(value)) for key, value in expected.items()]
 
 
 @pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str)
 def test_a_sweep_finds_the_row_of_an_entry_and_the_notes_from_a_timestamp_on(options):
-    layout = layout_of(index=["until"], **options)
+    layout = new_layout(index=["until"], **options)
     (entry,) = entries_of(layout, Row(5))
     assert layout.row_of_timed_entry(layout.schema.indexes["until"], entry.key) == layout.row_key(layout.encoded(5))
     notes, ranges = [layout.late_key("until", ts, b"note") for ts in (9, 10, 100)], layout.late_ranges("until", 10)
@@ -71,19 +72,19 @@ def test_a_sweep_finds_the_row_of_an_entry_and_the_notes_from_a_timestamp_on(opt
 
 
 def test_an_entry_without_the_key_of_a_row_is_unreadable():
-    layout = layout_of(unique=["age"])
+    layout = new_layout(unique=["age"])
     for held in [(), (5,), ("a",), ((5, 6),), ((5,), "covered")]:
         with pytest.raises(RowError, match="unreadable entry in index 'age'"):
             layout.read_entry(layout.schema.indexes["age"], b"", b"\1" + encode(held))
 
 
 def test_a_tuple_is_one_value_if_the_key_has_one_part():
-    assert decode(layout_of("tags").encoded((1, 2))) == ((1, 2),)
-    assert decode(layout_of(("id", Desc("age")), prefix=b"two/").encoded((1, 2))) == (1, Desc(2))
+    assert decode(new_layout("tags").encoded((1, 2))) == ((1, 2),)
+    assert decode(new_layout(("id", Desc("age")), prefix=b"two/").encoded((1, 2))) == (1, Desc(2))
 
 
 def test_the_range_of_a_class_has_all_its_values_and_no_others():
-    layout = layout_of()
+    layout = new_layout()
     values = [None, b"", "", (), -(2**3000), 0, 2**3000, -1.0, False, True, NOON, NOON.date()]
     for sample in values:
         low, high = layout.encoding.of_class(None, (), sample)
@@ -93,7 +94,7 @@ def test_the_range_of_a_class_has_all_its_values_and_no_others():
 
 def test_text_keys_serve_a_range_of_texts_only_in_their_last_part():
     unique = [Index("age", "until", "name", name="last"), Index("name", "age", name="first")]
-    layout = layout_of(("id", "until", "name"), unique=unique, index=["name"], keys="text")
+    layout = new_layout(("id", "until", "name"), unique=unique, index=["name"], keys="text")
     paths = [None, *layout.schema.indexes.values()]
     served = [
         [part.field for part in layout.encoding.parts_of(path) if layout.encoding.serves_range(path, part)]

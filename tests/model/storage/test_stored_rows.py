@@ -3,6 +3,7 @@
 import dataclasses
 
 from pytikv.model import Index, Table
+from tests.support.table_parts import inner_table
 
 
 @dataclasses.dataclass
@@ -18,7 +19,7 @@ class Row:
 
 
 def rows_of(**options):
-    return Table("row", Row, key="id", index=["age", "city", "size"], **options).rows
+    return inner_table(Table("row", Row, key="id", index=["age", "city", "size"], **options))
 
 
 def row_with(rows, *bodies, version=0):
@@ -62,7 +63,7 @@ def test_a_page_has_its_records_only_if_they_are_whole_and_need_no_upgrade():
 
 def test_the_defaults_that_an_index_may_depend_on():
     indexes = ["age", Index("id", covering=["note"]), "size", Index("city", where=bool)]
-    rows = Table("row", Row, key="id", index=indexes).rows
+    rows = inner_table(Table("row", Row, key="id", index=indexes))
     both = ["city", "note"]
     assert list(map(rows.stored.defaults_in, rows.schema.indexes.values())) == [[], ["note"], both, both]
     row = row_with(rows, b'{"city":"Rome","age":"x"}')

@@ -17,6 +17,7 @@ from pytikv.model import Desc, Index, Prefix, RowError, SchemaError, Table, Uniq
 from tests.support.cases import each_value, only
 from tests.support.model_drivers import Blocking
 from tests.support.table_fixtures import every_driver
+from tests.support.table_parts import layout_of
 
 
 class Level(enum.Enum):
@@ -110,7 +111,7 @@ def test_keys_of_several_parts(driver: Any) -> None:
     ):
         assert driver.rows(table.query(txn, **conditions)) == [event], conditions
     assert driver.rows(table.query(txn, at=(None, at))) == []
-    assert table.rows.layout.key_of_row(b"e/event_" + key) == (datetime.date(2026, 1, 31), "the_end")
+    assert layout_of(table).key_of_row(b"e/event_" + key) == (datetime.date(2026, 1, 31), "the_end")
     driver.do(txn.rollback())
 
 
@@ -209,7 +210,7 @@ def test_ranges_that_text_keys_do_not_support(driver: Any) -> None:
 @pytest.mark.parametrize("key", [b"user_01", b"user_x", b"user_\xff", b"user_"])
 def test_invalid_keys_of_other_programs(key: bytes) -> None:
     with pytest.raises(RowError, match="table 'user'"):
-        users().rows.layout.key_of_row(key)
+        layout_of(users()).key_of_row(key)
 
 
 @each_value(pytest.mark.parametrize("value", [b"{", b"[]", b"{}", b"", b"\xff", b'{"id":"x"}']), every_driver)
@@ -307,7 +308,7 @@ def test_keys_without_a_text_or_with_too_few_parts_are_refused(db: Any) -> None:
     with pytest.raises(RowError, match="in the key: it is not valid Unicode"):
         table.get(db, ("\ud800", 1))
     with pytest.raises(RowError, match="should have 2 parts"):
-        table.rows.layout.key_of_row(b"user_a")
+        layout_of(table).key_of_row(b"user_a")
 
 
 def test_a_list_with_none_and_a_range_without_an_end(db: Any) -> None:

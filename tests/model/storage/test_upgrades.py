@@ -6,15 +6,16 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from pytikv.model import Index, RowError, Table, Upgrade
+from tests.support.table_parts import codec_of, encoded_row, inner_table
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("name", str, ""), ("note", str | None, None)])
 
 
 def read(record, stored_version=0, key="id", **options):
     """Encode a record with one version, and decode it with version 3."""
-    row = Table("row", type(record), key=key, version=stored_version).rows.new_row(record)
+    row = encoded_row(Table("row", type(record), key=key, version=stored_version), record)
     newer = Table("row", type(record), key=key, version=3, **options)
-    return newer.rows.stored.record(row.row_key, [row.puts[row.row_key]])
+    return inner_table(newer).stored.record(row.row_key, [row.puts[row.row_key]])
 
 
 @pytest.mark.long(after=1)
@@ -71,7 +72,7 @@ def test_leaving_out_an_old_name_is_no_change():
 
 def test_rows_up_to_a_lost_function_are_refused():
     table = Table("row", Row, key="id", version=5, upgrade={1: dict})
-    codec, upgrades = table.rows.codec, table.upgrades
+    codec, upgrades = codec_of(table), table.upgrades
     values = [codec.closed(b'{"id":1}', version) for version in range(4)]
     assert list(map(upgrades.refusing(2).is_due, values)) == [True, True, True, False]
     assert list(map(upgrades.is_due, [*values, b""])) == [True, True, False, False, False]

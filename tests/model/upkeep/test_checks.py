@@ -11,6 +11,7 @@ from pytikv.model import Index, Table
 from pytikv.model.upkeep import checks
 from pytikv.model.upkeep.claims import Claims
 from tests.support.stopped_jobs import Interruption
+from tests.support.table_parts import encoded_key_of, layout_of, row_key_of
 
 
 @dataclasses.dataclass
@@ -55,7 +56,7 @@ def doubted(monkeypatch):
 
 
 def entry_of(table, person):
-    return table.rows.layout.entries(person, table.rows.encoded_of(person), (person.id,))[0]
+    return layout_of(table).entries(person, encoded_key_of(table, person), (person.id,))[0]
 
 
 def test_a_sound_table_has_no_entry_in_doubt(db, people, doubted):
@@ -97,8 +98,8 @@ def test_writes_during_a_check_are_no_problems_and_hide_none(place, db, people):
 
 def test_the_entries_of_a_row_in_the_wrong_shard_are_dangling(db):
     table = Table("sharded", Person, key="id", index=["age"], shards=2)
-    layout, person = table.rows.layout, PEOPLE[3]
-    encoded = table.rows.encoded_of(person)
+    layout, person = layout_of(table), PEOPLE[3]
+    encoded = encoded_key_of(table, person)
     right = layout.row_key(encoded)
     (wrong,) = {start + encoded for start, _ in layout.ranges(None)} - {right}
     with db.begin() as txn:
@@ -137,7 +138,7 @@ def test_an_interrupted_check_continues(db, twice_indexed, jobs):
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_a_continued_check_finds_and_repairs_all_damage(db, twice_indexed, jobs):
-    table, layout = twice_indexed, twice_indexed.rows.layout
+    table, layout = twice_indexed, layout_of(twice_indexed)
     for reports in (1, 4, 6, 9, 13):
         with db.begin() as txn:
             txn.delete(entry_of(table, PEOPLE[reports]).key)
@@ -166,9 +167,9 @@ def test_a_report_counts_all_problems_and_keeps_the_first_hundred(db, people):
 
 
 def test_a_continued_check_counts_what_follows_its_position(db, people):
-    layout = people.rows.layout
+    layout = layout_of(people)
     ((first_entry, _),), ((_, end_of_rows),) = layout.ranges("age"), layout.ranges(None)
-    positions = [layout.row_key(layout.encoded(29)), first_entry, entry_of(people, PEOPLE[0]).key]
+    positions = [row_key_of(people, 29), first_entry, entry_of(people, PEOPLE[0]).key]
     reports = [people.check(db, after=after) for after in positions]
     assert [(one.rows, one.entries) for one in reports] == [(10, 40), (0, 40), (0, 39)]
     with pytest.raises(InvalidArgument, match="is no position"):

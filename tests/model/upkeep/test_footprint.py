@@ -8,6 +8,7 @@ from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep import sizes
 from pytikv.model.upkeep.footprint import Place, footprint, later_sequence, renamed, sequence_name
+from tests.support.table_parts import key_ranges_of
 from tests.support.user_releases import NAME, filled, release
 
 TUPLES, TEXTS = Place("user", b"", is_text=False), Place("user", b"", is_text=True)
@@ -39,7 +40,7 @@ def test_a_damaged_description_names_no_sequence():
 def test_the_size_of_rows_includes_their_groups(db, monkeypatch):
     monkeypatch.setattr(sizes, "_PAIRS_IN_SNAPSHOT", 2)
     table = filled(db, release(NAME, groups={"large": ["name"]}, index=["id"]), 3)
-    spans = table.rows.layout.everything()
+    spans = key_ranges_of(table)
     rows, groups, entries = (sum(len(key + value) for key, value in db.snapshot().scan(*span)) for span in spans)
     measured = in_client(db, sizes.measure, TUPLES, ["unbuilt"], lambda *_: None)
     assert measured == ((3, rows + groups), {"id": (3, entries), "unbuilt": (0, 0)})

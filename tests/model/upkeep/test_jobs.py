@@ -14,6 +14,7 @@ from pytikv.model import Progress, SchemaError, Table, UniqueViolation, apply
 from pytikv.model.catalog.leases import LEASE_S
 from tests.support.cases import each_value
 from tests.support.stopped_jobs import stop_after
+from tests.support.table_parts import index_range_of, layout_of, row_key_of, row_value_of
 from tests.support.two_clients import simulated
 
 _prefixes = itertools.count()
@@ -64,11 +65,11 @@ def test_jobs_see_each_row_once(db, declare, options, jobs, batch):
 def test_jobs_repair_and_count_all_damage(db, declare):
     table = declare(index=["age"])
     table.put_many(db, PEOPLE)
-    layout = table.rows.layout
+    layout = layout_of(table)
     with db.begin() as txn:
         for row in PEOPLE[::10]:
             txn.delete(layout.entries(row, layout.encoded(row.id), (row.id,))[0].key)
-            txn.delete(layout.row_key(layout.encoded(row.id + 1)))
+            txn.delete(row_key_of(table, row.id + 1))
     report = table.check(db, repair=True, jobs=4, batch=5)
     assert (report.found, report.repaired) == (20, 20)
     assert table.check(db).problems == []
@@ -119,10 +120,9 @@ def test_a_continued_build_finds_what_a_program_without_a_catalog_wrote_meanwhil
     table = declare(unique=["email"])
     with pytest.raises(InterruptedError):
         table.build_index(db, "email", batch=10, on_progress=stop_after(30))
-    layout = table.rows.layout
     with db.begin() as txn:  # as version 0.1.0 does
-        txn.put(layout.row_key(layout.encoded(1)), table.rows.codec.encode(Person(1, "other", 0)))
-        txn.delete(layout.row_key(layout.encoded(2)))
+        txn.put(row_key_of(table, 1), row_value_of(table, Person(1, "other", 0)))
+        txn.delete(row_key_of(table, 2))
     assert table.build_index(db, "email", jobs=jobs, batch=10) == Progress(70, 71, None)
     assert table.check(db).problems == []
 
@@ -233,7 +233,7 @@ def test_jobs_leave_no_entry_of_an_index_that_is_dropped_meanwhile(declare):
             await plain.drop_index(other, "age")
 
         await rt.gather(build(), drop())
-        assert [pair async for pair in db.snapshot().scan(*table.rows.layout.index_range("age"))] == []
+        assert [pair async for pair in db.snapshot().scan(*index_range_of(table, "age"))] == []
 
     simulated(test)
 

@@ -16,6 +16,7 @@ from pytikv.model.catalog.leases import LEASE_S, Leases
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.types import Timestamp
 from tests.support.model_simulation import Work, run
+from tests.support.table_parts import catalog_of
 from tests.support.two_clients import PROTOCOLS, simulated
 
 
@@ -173,7 +174,7 @@ def test_a_build_fails_if_a_writer_cannot_maintain_the_index():
 
         async def write():
             await rt.sleep(LEASE_S * 0.9)
-            await PLAIN.rows.catalog.load(old._backend)
+            await catalog_of(PLAIN).load(old._backend)
             await old.run(PLAIN.put, User(0, "Rome"))
 
         async def build():
@@ -311,7 +312,7 @@ def test_a_wait_takes_one_lease_and_continues_only_for_the_same_step():
 
 def test_notes_count_one_lease_after_the_request_and_nobody_waits_for_that():
     async def test(rt, one, other):
-        catalog = Table("leased", User, key="id", version=1, upgrade={0: dict}).rows.catalog
+        catalog = catalog_of(Table("leased", User, key="id", version=1, upgrade={0: dict}))
         began = await one.current_timestamp()
         await Transitions(catalog.declaration, backend_of(one)).ask_for_notes()
         ended, since = await one.current_timestamp(), (await one.run(catalog.read)).noted["1"]

@@ -18,6 +18,7 @@ from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.tuples import encode
 from pytikv.model.storage.walk import Progress
 from tests.support.cases import each_value
+from tests.support.table_parts import encoded_key_of, index_range_of, key_ranges_of, layout_of, row_key_of, row_value_of
 
 _prefixes = itertools.count()
 
@@ -72,7 +73,7 @@ def filled(db: pytikv.TransactionClient, prefix: bytes, rows: list[Person] = PEO
 
 
 def entry(table: Table[Any], row: Person, name: str) -> Entry:
-    return table.rows.layout.entries(row, table.rows.encoded_of(row), (row.id,), [name])[0]
+    return layout_of(table).entries(row, encoded_key_of(table, row), (row.id,), [name])[0]
 
 
 # --- build ------------------------------------------------------------------------------------------------------------
@@ -219,7 +220,7 @@ def test_an_index_that_is_declared_otherwise_is_built_again(
     assert table.build_index(db, "email", batch=5).rows == 25
     report = table.check(db)
     assert (report.problems, report.rows, report.entries, report.skipped) == ([], 30, 30, [])
-    low, high = table.rows.layout.index_range("email")
+    low, high = index_range_of(table, "email")
     with db.begin() as txn:
         assert len(list(txn.scan(low, high))) == 30
         assert {row.id for row in table.query(txn, index="email")} == set(range(1, 31))
@@ -381,9 +382,7 @@ def damaged(db: pytikv.TransactionClient, prefix: bytes) -> Table[Any]:
         txn.put(entry(table, dataclasses.replace(PEOPLE[11], age=50), "age").key, b"\x01\x00")  # dangling
         txn.put(entry(table, Person(77, "zz", 1, []), "email").key, b"\x01" + encode(((77,),)))  # dangling, unique
         txn.put(entry(table, Person(78, None, 1, []), "email").key, b"\x01\x00")  # dangling, None in a unique index
-        txn.delete(
-            table.rows.layout.row_key(table.rows.layout.encoded(29))
-        )  # the row is deleted, so 4 entries are dangling
+        txn.delete(row_key_of(table, 29))  # the row is deleted, so 4 entries are dangling
     return table
 
 
@@ -409,7 +408,7 @@ def test_two_rows_with_one_value_cannot_be_repaired(db: pytikv.TransactionClient
         table.build_index(db, name)
     with db.begin() as txn:  # like a program that does not know the index
         row = dataclasses.replace(PEOPLE[4], email="e2")
-        txn.put(table.rows.layout.row_key(table.rows.layout.encoded(4)), table.rows.codec.encode(row))
+        txn.put(row_key_of(table, 4), row_value_of(table, row))
     report = table.check(db, repair=True)
     assert sorted((one.kind, one.index) for one in report.problems) == [("dangling", "email"), ("duplicate", "email")]
     assert (report.found, report.repaired, report.is_sound) == (2, 1, False)
@@ -507,7 +506,7 @@ def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes, caplog: 
     assert again.truncate(db, batch=10, on_progress=seen.append).changed == 31
     assert [one.rows for one in seen] == [10, 20, 30, 31]
     with db.begin() as txn:
-        left = [key for low, high in again.rows.layout.everything() for key, _ in txn.scan(low, high)]
+        left = [key for low, high in key_ranges_of(again) for key, _ in txn.scan(low, high)]
         assert left == []
         again.insert(txn, PEOPLE[1])
         assert again.by(txn, email="e1") == PEOPLE[1]

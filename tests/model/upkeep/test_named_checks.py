@@ -13,6 +13,7 @@ from pytikv.model.upkeep import named_checks
 from tests.jobs.counting import stored_jobs
 from tests.support.executors import Elsewhere
 from tests.support.stopped_jobs import Interruption
+from tests.support.table_parts import encoded_key_of, layout_of, row_key_of
 
 
 @dataclasses.dataclass
@@ -30,7 +31,7 @@ def members(**options):
 
 
 def entries_of(table, member):
-    entries = table.rows.layout.entries(member, table.rows.encoded_of(member), (member.id,))
+    entries = layout_of(table).entries(member, encoded_key_of(table, member), (member.id,))
     return {entry.index_name: entry for entry in entries}
 
 
@@ -53,7 +54,7 @@ def damaged(db, table):
     with db.begin() as txn:
         txn.delete(entries_of(table, MEMBERS[1])["age"].key)
         txn.put(entries_of(table, MEMBERS[2])["badge"].key, entries_of(table, MEMBERS[3])["badge"].value)
-        txn.put(table.rows.layout.row_key(table.rows.layout.encoded(30)), b"\1\0{}")
+        txn.put(row_key_of(table, 30), b"\1\0{}")
         for entry in entries_of(table, Member(50, 3, 99)).values():
             txn.put(entry.key, entry.value)
     return table
@@ -125,7 +126,7 @@ def test_the_check_starts_again_if_its_earlier_findings_do_not_answer_the_call(d
 def test_the_stored_findings_are_bounded(db, monkeypatch):
     table = members(index=[Index("age", covering=["badge"])], unique=[])
     table.put_many(db, [Member(number, 0, 0) for number in range(130)])
-    db.run(lambda txn: txn.batch_delete([key for key, _ in txn.scan(*table.rows.layout.ranges("age")[0])]))
+    db.run(lambda txn: txn.batch_delete([key for key, _ in txn.scan(*layout_of(table).ranges("age")[0])]))
     report = table.check(db, name="nightly", batch=16, jobs=3)
     assert (report.found, len(set(report.problems))) == (130, 100)
     monkeypatch.setattr(named_checks, "_LIST_BYTES", 1000)

@@ -11,6 +11,7 @@ import pytest
 
 from pytikv.errors import TransactionAborted
 from pytikv.model import Index, SchemaError, Table, apply
+from tests.support.table_parts import catalog_key_of
 
 
 @pytest.fixture(autouse=True)
@@ -30,11 +31,11 @@ def rows(db, table, **conditions):
 def forget(db, table, *members):
     """Make the catalog row look as earlier versions of pytikv wrote it."""
     with db.begin() as txn:
-        row = json.loads(txn.get(table.rows.catalog.key))
+        row = json.loads(txn.get(catalog_key_of(table)))
         for form in (row["rows"], *row["forms"].values()):
             for member in members:
                 form.pop(member, None)
-        txn.put(table.rows.catalog.key, json.dumps(row).encode())
+        txn.put(catalog_key_of(table), json.dumps(row).encode())
 
 
 ID, NAME, PHOTO = ("id", int), ("name", str), ("photo", str, "")

@@ -16,6 +16,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 import pytikv
 from pytikv.model import SchemaError, UniqueViolation, apply, plan
 from tests.support.table_changes import EXAMPLES, first_rows, releases, values_of
+from tests.support.table_parts import field_names_of
 
 SAFE = [example for example in EXAMPLES if example.change.verdict != "unsafe"]
 UNMODELLED = ("rev", "edition")
@@ -70,7 +71,7 @@ class TwoReleases(RuleBasedStateMachine):
     def seen(self, table, key):
         """Return the fields that a release reads in a row, by their names in the model."""
         row = self.rows[key]
-        if self.needs_upgrade(table, key) and "cents" in table.rows.records.fields:
+        if self.needs_upgrade(table, key) and "cents" in field_names_of(table):
             row = row | {"cents": row["price"] * 100}
         return {slot(one.name): row.get(slot(one.name), one.default) for one in dataclasses.fields(table.cls)}
 

@@ -21,6 +21,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 import pytikv
 from pytikv.model import Desc, Index, SchemaError, Table, UniqueViolation
 from tests.support.expiry import Clock, stored_ids
+from tests.support.table_parts import codec_of, row_key_of
 
 
 @dataclasses.dataclass
@@ -244,8 +245,8 @@ class Releases(RuleBasedStateMachine):
                 table.count(self.db.snapshot(), index=name)
         self.forget_deleted(version, self.shared_emails())
         for key in self.rows:  # a build may upgrade rows
-            value = self.db.snapshot().get(table.rows.layout.row_key(table.rows.layout.encoded(key)))
-            if table.rows.codec.version_of(value) != self.versions[key]:
+            value = self.db.snapshot().get(row_key_of(table, key))
+            if codec_of(table).version_of(value) != self.versions[key]:
                 assert version == 3
                 self.rows[key], self.versions[key] = self.seen(3, key), 3
 

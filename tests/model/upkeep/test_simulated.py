@@ -27,6 +27,7 @@ from pytikv.types import Timestamp
 from tests.support.expiry import Login
 from tests.support.model_simulation import Work, run
 from tests.support.seed_order import starting_at
+from tests.support.table_parts import encoded_key_of, layout_of
 
 IDS = range(16)
 EMAILS = [None, *"abcdefghij"]
@@ -196,13 +197,13 @@ class Repairing(Work):
         self.reports: list[CheckReport] = []
 
     async def prepare(self, db: AsyncTransactionClient) -> None:
-        layout = self.people.rows.layout
+        layout = layout_of(self.people)
         async with db.begin() as txn:
             rows = [Person(key, EMAILS[key] if key < 8 else None, key % 4, ["x"]) for key in IDS]
             await self.people.put_many(txn, rows)
         async with db.begin() as txn:
             for row in rows:
-                encoded = self.people.rows.encoded_of(row)
+                encoded = encoded_key_of(self.people, row)
                 entries = {one.index_name: one for one in layout.entries(row, encoded, (row.id,))}
                 await txn.delete(entries["age" if row.id % 3 else "tags"].key)
                 if row.id % 4 == 1 and "email" in entries:  # without this entry, another row could get the value

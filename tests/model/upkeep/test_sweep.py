@@ -26,6 +26,7 @@ from pytikv.types import Timestamp
 from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys
+from tests.support.table_parts import encoded_row, inner_table, row_pairs_of
 from tests.support.two_clients import simulated
 from tests.support.waiting import until
 
@@ -66,7 +67,7 @@ def test_a_sweep_scans_neither_live_rows_nor_deleted_entries(db, at, options, mo
     table, scanned, scan = logins(**options), [], AsyncSnapshot._scan
     rows = [Login(1, None, at(-5)), Login(2, None, at(20)), Login(3, None, at(40)), Login(4, None, at(99)), Login(5)]
     db.run(table.put_many, rows)
-    keys = {key: key_of for key_of, row in enumerate(rows, 1) for key in table.rows.new_row(row).puts}
+    keys = {key: key_of for key_of, row in enumerate(rows, 1) for key in row_pairs_of(table, row)}
     keys |= dict.fromkeys(sweep_keys(db, table), "note")
     at.now = 30
     assert table.sweep(db).changed == 2
@@ -101,7 +102,7 @@ def shorten(db, table, row):
 
 def repair(db, table, row):
     with db.begin() as txn:
-        made = table.rows.new_row(row)
+        made = encoded_row(table, row)
         txn.put(made.row_key, made.puts[made.row_key])
     assert table.check(db, repair=True).repaired
 
@@ -245,9 +246,9 @@ def test_a_sweep_corrects_the_entries_of_a_release_that_ignores_the_index(db, at
     db.run(table.put_many, [Login(key, None, at(20)) for key in range(4)])
     with db.begin() as txn:
         for key, until in enumerate([at(40), None, at(-99)]):
-            made = table.rows.new_row(Login(key, None, until))
+            made = encoded_row(table, Login(key, None, until))
             txn.put(made.row_key, made.puts[made.row_key])
-        txn.delete(table.rows.new_row(Login(3)).row_key)
+        txn.delete(encoded_row(table, Login(3)).row_key)
     at.now = 30
     assert (table.sweep(db).changed, stored_ids(db, table), table.check(db).problems) == (1, [0, 1], [])
     at.now = 40
@@ -443,11 +444,11 @@ def test_a_sweep_reports_the_last_entry_of_each_step(db, at):
 def test_a_sweep_keeps_the_entry_of_a_row_that_it_cannot_read_and_looks_at_it_once(db, at):
     table = logins(unique=[])
     table.sweep(db)
-    row = table.rows.new_row(table.put(db, Login(1, None, at(0.000001))))
+    row = encoded_row(table, table.put(db, Login(1, None, at(0.000001))))
     write_pairs(db, {row.row_key: b"\xff"})
     at.now = 1
     assert [table.sweep(db, full=full).rows for full in (False, False, True)] == [1, 0, 1]
-    assert in_client(db, lambda core: Sweep(core, table.rows, Pace(), None).run()).rows == 0
+    assert in_client(db, lambda core: Sweep(core, inner_table(table), Pace(), None).run()).rows == 0
 
 
 def test_the_next_sweep_finds_a_transaction_that_took_ten_seconds(db, at):

@@ -14,6 +14,7 @@ from pytikv.model.upkeep.sweep import Sweep, Unattended
 from pytikv.types import Timestamp
 from tests.support.deleted_keys import skipped
 from tests.support.expiry import Login, at, logins, stored_ids
+from tests.support.table_parts import inner_table
 from tests.support.two_clients import simulated
 
 __all__ = ["at", "skipped"]
@@ -48,7 +49,7 @@ def test_sweeps_that_find_nothing_pass_the_old_entries_of_extended_rows_once(db,
     table, state, costs = logins(), Unattended() if is_unattended else None, []
     for at.now in range(0, 300, 60):
         table.put_many(db, [Login(key, None, at(at.now + 90)) for key in range(5)])
-        assert in_client(db, lambda core: Sweep(core, table.rows, Pace(), None, state).run()).changed == 0
+        assert in_client(db, lambda core: Sweep(core, inner_table(table), Pace(), None, state).run()).changed == 0
         costs.append(skipped.take())
     assert costs == [0, 0, 5, 5, 5]
 
@@ -59,7 +60,7 @@ def test_idle_sweeps_of_new_processes_do_not_pass_ever_more_entries(db, at, skip
         table.put(db, Login(1, None, at(at.now + HOUR * 3 // 4)))
         before = list(db.snapshot().scan())
         skipped.take()
-        in_client(db, lambda core: Sweep(core, table.rows, Pace(), None, Unattended()).run())
+        in_client(db, lambda core: Sweep(core, inner_table(table), Pace(), None, Unattended()).run())
         costs.append(skipped.take())
         assert list(db.snapshot().scan()) == before
     # A sweep goes back two hours in each hour, and was last at the start of the index after four.

@@ -18,13 +18,14 @@ from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
 from tests.support.direct_writes import write_pairs
 from tests.support.expiry import Clock, Login, at, logins, stored_ids
+from tests.support.table_parts import catalog_of, encoded_row, inner_table, layout_of
 
 __all__ = ["at"]
 
 
 def sweep(db, table, state, pause=None):
     def run(core):
-        job = Sweep(core, table.rows, Pace(2), None, state)
+        job = Sweep(core, inner_table(table), Pace(2), None, state)
         job.pause = pause
         return job.run()
 
@@ -37,14 +38,14 @@ def mark(start):
 
 
 def describe(table):
-    return lambda core: save_description(backend_of(core), table.rows.catalog.inferred.comparisons.declared)
+    return lambda core: save_description(backend_of(core), catalog_of(table).inferred.comparisons.declared)
 
 
 CHANGES = {
     "expiry removed": lambda table, options: describe(logins(expires=None, **options)),
-    "a row restored": lambda table, options: mark(table.rows.new_row(Login(3)).row_key),
+    "a row restored": lambda table, options: mark(encoded_row(table, Login(3)).row_key),
     "entries restored": lambda table, options: mark(table.schema.place.index_head(table.schema.expiry_index)),
-    "position restored": lambda table, options: mark(table.rows.layout.sweep_key(table.schema.expiry_index)),
+    "position restored": lambda table, options: mark(layout_of(table).sweep_key(table.schema.expiry_index)),
 }
 
 
@@ -109,7 +110,7 @@ def test_a_strict_client_sweeps_with_a_new_expiry_that_is_not_applied_yet():
 
 def test_an_idle_sweep_remembers_its_position_until_a_restore(db, at):
     table, state = logins(unique=[]), Unattended()
-    row = table.rows.new_row(table.put(db, Login(1, None, at(20))))
+    row = encoded_row(table, table.put(db, Login(1, None, at(20))))
     # The entry of an unreadable row stays, so it shows where a sweep looks.
     write_pairs(db, {row.row_key: b"\xff"})
     before = list(db.snapshot().scan())

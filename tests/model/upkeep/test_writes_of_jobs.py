@@ -13,15 +13,16 @@ from pytikv.model.storage.walk import Pace
 from tests.jobs.counting import stored_jobs
 from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only
+from tests.support.table_parts import catalog_key_of, encoded_row, inner_table, layout_of
 from tests.support.user_releases import CENTS, NAME, edit_catalog, filled, release
 
 
 def values(db, table):
-    return [value for _, value in db.snapshot().scan(*table.rows.layout.ranges(None)[0])]
+    return [value for _, value in db.snapshot().scan(*layout_of(table).ranges(None)[0])]
 
 
 def catalog(db, table):
-    return CatalogRow.decode(db.snapshot().get(table.rows.catalog.key))
+    return CatalogRow.decode(db.snapshot().get(catalog_key_of(table)))
 
 
 def interrupt(progress):
@@ -29,7 +30,7 @@ def interrupt(progress):
 
 
 def needs_migration(db, table):
-    return in_client(db, lambda core: RowMigration(core, table.rows, Pace(), None).needs_migration())
+    return in_client(db, lambda core: RowMigration(core, inner_table(table), Pace(), None).needs_migration())
 
 
 @each_value(
@@ -121,7 +122,7 @@ def test_a_migration_deletes_a_removed_nested_field_in_a_row_of_its_own_version(
 
 def test_a_repair_keeps_the_entry_of_a_row_whose_values_are_unknown_and_a_build_does_not(db):
     table = filled(db, release(NAME, index=["name"]), 1)
-    write_pairs(db, {table.rows.new_row(table.cls(0)).row_key: b"\xff"})
+    write_pairs(db, {encoded_row(table, table.cls(0)).row_key: b"\xff"})
     (problem,) = table.check(db, repair=True).problems
     assert (problem.kind, problem in {dataclasses.replace(problem)}) == ("unreadable", True)
     edit_catalog(db, table, lambda row: row["indexes"].update(name="missing"))

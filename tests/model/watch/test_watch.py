@@ -18,6 +18,7 @@ from pytikv.model.watch.changes import WatchOptions
 from tests.client.watch.conftest import QUICK, Driven, connect, db, place, quick, read_up_to, take, watcher, write
 from tests.support.cases import each_value
 from tests.support.serving import Serving
+from tests.support.table_parts import encoded_row, key_ranges_of, layout_of, row_pairs_of
 
 __all__ = ["connect", "db", "place", "quick", "watcher"]
 
@@ -68,7 +69,7 @@ LAYOUTS = {
 def test_changes_equal_the_snapshots_around_their_commits(db, watcher, layout, ordered):
     users, chance = release(**LAYOUTS[layout]), random.Random(1)
     others = Table("users", User, **{"key": "id", **LAYOUTS[layout], "unique": []})
-    db.split([users.rows.layout.everything()[1][0]])
+    db.split([key_ranges_of(users)[1][0]])
     state, owed = {}, []
     with begun(watcher, users, ordered=ordered) as changes:
         for step in range(12):
@@ -96,8 +97,8 @@ def test_changes_equal_the_snapshots_around_their_commits(db, watcher, layout, o
 def test_records_are_whole_although_only_some_values_were_written(db, watcher):
     users = release(groups=PHOTO)
     commit(db, (users.put, User(1, "a", "old")), (users.put, User(2, "b", "kept")))
-    first, second = (users.rows.new_row(user) for user in (User(1, "a", "new"), User(2, "c")))
-    group = users.rows.layout.group_key
+    first, second = (encoded_row(users, user) for user in (User(1, "a", "new"), User(2, "c")))
+    group = layout_of(users).group_key
     with begun(watcher, users) as changes:
         place = group(first.encoded_key, "photo")
         orphan, foreign = group(encode((9,)), "photo"), group(second.encoded_key, "unknown")
@@ -130,7 +131,7 @@ def test_a_failed_read_of_a_group_loses_no_change(db, watcher, monkeypatch):
 @embedded
 def test_the_position_passes_writes_that_change_no_record(db, watcher):
     users = release(index=["email"])
-    void = users.rows.layout.row_key(encode((9,)))
+    void = layout_of(users).row_key(encode((9,)))
     with begun(watcher, users, progress=0.01, keep="mailer") as changes:
         first = commit(db, (users.put, User(1)), (pytikv.Transaction.delete, void))
         second = write(db, {void: None})
@@ -248,7 +249,7 @@ def test_an_ordered_watch_reads_no_values_that_the_feed_has_brought(db, monkeypa
     users = release(groups=PHOTO)
     start = commit(db, (users.put, User(1)))
     commit(db, (users.put, User(1, "a", "photo")))
-    last = write(db, {users.rows.layout.row_key(encode((9,))): None} | users.rows.new_row(User(2)).puts)
+    last = write(db, {layout_of(users).row_key(encode((9,))): None} | row_pairs_of(users, User(2)))
     monkeypatch.delattr(pytikv.AsyncSnapshot, "batch_get")
     with users.watch(db, start_ts=start) as changes:
         assert told(read_up_to(changes, last)) == [(1, User(1, "a", "photo"), User(1)), (2, User(2), None)]
@@ -259,8 +260,8 @@ def test_an_ordered_watch_reads_no_values_that_the_feed_has_brought(db, monkeypa
 def test_an_unknown_group_hides_no_change_that_follows_it(db):
     users = release(groups=PHOTO)
     commit(db, (users.put, User(1)))
-    row = users.rows.new_row(User(1, photo="new"))
-    unknown, photo = (users.rows.layout.group_key(row.encoded_key, group) for group in ("older", "photo"))
+    row = encoded_row(users, User(1, photo="new"))
+    unknown, photo = (layout_of(users).group_key(row.encoded_key, group) for group in ("older", "photo"))
     with users.watch(db) as changes:
         last = write(db, {unknown: b"x", photo: row.puts[photo]})
         assert told(read_up_to(changes, last)) == [(1, row.record, User(1))]

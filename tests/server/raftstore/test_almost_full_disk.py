@@ -13,6 +13,7 @@ from pytikv.model import Table
 from pytikv.model.upkeep.dropping import drop_table
 from pytikv.server.raftstore.transport import Faults
 from tests.support.served_stores import run
+from tests.support.table_parts import inner_table, key_ranges_of
 
 
 @dataclasses.dataclass
@@ -30,7 +31,7 @@ JOBS = {
     "named": (8, lambda table, db: table.select(table.c.id > 7).delete_in_steps(db, name="tidy")),
     "where": (8, lambda table, db: table.delete_where(db, table.c.id > 7)),
     "index": (10, lambda table, db: table.drop_index(db, "gone")),
-    "drop": (0, lambda table, db: drop_table(db, table.rows)),
+    "drop": (0, lambda table, db: drop_table(db, inner_table(table))),
 }
 
 
@@ -49,7 +50,7 @@ def test_jobs_delete_from_almost_full_disks(tmp_path, monkeypatch):
             fill_disks(monkeypatch)
             await asyncio.gather(*(job(tables[name], db) for name, (_, job) in JOBS.items()))
             for name, (left, _) in JOBS.items():
-                rows = tables[name].rows.layout.everything()[0]
+                rows = key_ranges_of(tables[name])[0]
                 assert len([pair async for pair in db.snapshot().scan(*rows)]) == left, name
             await db.gc()
 

@@ -24,6 +24,7 @@ from pytikv.tools.demo import run as demo_run
 from pytikv.tools.demo.latency import Latencies
 from pytikv.tools.demo.tables import Offer, Purse, Seat
 from tests.support.demo_data import installed
+from tests.support.table_parts import layout_of
 from tests.support.waiting import until
 
 Run = Callable[..., Any]
@@ -264,7 +265,7 @@ def _add(db: pytikv.TransactionClient) -> None:
 
 
 def _lose_entry(db: pytikv.TransactionClient) -> None:
-    layout = tables.flights.rows.layout
+    layout = layout_of(tables.flights)
     start, end = layout.everything()[-1]
     with db.begin() as txn:
         key, _ = next(iter(txn.scan(start, end)))
@@ -331,7 +332,7 @@ def test_clearing_deletes_all_rows_and_entries(db: pytikv.TransactionClient) -> 
     assert loading.load(db, tables.flights, stored, jobs=2, step=steps.append) == 30
     loading.clear(db, tables.flights, steps.append)
     assert steps == [30, 30]
-    layout = tables.flights.rows.layout
+    layout = layout_of(tables.flights)
     assert [list(db.snapshot().scan(start, end)) for start, end in layout.everything()] == [[], [], []]
 
 

@@ -7,6 +7,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Ref, Table
+from tests.support.table_parts import row_key_of
 
 
 @dataclasses.dataclass
@@ -59,7 +60,7 @@ def test_apply_removes_and_adds_a_reference(run):
 
 def test_check_names_an_orphan_and_leaves_it(run, url):
     with pytikv.TransactionClient.connect(url) as db:
-        db.run(lambda txn: txn.delete(owners.rows.layout.row_key(owners.rows.layout.encoded(1))))
+        db.run(lambda txn: txn.delete(row_key_of(owners, 1)))
     done = run("table", "check", "pet", "--repair", *BOTH)
     assert (done.code, done.out) == (1, "1 row, 1 entries, 1 wrong, 0 repaired\n")
     assert "the row 1 has 1 in 'owner', and table 'owner' has no such row" in done.err

@@ -10,10 +10,9 @@ import pytikv
 from pytikv.client.txn.for_tables.access import core_of
 from pytikv.model import SchemaError, Table
 from pytikv.model.catalog import leases
-from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep import sizes
-from pytikv.model.upkeep.dropping import drop_table
 from pytikv.tools.cli import output
+from tests.support.dropped_tables import drop_stored_table
 from tests.tools.cli.shop import MODULE, shop
 
 __all__ = ["shop"]
@@ -110,7 +109,7 @@ def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):
     people = Table("person", Person, key="id", groups={"mail": ["email"]})
     people.put_many(db, [Person(1, "a"), Person(2, "b")])
     with people.watch(db) as changes:
-        assert in_client(db, drop_table, people.rows) == 2
+        assert drop_stored_table(db, people) == 2
         people.put(db, Person(3, "c"))
         seen = [changes.poll(10) for _ in range(3)]
     pairs = [(change.old_record, change.record) for change in seen]
@@ -136,11 +135,11 @@ def test_a_program_that_writes_during_a_drop_never_gets_a_wrong_index(new_place,
         people.put(db, Person(1, "a"))
         monkeypatch.setattr(leases.Leases, "outwait", write_meanwhile)
         if wait == 1:
-            assert in_client(db, drop_table, people.rows) == 2
+            assert drop_stored_table(db, people) == 2
             assert list(db.snapshot().scan()) == []
         else:
             with pytest.raises(SchemaError, match="a program used it meanwhile"):
-                in_client(db, drop_table, people.rows)
+                drop_stored_table(db, people)
             people.build_index(db, "email")
             assert list(people.query(db, email="b")) == [Person(2, "b")]
             assert people.check(db).is_sound
@@ -154,10 +153,10 @@ def test_an_interrupted_drop_leaves_no_index_in_use_and_can_be_repeated(db):
         raise InterruptedError
 
     with pytest.raises(InterruptedError):
-        in_client(db, drop_table, people.rows, interrupt)
+        drop_stored_table(db, people, interrupt)
     with pytest.raises(SchemaError, match="build"):
         people.first(db, email="299")
-    assert 0 < in_client(db, drop_table, people.rows) < 300
+    assert 0 < drop_stored_table(db, people) < 300
     assert list(db.snapshot().scan()) == []
 
 
@@ -167,7 +166,7 @@ def test_drop_refuses_text_entries_that_another_table_shares(db):
     with db.begin() as txn:
         txn.put(b"catalog_shop", b'{"indexes": {"email_city": "ready"}}')
     with pytest.raises(SchemaError, match=r"was not dropped.*'shop'"):
-        in_client(db, drop_table, people.rows)
+        drop_stored_table(db, people)
     assert people.first(db, email="a") == Person(1, "a")
 
 

@@ -7,6 +7,7 @@ import pytikv
 from pytikv import model
 from pytikv.model.upkeep.checks import Check
 from pytikv.tools.cli import progress_lines
+from tests.support.table_parts import index_range_of
 from tests.tools.cli.shop import MODULE, shop
 
 __all__ = ["shop"]
@@ -41,7 +42,7 @@ def test_plan_reports_progress_while_it_reads(shop, monkeypatch):
 def test_check_without_a_name_repairs_all_tables_as_restore_advises(shop, url):
     with pytikv.TransactionClient.connect(url) as db:
         for table in (sys.modules["changed_tables"].users, sys.modules["changed_tables"].others):
-            ((entry, _),) = db.snapshot().scan(*table.rows.layout.index_range("age"), limit=1)
+            ((entry, _),) = db.snapshot().scan(*index_range_of(table, "age"), limit=1)
             db.run(lambda txn, key: txn.delete(key), entry)
     found = shop("table", "check", "--json")
     assert (found.code, "tables 'user', 'user2'" in found.err) == (1, True)

@@ -19,6 +19,7 @@ from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.monitoring.rules import ALERTS
 from tests.project.docs.examples import blocks, write_titled_blocks
 from tests.support.paths import ROOT
+from tests.support.table_parts import catalog_of
 from tests.support.waiting import until
 from tests.tools.maintain.faults import MODULE, PAST, old_barrier, stopped_restore
 
@@ -49,7 +50,7 @@ def test_an_embedded_store(tables, run, tmp_path):
 
 def test_a_failing_sweep_does_not_stop_the_other_duties(store):
     Table("login", store.tables.Login, key="id").put(store.db, store.tables.Login(1, PAST))
-    declared = store.tables.logins.rows.catalog.inferred.comparisons.declared
+    declared = catalog_of(store.tables.logins).inferred.comparisons.declared
     runtime_of(store.db).run(save_description(backend_of(core_of(store.db)), declared))
     done = store.run(*ONCE)
     assert (done.code, "safe point" in done.out) == (1, True)

@@ -17,6 +17,7 @@ from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.doctor.findings import Kind
 from pytikv.tools.monitoring.rules import ALERTS, alert_rules_yaml
 from tests.support.promtool import PROMTOOL, run_unit_tests
+from tests.support.table_parts import layout_of
 from tests.tools.maintain.faults import (
     FAULTS,
     PAST,
@@ -190,7 +191,7 @@ def test_overdue_rows_are_counted_up_to_a_limit(store, options):
     def overdue(limit=100):
         now = db.current_timestamp()
         counts = [
-            runtime_of(db).run(backlog(core_of(db).snapshot(now), one.rows.layout, now, grace_s=3600, limit=limit)).rows
+            runtime_of(db).run(backlog(core_of(db).snapshot(now), layout_of(one), now, grace_s=3600, limit=limit)).rows
             for one in (table, Table.reflect(db, "visit", prefix=table.schema.prefix))
         ]
         assert counts[0] == counts[1]

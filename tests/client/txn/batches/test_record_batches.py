@@ -9,6 +9,7 @@ from pytikv.client.txn.batches import record_batches
 from pytikv.client.txn.batches.record_batches import AsyncBatchWriter, BatchWriter
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model import Table
+from tests.support.table_parts import writer_of
 
 
 @dataclasses.dataclass
@@ -74,7 +75,7 @@ def test_lost_commits_are_repeated_a_few_times(db, monkeypatch, lost, written):
 
 @pytest.mark.parametrize(("spare", "written"), [(0, [0, 2, 2, 4]), (1, [0, 0, 3, 3])])
 def test_a_batch_is_written_when_it_has_exactly_its_bytes(db, spare, written):
-    size = members.rows.writer.delete_operation(1).size
+    size = writer_of(members).delete_operation(1).size
     with db.batch(max_bytes=2 * size + spare) as writer:
         for key, count in enumerate(written, 1):
             writer.delete(members, key)

@@ -8,6 +8,7 @@ from pytikv.model.catalog.referrers import referrers
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.stored_links import read_links
 from pytikv.model.storage.dispatch import in_client
+from tests.support.table_parts import catalog_of, row_key_of
 
 
 @dataclasses.dataclass
@@ -44,16 +45,16 @@ def states(db, table, name=None):
 
 
 def duty(txn, table):
-    return runtime_of(txn).run(table.rows.catalog.duty(core_of(txn)))
+    return runtime_of(txn).run(catalog_of(table).duty(core_of(txn)))
 
 
 def referrers_of(txn, table):
-    return runtime_of(txn).run(referrers(table.rows.catalog, core_of(txn)))
+    return runtime_of(txn).run(referrers(catalog_of(table), core_of(txn)))
 
 
 def delete_unawares(db, table, key):
     """Delete a row of a table without indexes, as a version without references does."""
-    db.run(lambda txn: txn.delete(table.rows.layout.row_key(table.rows.layout.encoded(key))))
+    db.run(lambda txn: txn.delete(row_key_of(table, key)))
 
 
 def filled(db, users, posts):

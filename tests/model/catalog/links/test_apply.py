@@ -14,10 +14,11 @@ from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.upkeep.dropping import drop_table
 from tests.model.catalog.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps
 from tests.model.managed.stores import managed
+from tests.support.table_parts import catalog_key_of, inner_table
 
 
 def drop(db, table):
-    return on_whole_table(table.schema, "drop", db, drop_table, table.rows)
+    return on_whole_table(table.schema, "drop", db, drop_table, inner_table(table))
 
 
 def test_descriptions_show_each_change_of_a_reference():
@@ -129,7 +130,7 @@ def test_a_reference_is_checked_again_with_a_changed_index(db):
 def test_a_reference_that_its_parent_has_lost_is_announced_again(db):
     users, posts = filled(db, *release("restrict"))
     row = dataclasses.replace(catalog(db, users), children=set())
-    db.run(lambda txn: txn.put(users.rows.catalog.key, row.encode()))
+    db.run(lambda txn: txn.put(catalog_key_of(users), row.encode()))
     assert steps(apply(db, [users, posts])) == [("link", "post.author")]
     assert (states(db, posts), catalog(db, users).children) == ({"author": True}, {posts.schema.place})
 

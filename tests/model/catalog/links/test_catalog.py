@@ -7,6 +7,7 @@ import pytest
 
 from pytikv.model import Desc, Index, Ref, SchemaError, Table
 from tests.model.catalog.links.support import Post, User, catalog, duty, referrers_of, release, states
+from tests.support.table_parts import catalog_key_of
 
 
 @pytest.mark.long(after=3, on_tikv=True)
@@ -52,7 +53,7 @@ def test_a_release_without_the_reference_gets_it_from_the_catalog(db):
 def test_a_table_without_references_has_none_in_its_catalog_row(db):
     users, posts = release()
     posts.put(db, Post(1))
-    assert b"links" not in db.snapshot().get(posts.rows.catalog.key)
+    assert b"links" not in db.snapshot().get(catalog_key_of(posts))
     with db.begin() as txn:
         assert (duty(txn, posts).links, duty(txn, users).children) == ((), frozenset())
 

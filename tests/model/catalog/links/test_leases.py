@@ -11,6 +11,7 @@ from pytikv.model.catalog.leases import LEASE_S
 from pytikv.model.catalog.referrers import referrers
 from pytikv.model.catalog.stored_links import read_links
 from tests.model.catalog.links.support import Post, User, release
+from tests.support.table_parts import catalog_of
 from tests.support.two_clients import PROTOCOLS, simulated
 
 every_protocol = pytest.mark.parametrize("options", PROTOCOLS.values(), ids=PROTOCOLS)
@@ -48,7 +49,7 @@ def test_the_first_child_waits_until_the_writers_of_its_parent_know_it(options):
         with pytest.raises(TransactionAborted, match="references of table 'user' changed"):
             await unaware.commit()
         async with old.begin() as txn:
-            assert [one.link.child.name for one in await referrers(users.rows.catalog, txn)] == ["post"]
+            assert [one.link.child.name for one in await referrers(catalog_of(users), txn)] == ["post"]
 
     simulated(test)
 
@@ -80,7 +81,7 @@ def test_the_transaction_of_the_first_child_is_told_that_it_may_have_missed_a_de
         posts = release("restrict")[1]
         for is_young in (True, False):
             async with new.begin() as txn:
-                [link] = (await posts.rows.catalog.duty(txn)).links
+                [link] = (await catalog_of(posts).duty(txn)).links
                 assert link.is_young(txn.start_ts) == is_young
 
     simulated(test)
@@ -112,12 +113,12 @@ def test_a_delete_from_before_the_link_does_not_commit_after_the_search(has_aske
         users, _ = tables = release("restrict")
         early = await old.begin()
         if has_asked:
-            await referrers(users.rows.catalog, early)
+            await referrers(catalog_of(users), early)
         await apply(new, tables)
 
         async def delete():
             await users.delete(early, 1)
-            await referrers(users.rows.catalog, early)
+            await referrers(catalog_of(users), early)
             await early.commit()
 
         with pytest.raises(TransactionAborted, match="references of table 'post' changed") as raised:

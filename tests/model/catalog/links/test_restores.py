@@ -13,6 +13,7 @@ from tests.backup.conftest import make_parts_small
 from tests.backup.following import at_once
 from tests.model.catalog.links.support import Post, User, catalog, duty, filled, referrers_of, release, states, steps
 from tests.support.damaged_backups import damage
+from tests.support.table_parts import row_key_of
 
 LINK = [("link", "post.author")]
 
@@ -148,7 +149,7 @@ def test_lost_rows_of_a_parent_leave_the_reference_unchecked(db, tmp_path, other
     posts.put(db, Post(4, 100))
     backup(db, tmp_path, kind="txn")
     parts = json.loads((tmp_path / "manifest.json").read_bytes())["content"]["parts"]
-    lost = users.rows.layout.row_key(users.rows.layout.encoded(100))
+    lost = row_key_of(users, 100)
     damage(tmp_path / [part for part in parts if base64.b64decode(part["span"]["start"]) <= lost][-1]["file"])
     with pytest.raises(PartsLost):
         restore(tmp_path, other, tables=names, skip_damaged=True)

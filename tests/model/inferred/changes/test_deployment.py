@@ -18,6 +18,7 @@ from pytikv.model.patterns import Counter
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep import discovery
+from tests.support.table_parts import encoded_row, layout_of
 from tests.support.user_releases import edit_catalog
 
 
@@ -227,7 +228,7 @@ def test_a_sample_has_equally_many_rows_of_both_ends_and_knows_if_these_are_all(
 def test_a_sample_is_spread_over_a_limited_number_of_parts(db, monkeypatch):
     table = release(shards=3)
     fill(db, table, 30)
-    layout = table.rows.layout
+    layout = layout_of(table)
     shards = [[layout.key_of_row(key)[0] for key, _ in db.snapshot().scan(*span)] for span in layout.ranges(None)]
     assert sampled(db, table, 12) == (sorted(key for keys in shards for key in keys[:2] + keys[-2:]), False)
     monkeypatch.setattr(samples, "_MAX_PARTS", 2)
@@ -245,7 +246,7 @@ def test_a_step_is_an_immutable_value_that_says_when_it_is_due(db):
 def test_apply_fails_for_a_row_outside_the_sample_that_it_cannot_repair(db):
     table = release(unique=["city"])
     fill(db, table, 5)
-    first, duplicate = (table.rows.new_row(table.cls(*values)) for values in [(0, "city 0"), (2, "city 3")])
+    first, duplicate = (encoded_row(table, table.cls(*values)) for values in [(0, "city 0"), (2, "city 3")])
     with db.begin() as txn:
         txn.batch_delete(first.puts.keys() - {first.row_key})
         txn.put(duplicate.row_key, duplicate.puts[duplicate.row_key])
@@ -257,7 +258,7 @@ def test_apply_fails_for_a_row_outside_the_sample_that_it_cannot_repair(db):
 def test_one_check_repairs_all_indexes_and_lost_entries_are_no_change_of_code(db):
     table, seen = release(index=["city", Index("id", where=bool, name="some")]), []
     fill(db, table, 1)
-    row = table.rows.new_row(table.cls(0, "city 0"))
+    row = encoded_row(table, table.cls(0, "city 0"))
     db.run(lambda txn: txn.batch_delete(row.puts.keys() - {row.row_key}))
     assert listed(plan(db, [table])) == [("repair", "city"), ("repair", "some")]
     apply(db, [table], on_progress=lambda step, at: seen.append((step.name, at.changed, at.position)))

@@ -31,6 +31,7 @@ from tests.support.table_changes import (
     index,
     releases,
 )
+from tests.support.table_parts import catalog_key_of, index_range_of
 from tests.support.tested_changes import OF_REFERENCES, OF_THE_PAST, OF_UPGRADES
 
 NOT_DESCRIBED = (
@@ -284,10 +285,10 @@ def test_a_lacking_group_is_found_without_a_description(db):
     table = deployed(db, declared([BASE, TEXT]))
     with db.begin() as txn:
         txn.delete(Place("item", b"", is_text=False).description_key)
-        row = json.loads(txn.get(table.rows.catalog.key))
+        row = json.loads(txn.get(catalog_key_of(table)))
         del row["rows"]["groups"]
         row.pop("description")
-        txn.put(table.rows.catalog.key, json.dumps(row).encode())
+        txn.put(catalog_key_of(table), json.dumps(row).encode())
     assert listed(plan(db, [table])) == []
     with pytest.raises(SchemaError, match=r"item\.text: is stored in the group 'text', which is not declared"):
         apply(db, [declared([BASE])])
@@ -337,7 +338,7 @@ def test_a_validator_that_makes_duplicates_or_other_keys_is_refused(db):
 
 def test_a_lost_entry_is_repaired(db):
     table = deployed(db, declared([BASE]))
-    (key, _), _ = db.snapshot().scan(*table.rows.layout.index_range("city"))
+    (key, _), _ = db.snapshot().scan(*index_range_of(table, "city"))
     db.run(lambda txn: txn.delete(key))
     assert listed(plan(db, [table])) == listed(apply(db, [table])) == [("repair", "city")]
     assert table.count(db, city="Oslo") == 2

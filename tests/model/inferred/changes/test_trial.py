@@ -19,6 +19,7 @@ from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only
 from tests.support.expiry import Login, logins
+from tests.support.table_parts import encoded_row
 from tests.support.user_releases import CENTS, CREDIT, NAME, edit_catalog, filled, release
 
 
@@ -91,7 +92,7 @@ def test_a_row_outside_a_partial_index_may_share_a_value_but_not_own_its_entry(d
 
 
 def test_no_migration_is_due_while_a_version_cannot_be_read(db):
-    row = (old := filled(db, release(), 2)).rows.new_row(old.cls(1))
+    row = encoded_row(old := filled(db, release(), 2), old.cls(1))
     for value, is_due in [(row.puts[row.row_key][:-1], True), (b"\x01\xff", False)]:
         write_pairs(db, {row.row_key: value})
         found = plan(db, [release(NAME, version=2)])

@@ -22,6 +22,7 @@ from tests.support.frozen import opened
 from tests.support.paths import ROOT
 from tests.support.releases import RELEASES, environment_of
 from tests.support.sample_paths import EARLIER_DESCRIPTIONS, FACTS_0_4, JOBS_0_4, REVIEWS_0_3
+from tests.support.table_parts import key_ranges_of
 
 
 def store_hex(db, stored):
@@ -32,7 +33,7 @@ def adopt(folder, db, tables):
     """Adopt tables, and assert that their rows keep their bytes and their meaning."""
 
     def contents():
-        stored = [dict(db.snapshot().scan(*keys)) for one in tables for keys in one.rows.layout.everything()[:2]]
+        stored = [dict(db.snapshot().scan(*keys)) for one in tables for keys in key_ranges_of(one)[:2]]
         return stored, [one.select().allow_scan().all(loose) for one in tables]
 
     loose = db.with_options(strict=False, isolation="SI")

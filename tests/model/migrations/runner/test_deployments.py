@@ -9,7 +9,6 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import CheckViolation, ReferenceViolation, SchemaError, Table, UniqueViolation, columns
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep.discovery import stored_tables
-from pytikv.model.upkeep.dropping import drop_table
 from tests.model.migrations.runner.shop import (
     BACKFILL,
     ORDER,
@@ -26,6 +25,7 @@ from tests.model.migrations.runner.shop import (
     texts,
     users,
 )
+from tests.support.dropped_tables import drop_stored_table
 
 NOTE = 'AddField("user", "note", str | None)'
 SEED = """
@@ -125,7 +125,7 @@ def test_only_the_tables_of_a_run_cost_a_new_store_any_jobs(folder, db):
     folder.write(3, 'AddIndex("order", "id"), AddReference("order", "user", "user")', 'DropTable("log")')
     with pytest.raises(SchemaError, match="'user' is still being created"):
         folder.apply(db)
-    in_client(db, drop_table, orders().rows)
+    drop_stored_table(db, orders())
     reports = []
     folder.write(2, 'Run(seed, "user")', code=SEED).apply(db, on_progress=lambda step, _: reports.append(step))
     assert {step.description for step in reports if step.state == "running"} == {
@@ -140,7 +140,7 @@ def test_only_the_tables_of_a_run_cost_a_new_store_any_jobs(folder, db):
 def test_a_store_is_new_again_when_its_tables_are_dropped_by_hand(shop, db):
     shop.write(2, NOTE).deploy(db)
     for table in (users(), orders()):
-        in_client(db, drop_table, table.rows)
+        drop_stored_table(db, table)
     shop.write(2, "", 'DropTable("user"), DropTable("order")', name="other").apply(db)
     assert (shop.states(db), shop.deploy(db)) == (["finished"] * 2, [])
 
@@ -299,7 +299,7 @@ def test_a_dropped_table_is_refused_until_its_name_is_freed(shop, db, new_place)
             for call, argument in ((table.get, 1), (table.put, Order(2, 2))):
                 with pytest.raises(SchemaError, match="was dropped by a migration"):
                     call(store, argument)
-    assert in_client(db, drop_table, table.rows) == 0
+    assert drop_stored_table(db, table) == 0
     table.put(db, Order(2, 2))
     assert (shop.deploy(db), table.get(db, 2)) == ([], Order(2, 2))
 

@@ -8,8 +8,6 @@ from pytikv.backup import backup, copy, restore
 from pytikv.jobs import JobCancelled
 from pytikv.model import ReferenceViolation, SchemaError, Table
 from pytikv.model.catalog import leases
-from pytikv.model.storage.dispatch import in_client
-from pytikv.model.upkeep.dropping import drop_table
 from tests.model.migrations.runner.shop import (
     BACKFILL,
     ORDER,
@@ -24,6 +22,7 @@ from tests.model.migrations.runner.shop import (
     texts,
     users,
 )
+from tests.support.dropped_tables import drop_stored_table
 from tests.support.stopped_jobs import interrupt
 
 pytestmark = pytest.mark.own_server("it shortens the leases")
@@ -204,7 +203,7 @@ def test_a_store_of_restored_tables_is_new_again_without_them(shop, db, saved, n
         restore(saved, other, tables=["user", "order"])
         shop.write(2, 'AddField("user", "note", str | None)').deploy(other)
         for table in (users(), orders()):
-            in_client(other, drop_table, table.rows)
+            drop_stored_table(other, table)
         shop.write(2, "", BACKFILL, RAISE, name="other").apply(other)
         assert shop.states(other) == ["finished"] * 2
 
@@ -215,7 +214,7 @@ def test_the_advice_for_a_table_that_got_another_name_works(shop, db):
     with pytest.raises(SchemaError, match="instead drop all its tables"):
         shop.write(2, ORDER.replace("order", "voucher") % "").apply(db)
     for table in (users(), orders(), Table("coupon", Order, key="id")):
-        in_client(db, drop_table, table.rows)
+        drop_stored_table(db, table)
     assert "create the table voucher" in shop.deploy(db)
 
 
