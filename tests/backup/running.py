@@ -1,4 +1,4 @@
-"""Runs commands and interrupts backups, as an operator would."""
+"""Runs commands, interrupts backups and collects garbage, as an operator would."""
 
 from __future__ import annotations
 

@@ -135,8 +135,16 @@ def real_binaries(_real_stores: RealStores | None) -> str | None:
 
 @pytest.fixture
 def db(new_place: NewPlace) -> Iterator[pytikv.TransactionClient]:
-    """A blocking client of an empty store."""
+    """A blocking client of an empty store. It is not strict, so new tests of tables use `strict_db`."""
     with new_place().connect() as client:
+        yield client
+
+
+@pytest.fixture
+def strict_db(new_place: NewPlace) -> Iterator[pytikv.TransactionClient]:
+    """The client that `pytikv.connect` gives, on an empty store of its own."""
+    store = new_place()
+    with pytikv.connect(store.url, **store.options) as client:
         yield client
 
 

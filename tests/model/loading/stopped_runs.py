@@ -42,12 +42,6 @@ def small_steps(monkeypatch):
     monkeypatch.setattr(csv_rows, "_PIECE_LINES", 3)
 
 
-@pytest.fixture
-def strict(new_place):
-    with new_place().connect(strict=True) as db:
-        yield db
-
-
 @contextlib.contextmanager
 def options_for(way, tmp_path):
     with OneByOne() as pool:

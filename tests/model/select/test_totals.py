@@ -23,6 +23,7 @@ from pytikv.model.queries.language.aggregates import checked_aggregates, checked
 from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals, elements_or_values
 from tests.model.select.costs import peak_bytes_of
 from tests.support.round_trips import simulate, trips_of
+from tests.support.table_parts import record_access_of
 
 
 class Size(enum.Enum):
@@ -65,9 +66,10 @@ def orders(db, new_prefix):
 
 
 def accumulation_of(*groups, **aggregates):
-    queries = orders_table().queries
-    parts = checked_groups(queries.types, groups) if groups else ()
-    return Accumulation(queries.rows.records, Totals("group_by", checked_aggregates(queries.types, aggregates), parts))
+    table = orders_table()
+    types = table.queries.types
+    parts = checked_groups(types, groups) if groups else ()
+    return Accumulation(record_access_of(table), Totals("group_by", checked_aggregates(types, aggregates), parts))
 
 
 def total(cls, *values):
