@@ -5,10 +5,10 @@ from __future__ import annotations
 import functools
 from typing import Final
 
+from pytikv.calls.outcome import uncounted
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, snapshot_at, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import InvalidArgument
 from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.detached import run_detached
 from pytikv.jobs.fence import Fence
@@ -55,12 +55,14 @@ class OnceLedger(StoreLedger):
         return True
 
     async def adopt(self, earlier: StoreLedger) -> None:
-        """Take over the positions of an unfinished job that began without `once`. Its callers stop; see `MOVED`."""
+        """Take over an unfinished or cancelled job that began without `once`. Its callers stop; see `MOVED`."""
         name = self.label.name
 
         async def move(txn: AsyncTransaction) -> None:
             record = await RESERVED.lock_record(txn, name)
-            if record is None or record.is_cancelled or await self._directory.lock_record(txn, name) is not None:
+            if record is None or await self._directory.lock_record(txn, name) is not None:
+                return
+            if not earlier._continues(record) and not _keeps_name(record, self.label):
                 return
             await self.fence.check(backend_of(txn))
             for part in await RESERVED.read_parts(snapshot_at(backend_of(txn), None), record.run):
@@ -68,16 +70,10 @@ class OnceLedger(StoreLedger):
                 await slot._replace(directory=self._directory).write(txn, await slot.read(txn))
             await write_all(txn, {self._directory.record_key(name): encode(record._replace(identity=self.identity))})
             await end_job(txn, RESERVED, record)
-            moved = record._replace(identity=MOVED, run=int(txn.start_ts), life=self.fence.life)
+            moved = record._replace(identity=MOVED, run=int(txn.start_ts), life=self.fence.life, is_cancelled=False)
             await txn.put(RESERVED.record_key(name), encode(moved))
 
-        try:
-            if await earlier.load() is not None:
-                await change(self._db, move)
-        except InvalidArgument:
-            # Another caller may have just adopted the job.
-            if await self._directory.read_record(snapshot_at(backend_of(self._db), None), name) is None:
-                raise
+        await uncounted(change(self._db, move))
 
     async def close(self) -> None:
         """See `Ledger.close`."""
@@ -90,6 +86,11 @@ class OnceLedger(StoreLedger):
                 await end_job(txn, self._directory, record._replace(is_finished=True))
 
         await change(self._db, finish)
+
+
+def _keeps_name(cancelled: Record, label: Label) -> bool:
+    """Tell whether a cancelled job keeps a call with `once` from starting. Cancelling a `MOVED` record allows that."""
+    return cancelled.identity != MOVED and (cancelled.label.kind, cancelled.label.table) == (label.kind, label.table)
 
 
 class CallLedger(StoreLedger):

@@ -84,7 +84,7 @@ async def named_ledger(
 ) -> StoreLedger:
     """Return the ledger of a job that the user has named. `portable` is like `identity`, without the table's name.
 
-    A job that has had `once` keeps it, and one that gets it keeps its positions.
+    A job that has had `once` keeps it, and one that gets it keeps its positions, or stays cancelled.
     """
     plain = await stored_ledger(db, place, label, identity, None)
     directory, snapshot = directory_of(place), await db.snapshot()
