@@ -20,9 +20,12 @@ class Truncation(TableJob):
     """One truncation of a table."""
 
     async def run(self) -> Progress:
-        """Raises SchemaError, before any change, if rows refer to the table and cannot be released from it."""
+        """Raises SchemaError, before any change, if the declaration does not fit or rows still need the table."""
         declared = self._declaration
         await self._follow_schema()
+        if not self._declaration.digest:
+            # With other shards, the walk may find no row, and so reach no write that would refuse the declaration.
+            await self._catalog.require_table(await self._db.snapshot())
         links = await links_in_use(await self._db.snapshot(), declared)
         if declared is not self._declaration:
             # A migration may have renamed the fields of a link.
