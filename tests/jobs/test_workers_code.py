@@ -244,9 +244,9 @@ def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch):
     folder = tmp_path / "site-packages"
     folder.mkdir()
     monkeypatch.syspath_prepend(folder)
-    of_caller = Release([release(CHANGES["constant"], "1", folder)])
+    of_caller = Release([release(CHANGES["class constant"], "1", folder)])
     assert of_caller.require_same() == []
-    release(CHANGES["constant"], "22", folder)
+    release(CHANGES["class constant"], "22", folder)
     with refused():
         of_caller.require_same()
 

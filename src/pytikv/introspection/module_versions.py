@@ -79,11 +79,12 @@ def versions_of(names: Iterable[str], packages: Collection[str]) -> dict[str, st
     return found
 
 
-def has_version(name: str, version: str) -> bool:
-    """Tell whether this process certainly runs no other version of a module."""
+def has_version(name: str, version: str) -> bool | None:
+    """Tell whether this process runs no other version of a module. Return None if either source is unknown."""
     if name not in sys.modules and not file_of(name):
         return True
-    return version != UNKNOWN and _outline_of(name, parses=not version.startswith(_UNPARSED)).digest == version
+    own = _outline_of(name, parses=not version.startswith(_UNPARSED)).digest
+    return None if UNKNOWN in (own, version) else own == version
 
 
 def _outline_of(name: str, *, parses: bool) -> _Outline:

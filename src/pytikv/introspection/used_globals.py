@@ -41,6 +41,7 @@ class UsedGlobals:
 
     Attributes:
         digests: The digest of each reached name.
+        assigned: The names that the reached functions declare as `global` and assign.
         unimported: The modules that the code may import, and that this process has not imported.
         skipped: The names that were left out because the code reaches too much, as it may in a large library.
     """
@@ -51,6 +52,7 @@ class UsedGlobals:
         self._modules: set[str] = set()
         self._attributes: set[str] = set()
         self.digests: dict[GlobalName, ValueDigest] = {}
+        self.assigned: set[GlobalName] = set()
         self.unimported: set[str] = set()
         self.skipped: set[GlobalName] = set()
 
@@ -71,6 +73,7 @@ class UsedGlobals:
         for code in _codes_in(function.__code__):
             self._attributes.update(code.co_names)
             self.add_modules(_imports_in(code, function.__globals__.get("__package__")))
+            self.assigned.update(GlobalName(home, name) for name in _assigned_in(code))
             for name in () if has_own_globals else _globals_in(code, home):
                 self.add_name(GlobalName(home, name))
 
@@ -114,6 +117,10 @@ def _globals_in(code: types.CodeType, home: str) -> Iterable[str]:
     if not _FIND_GLOBALS.isdisjoint(code.co_names):
         return _names_of(home)
     return {one.argval for one in dis.get_instructions(code) if one.opname in _LOADS}.intersection(_names_of(home))
+
+
+def _assigned_in(code: types.CodeType) -> list[str]:
+    return [one.argval for one in dis.get_instructions(code) if one.opname == "STORE_GLOBAL"]
 
 
 def _imports_in(code: types.CodeType, package: str | None) -> Iterator[str]:

@@ -124,7 +124,41 @@ class ValueDigest:
         declared = [getattr(cls, name, ()) for name in _DECLARED_IN_CLASS]
         validators = getattr(getattr(cls, "__pydantic_decorators__", None), "field_validators", {})
         validated = {name: validator.info for name, validator in validators.items()}
-        return [home, cls.__qualname__, type(cls), cls.__bases__, members, declared, validated, _annotations_of(cls)]
+        return [home, cls.__qualname__, type(cls), cls.__bases__, members, *declared, validated, _annotations_of(cls)]
+
+
+class ConstantDigest(ValueDigest):
+    """The digest of the code and immutable parts of a value. A mutable part counts as None, which often precedes it."""
+
+    def _of(self, value: Any, depth: int) -> bytes:
+        return super()._of(value if _is_immutable(type(value)) else None, depth)
+
+    def _parts(self, value: Any) -> Iterable[object]:
+        kind = type(value)
+        if issubclass(kind, (tuple, frozenset, types.CellType)):
+            return super()._parts(value)
+        if issubclass(kind, functools.partial):
+            return [value.func, value.args, *value.keywords.items()]
+        if _is_pydantic_field(kind):
+            return [value.default, value.default_factory, value.alias, *value.metadata]
+        return map(_frozen_members, super()._parts(value))
+
+
+def _frozen_members(part: Any) -> object:
+    """Return a tuple for the dict or list that holds the members of a class, a function or a frozen object."""
+    return tuple(_contents_of(part)) if type(part) in (dict, list) else part
+
+
+def _is_pydantic_field(kind: type) -> bool:
+    return (kind.__module__, kind.__name__) == ("pydantic.fields", "FieldInfo")
+
+
+def _is_immutable(kind: type) -> bool:
+    code = (type, types.FunctionType, types.ModuleType, functools.partial)
+    if issubclass(kind, (*_SCALARS, *_WRAPPERS, *code)) or _is_pydantic_field(kind):
+        return True
+    # By Python's convention, only immutable objects are hashed by their value.
+    return cast("object", kind.__hash__) not in (None, object.__hash__)
 
 
 def _annotations_of(cls: type) -> dict[str, object]:
@@ -140,10 +174,10 @@ def _type_outline(hint: object, module: str) -> object:
     """Return the classes and texts in a type. Its other parts may keep caches."""
     if isinstance(hint, str):
         named = map(namespace_of(module).get, re.findall(r"\w+", hint))
-        return [hint, *(one for one in named if issubclass(type(one), type))]
+        return (hint, *(one for one in named if issubclass(type(one), type)))
     if isinstance(hint, (type, *_SCALARS)):
         return hint
-    return [_type_outline(part, module) for part in (get_origin(hint), *get_args(hint))]
+    return tuple(_type_outline(part, module) for part in (get_origin(hint), *get_args(hint)))
 
 
 def _is_declared(name: str, member: object) -> bool:

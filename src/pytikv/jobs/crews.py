@@ -139,9 +139,12 @@ class _Pool:
             count_writes()
             self._fence = order.fence._replace(call=self._call)
             order = order._replace(fence=self._fence)
+        order = order._replace(warned=frozenset(self._warnings))
         ended = await self.result(lambda: self._task(order), order.seconds)
+        if ended.warnings:
+            self._warn_of(ended.warnings)
+            return 0
         self._workers.add(ended.worker)
-        self._warn_of(ended.warnings)
         async with self.gate.shared(), self.gate.alone():
             report(ended.part, ended.results)
         if ended.error is not None:

@@ -2,7 +2,8 @@
 
 The caller sends a digest of each global name that the job can reach. A worker with equal digests runs the job, and the
 caller logs it if its files differ. If a digest differs although both have imported the same sources, the name is a
-variable, such as a cache, and the caller logs it. Any other difference refuses the worker.
+variable, such as a cache, and the caller logs it. If the sources differ too, the worker is refused. Where a source is
+unknown, it is refused only for other code or another immutable constant. The caller also logs what cannot be compared.
 """
 
 from __future__ import annotations
@@ -10,26 +11,52 @@ from __future__ import annotations
 import contextlib
 import functools
 import importlib
+import textwrap
 import types
 from collections.abc import Collection, Hashable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.code_texts import is_library
 from pytikv.introspection.import_log import IMPORT_LOG
-from pytikv.introspection.module_versions import UNKNOWN, file_of, has_version, versions_of
+from pytikv.introspection.module_versions import file_of, has_version, versions_of
 from pytikv.introspection.used_globals import GlobalName, UsedGlobals
-from pytikv.introspection.value_digests import ValueDigest, module_name
+from pytikv.introspection.value_digests import ConstantDigest, ValueDigest, module_name
 from pytikv.jobs.source_modules import source_of
 
 _ADVICE: Final = "start the workers again with the caller's release, and the caller too if its own files have changed"
 _OWN_VALUE: Final = "a worker has its own value of {}: if it needs the caller's, pass that with functools.partial"
+_UNCOMPARED: Final = (
+    "a worker uses its own value of {}, which cannot be compared with the caller's: if that may be out of date, start "
+    "the workers again"
+)
 _EDITED: Final = (
     "a worker may have another version of module {} than the caller. The job runs, because its functions and constants "
     "are equal: if it depends on anything else there, start the workers again"
 )
 
 IMPORT_LOG.start()
+
+
+class _Constants(NamedTuple):
+    """The digests of the parts of a value that a running program does not change."""
+
+    immutable: bytes
+    code: dict[str, set[bytes]]
+    """The value's class and the functions within it, by their names. They count in a mutable value too."""
+
+    @staticmethod
+    def of(value: object, whole: ValueDigest, packages: Collection[str]) -> _Constants:
+        code = {type(value).__qualname__: {ConstantDigest(type(value), packages).digest}}
+        for function in whole.functions:
+            name = f"{module_name(function.__module__)}.{function.__qualname__}"
+            code.setdefault(name, set()).add(ValueDigest(function.__code__, packages).digest)
+        return _Constants(ConstantDigest(value, packages).digest, code)
+
+    def has_other_code(self, other: _Constants) -> bool:
+        # Lambdas share a name, and a cache may have more of them in one process.
+        pairs = [(self.code[name], other.code[name]) for name in self.code.keys() & other.code.keys()]
+        return any(mine - theirs and theirs - mine for mine, theirs in pairs)
 
 
 class Release:
@@ -52,9 +79,11 @@ class Release:
         used.follow()
 
         self._digests = {name: found.digest for name, found in used.digests.items()}
-        self._session_state = set(filter(_is_session_state, used.digests))
+        self._constants = {name: _Constants.of(name.value, one, self._packages) for name, one in used.digests.items()}
+        self._variables = used.assigned.union(filter(_is_session_state, used.digests))
         self._versions = versions_of({name.module for name in (*used.digests, *used.skipped)}, self._packages)
-        self._skipped = sorted(used.skipped)
+        self._uncompared = [name for name, found in used.digests.items() if not found.is_complete]
+        self._uncompared += sorted(used.skipped)
         self._unimported = versions_of(used.unimported, self._packages)
         self.sources = list(filter(None, map(source_of, self._versions)))
         """The modules that a worker must load before it can unpickle the job."""
@@ -69,27 +98,38 @@ class Release:
 
         own = self._own_digests()
         differing = [name for name, digest in self._digests.items() if own[name].digest != digest]
-        for name in differing:
-            if name.module not in self._versions and name not in self._session_state:
-                raise _refusal(name.module, f"{name} differs")
         if differing:
             _require_versions(self._versions, f"{differing[0]} differs")
-        elif hidden := [name for name, found in own.items() if not found.is_complete] + self._skipped:
-            # If the caller does not know its own source, nothing shows a difference, so `warnings` only logs the doubt.
-            known = {module: version for module, version in self._versions.items() if version != UNKNOWN}
-            _require_versions(known, f"{hidden[0]} cannot be compared")
-        return [str(name) for name in differing if own[name].is_complete]
+            self._require_constants({name: own[name] for name in differing})
+        elif self._uncompared:
+            _require_versions(self._versions, f"{self._uncompared[0]} cannot be compared")
+        return list(map(str, differing))
+
+    def _require_constants(self, differing: dict[GlobalName, ValueDigest]) -> None:
+        """Refuse other code or immutable constants, unless equal sources prove that their names are variables."""
+        has_equal_sources = not self.edited_modules()
+        for name, whole in differing.items():
+            if has_equal_sources and name.module in self._versions:
+                continue
+            own, wanted = _Constants.of(name.value, whole, self._packages), self._constants[name]
+            has_other_constant = name not in self._variables and own.immutable != wanted.immutable
+            if has_other_constant or own.has_other_code(wanted):
+                raise _refusal(name.module, f"{name} differs")
 
     def edited_modules(self) -> list[str]:
         """In a worker, return the job's modules and their imports whose sources may differ from the caller's.
 
         No digest shows all that an import does, such as a change of the environment.
         """
-        return [module for module, version in self._versions.items() if not has_version(module, version)]
+        versions = self._versions | self._unimported
+        return [module for module, version in versions.items() if not has_version(module, version)]
 
     def warnings(self) -> list[str]:
         """Like `require_same`, but return what the caller should log."""
-        texts = [_OWN_VALUE.format(name) for name in self.require_same()]
+        differing = self.require_same()
+        texts = [_OWN_VALUE.format(name) for name in differing]
+        if uncompared := [name for name in map(str, self._uncompared) if name not in differing]:
+            texts.append(_UNCOMPARED.format(textwrap.shorten(", ".join(uncompared), 300)))
         return texts + [_EDITED.format(module) for module in self.edited_modules()[:1]]
 
     def _own_digests(self) -> dict[GlobalName, ValueDigest]:
@@ -102,7 +142,7 @@ class Release:
 
 def _require_versions(versions: dict[str, str], reason: str) -> None:
     for module, version in versions.items():
-        if not has_version(module, version):
+        if has_version(module, version) is False:
             raise _refusal(module, reason)
 
 

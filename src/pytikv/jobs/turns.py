@@ -24,6 +24,8 @@ class Order(NamedTuple):
     seconds: float
     rate: float | None = None
     fence: Fence = NO_FENCE
+    warned: frozenset[str] = frozenset()
+    """The warnings of workers that the caller has logged."""
 
 
 class Ended(NamedTuple):
@@ -35,7 +37,7 @@ class Ended(NamedTuple):
     error: BaseException | None = None
     worker: str = ""
     warnings: Sequence[str] = ()
-    """What the caller should log about the code of the worker."""
+    """What the caller must log before this worker takes a step. A turn with warnings has done nothing."""
 
 
 class Turn:

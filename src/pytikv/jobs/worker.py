@@ -248,7 +248,9 @@ def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended:
 
     def run() -> Ended:
         with _shelf().use(parcel) as one:
-            ended = run_turn(one.clients, one.work, order.content)._replace(warnings=one.warnings)
+            if not order.content.warned.issuperset(one.warnings):
+                return Ended(order.content.part, 0, [], warnings=one.warnings)
+            ended = run_turn(one.clients, one.work, order.content)
         return ended if ended.error is None else ended._replace(error=_sendable(ended.error))
 
     # A forked worker inherits the deadline and the transaction of the call that started the pool, so use a new context.
