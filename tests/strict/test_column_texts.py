@@ -1,10 +1,10 @@
-"""No update of a strict client stores the text of a column."""
+"""A user's text can look like a formatted column, so a strict client only warns of it too."""
 
 from dataclasses import dataclass
 
 import pytest
 
-from pytikv.model import RowError, Table
+from pytikv.model import Table
 
 
 @dataclass
@@ -21,13 +21,15 @@ UPDATES = [
 ]
 
 
-def test_other_clients_warn_and_store_it(new_place):
+def test_all_clients_warn_without_the_text_and_store_it(new_place):
     with new_place().connect(strict=True) as db:
         for update in UPDATES:
             users.put(db, User(1, "Ada"))
-            with pytest.raises(RowError, match="in an f-string"):
+            with pytest.warns(UserWarning, match="in an f-string") as caught:
                 update(db)
-            assert users.get(db, 1).name == "Ada"
+            assert [(one.filename, "c.name" in str(one.message)) for one in caught] == [(__file__, False)]
+            assert users.get(db, 1).name == "c.name!"
+            users.put(db, User(1, "Ada"))
             with pytest.warns(UserWarning, match="in an f-string"):
                 update(db.with_options(strict=False, isolation="SI"))
             assert users.get(db, 1).name == "c.name!"

@@ -5,6 +5,7 @@ import dataclasses
 import enum
 import logging
 import pickle
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
@@ -100,8 +101,8 @@ def test_an_attribute_that_hides_a_nested_value_is_refused(db, posts, hidden, ad
         lambda c: {"tags": [f"{c.author['name']}"]},
     ],
 )
-def test_a_formatted_column_is_refused(db, posts, write, changes):
-    with pytest.raises(RowError, match=r"join texts with \+"):
+def test_a_formatted_column_warns_before_the_write(db, posts, write, changes):
+    with warnings.catch_warnings(action="error"), pytest.raises(UserWarning, match=r"join texts with \+"):
         write(posts, db, lambda: changes(posts.c))
     assert posts.get(db, 1) == Post(1)
 
@@ -125,7 +126,7 @@ def test_names_and_texts_of_columns_serve_as_before(db, posts):
 
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
-def test_only_a_formatted_column_as_a_whole_word_is_refused(db, posts, write):
+def test_only_a_formatted_column_as_a_whole_word_gives_a_warning(db, posts, write):
     other = Table("other", Post, key="id")
     write(posts, db, lambda: {"text": f"{posts.c.text!r} and {other.c.text}"})
     with ThreadPoolExecutor(1) as other_thread:
@@ -133,8 +134,9 @@ def test_only_a_formatted_column_as_a_whole_word_is_refused(db, posts, write):
     for text in ["eric.text@example.org", "c.texts", "éc.text", "\x7fc.id", f"by {posts.c.tags!r}"]:
         write(posts, db, lambda text=text: {"text": text})
         assert posts.get(db, 1).text == text
-        with pytest.raises(RowError, match=r"is given 'by c\.text'"):
+        with pytest.warns(UserWarning, match="field 'text' of table 'post'"):
             write(posts, db, lambda: {"text": formatted})
+        assert posts.get(db, 1).text == "by c.text"
 
 
 @pytest.mark.parametrize("spell", [str, format, "{}".format, lambda column: f"{column}"])

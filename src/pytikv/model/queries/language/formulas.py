@@ -24,13 +24,13 @@ from pytikv.model.records.fields import is_flat
 from pytikv.model.records.hints import arms_but_none, per_class
 from pytikv.model.records.kinds import records_of
 from pytikv.model.records.values import NO_TABLE, Subject
-from pytikv.settings.strictness import Hazard, report
+from pytikv.settings.strictness import Hazard, report, warn_caller
 
 R = TypeVar("R")
 
 _ONLY_ITS_NAME: Final = (
-    "is only its name: join texts with +, or call backfill. If you mean this text, store it with put, or format the "
-    "column only with !r"
+    "is given a text that may contain a formatted column, and the update stores it as it is. A column in an f-string "
+    "is only its name: join texts with +, or call backfill. If you mean this text, format the column only with !r"
 )
 
 _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
@@ -205,8 +205,9 @@ def _spelled(side: object) -> str:
 class Assignments(Generic[R]):
     """The changes of an update, whose values may be columns or formulas.
 
-    Raises RowError for one of another table. The name or text of a column is refused too, except by an earlier call
-    without formulas of a client that is not `strict`: it may be meant as a label, so that warns and stores it.
+    Raises RowError for one of another table. The name of a column that hides a nested value is refused too, except by
+    an earlier call without formulas of a client that is not `strict`, which warns and stores it. The text of a
+    formatted column only gives a warning, because a user's own text can look the same.
     """
 
     __slots__ = ("_records", "formulas", "given")
@@ -224,18 +225,18 @@ class Assignments(Generic[R]):
         for name, value in self.given.items():
             try:
                 refuse_hidden(value)
-                self._refuse_text(name, value)
             except RowError as error:
                 report(Hazard.COLUMN_AS_TEXT, error, strict=strict or bool(self.formulas))
+            self._warn_of_text(name, value)
         if self.formulas:
             records.refuse_unknown(self.formulas)
             for name, formula in self.formulas.items():
                 for value in _constants(formula):
-                    self._refuse_text(name, value)
+                    self._warn_of_text(name, value)
 
-    def _refuse_text(self, name: str, value: object) -> None:
+    def _warn_of_text(self, name: str, value: object) -> None:
         if has_formatted_column(self._records.table, self._records.cls, value):
-            raise self._records.error(f"is given {shown(value)}, but a column in an f-string {_ONLY_ITS_NAME}", name)
+            warn_caller(str(self._records.error(_ONLY_ITS_NAME, name)))
 
     @property
     def compute(self) -> Callable[[R], Mapping[str, object]] | None:
