@@ -93,6 +93,16 @@ def choose_dialects(files: Sequence[Signs], given: Given, note: Note) -> dict[st
     return chosen
 
 
+def advice_for(dialect: Dialect | None) -> str:
+    """Return the options with which every file is read in a dialect."""
+    if dialect is None:
+        return "pass escapes='none'"
+    if not dialect.has_quotes:
+        return "pass format='dump'"
+    null = r" and pass null='\N'" if dialect.null == NULL else ""
+    return f"pass format='csv' and pass escapes='backslash'{null}"
+
+
 def _evident(files: Sequence[Signs], given: Given) -> Dialect | None:
     """Return the dialect of files that are dumps beyond doubt."""
     try:

@@ -221,6 +221,7 @@ ALIKE = {
 
 
 @pytest.mark.parametrize("case", ALIKE)
+@pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_a_later_file_shows_how_the_first_is_written(db, notes, tmp_path, case):
     *texts, first = ALIKE[case]
     report = load(db, notes, write(tmp_path, *texts, suffix="jsonl" if case == "json" else "csv"))
@@ -230,6 +231,7 @@ def test_a_later_file_shows_how_the_first_is_written(db, notes, tmp_path, case):
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_large", [False, True])
+@pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_workers_read_the_files_alike(new_place, notes, tmp_path, monkeypatch, is_large):
     if is_large:
         monkeypatch.setattr(parallel_survey, "_CALLER_BYTES", 0)

@@ -155,6 +155,7 @@ def test_one_key_that_would_change_is_found(strict_db, tmp_path, way, id):
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("is_folder", [True, False])
 @pytest.mark.parametrize("is_in_key", [False, True])
+@pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_a_correction_changes_what_earlier_rows_mean(strict_db, tmp_path, way, is_folder, is_in_key):
     table, folder = Table("restarted_weight", Parcel, key=("id", "kg")) if is_in_key else parcels, tmp_path / "in"
     folder.mkdir()
@@ -204,6 +205,7 @@ def test_the_word_for_null_is_not_kept_as_a_generated_value(strict_db, tmp_path)
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", WAYS)
+@pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_a_continued_load_keeps_the_survey_of_its_unchanged_folder(strict_db, tmp_path, monkeypatch, way):
     folder = tmp_path / "in"
     folder.mkdir()

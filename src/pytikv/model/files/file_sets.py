@@ -21,6 +21,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.jobs.cutting import MAX_PARTS
 from pytikv.jobs.parts import Part
 from pytikv.model.files.bookmarks import differing_options
+from pytikv.model.files.changed_cells import Comparison, first_change
 from pytikv.model.files.folder_survey import Look, Survey, take_look
 from pytikv.model.files.frame_rows import ParquetRows
 from pytikv.model.files.parquet_folders import (
@@ -196,14 +197,18 @@ class PartReader:
         """Begin the survey of some parts."""
         return Survey([part.name for part in parts], self._texts, self._files.reading, note)
 
-    def take(self, look: Look) -> Any:
+    def take(self, look: Look | Comparison) -> Any:
         """Return the result of a look. Raises OSError."""
-        return take_look(look, str(self._files.file(look.name).path), self._texts, self._files.reading)
+        path = str(self._files.file(look.name).path)
+        if isinstance(look, Comparison):
+            return first_change(look, path, self._texts, self._files.reading)
+        return take_look(look, path, self._texts, self._files.reading)
 
     def _surveyed_here(self, parts: Sequence[Part], note: Note) -> list[Part]:
         survey = self.survey(parts, note)
         survey.decide_dialects(map(self.take, survey.looks_for_signs()))
         survey.decide_forms(map(self.take, survey.looks_for_columns()))
+        survey.warn_of_changes(map(self.take, survey.comparisons))
         return self.with_facts(parts, survey.facts)
 
     def with_facts(self, parts: Sequence[Part], facts: Mapping[str, Mapping[str, Any]]) -> list[Part]:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import collections
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pytikv.model.files.column_forms import ColumnForm, ColumnForms, pointed_note
@@ -17,8 +17,11 @@ from pytikv.transfer.csv_rows import Note
 _ByFile = dict[str, ColumnForm]
 
 
-def forms_of_files(files: Mapping[str, ColumnForms], note: Note) -> dict[str, Any]:
-    """Return the formats of each file, as `ColumnForms.to_json` does. Raises UnclearColumn."""
+def forms_of_files(files: Mapping[str, ColumnForms], note: Note, warn: Note) -> dict[str, Any]:
+    """Return the formats of each file, as `ColumnForms.to_json` does. Raises UnclearColumn.
+
+    `warn` is told of columns that get other values than their file has alone.
+    """
     clear = collections.defaultdict[tuple[str, str], _ByFile](dict)
     undecided = collections.defaultdict[tuple[str, str], _ByFile](dict)
     for name, file in files.items():
@@ -28,8 +31,17 @@ def forms_of_files(files: Mapping[str, ColumnForms], note: Note) -> dict[str, An
         for column in file.undecided():
             undecided[_kind(column)][name] = column
     for kind in clear | undecided:
-        _decide_column(clear[kind], undecided[kind], note)
+        _decide_column(clear[kind], undecided[kind], note, warn)
     return {name: _decided(name, file) for name, file in files.items()}
+
+
+def change_warning(column: str, files: Sequence[str], cause: str, advice: str) -> str:
+    """Return the warning for a column that follows other files. It may be logged, so it quotes no value."""
+    more = f" (files with such values: {len(files):,})" if len(files) > 1 else ""
+    return (
+        f"column {column!r} of {files[0]}{more} is read differently in this folder than alone: {cause}. "
+        f"If all files are written that way, {advice}; otherwise load them separately"
+    )
 
 
 def _kind(column: ColumnForm) -> tuple[str, str]:
@@ -37,7 +49,7 @@ def _kind(column: ColumnForm) -> tuple[str, str]:
     return column.name, re.sub(r"\d", "", column.example)[:1] if column.has_dates else ""
 
 
-def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note) -> None:
+def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note, warn: Note) -> None:
     witnesses = {form: name for name, column in clear.items() for form in column.shown}
     examples = " and ".join(f"{clear[name].example!r} in {name}" for name in witnesses.values())
     ambiguous = [name for name, column in undecided.items() if column.is_ambiguous]
@@ -62,6 +74,10 @@ def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note) -> None:
             f"{subject} contains {undecided[name].example!r} in {name}{more}, which is read in the format of "
             f"{examples}: if their formats differ, load the files separately"
         )
+    # An ambiguous file has no values by itself, because its load is refused.
+    if "," in witnesses and (changed := [name for name, column in undecided.items() if not column.is_ambiguous]):
+        cause = f"its points separate thousands, because {witnesses[',']} has a decimal comma"
+        warn(change_warning(undecided[name].name, changed, cause, "pass decimal='comma'"))
     for column in undecided.values():
         column.follow(next(iter(clear.values())))
 

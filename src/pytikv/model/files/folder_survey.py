@@ -11,14 +11,16 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
+from pytikv.model.files.changed_cells import Change, Comparison
 from pytikv.model.files.column_forms import ColumnForms
 from pytikv.model.files.columns import Pieces
-from pytikv.model.files.folder_forms import forms_of_files
+from pytikv.model.files.folder_forms import change_warning, forms_of_files
 from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.row_source import Reading, checked_format, csv_pieces
 from pytikv.model.files.text_rows import TextRows
+from pytikv.settings.strictness import warn_caller
 from pytikv.transfer.csv_rows import BadRow, Note
-from pytikv.transfer.dialects import Dialect, choose_dialect, choose_dialects
+from pytikv.transfer.dialects import Dialect, advice_for, choose_dialect, choose_dialects
 from pytikv.transfer.dump_signs import Signs, signs_of
 from pytikv.transfer.dump_text import converted
 from pytikv.transfer.json_rows import read_objects
@@ -47,7 +49,8 @@ class Columns(NamedTuple):
 class Survey:
     """Decides what the options leave open, in two rounds of looks. Raises InvalidArgument if the files are ambiguous.
 
-    The result is `facts`, which has the `Bookmark.facts` of each file.
+    The result is `facts`, which has the `Bookmark.facts` of each file. Where other files change the values of a file,
+    it gives a UserWarning. For dialects, that takes a third round: the `comparisons`.
     """
 
     def __init__(self, names: Sequence[str], texts: TextRows[Any], reading: Reading, note: Note) -> None:
@@ -56,6 +59,7 @@ class Survey:
         self._note = note
         self._needs_forms = bool(ColumnForms(texts.records, texts.fields, texts.given).columns)
         self._dialects: dict[str, Dialect | None] = {}
+        self.comparisons: list[Comparison] = []
 
     def looks_for_signs(self) -> list[Look]:
         """Return the first round."""
@@ -70,8 +74,17 @@ class Survey:
             by_delimiter.setdefault(signs.delimiter, []).append(signs)
         for alike in by_delimiter.values():
             self._dialects |= choose_dialects(alike, self._given, self._note)
+            self.comparisons += filter(None, map(self._comparison, alike))
         for name, dialect in self._dialects.items():
             self.facts[name]["dialect"] = list(dialect or ())
+
+    def _comparison(self, file: Signs) -> Comparison | None:
+        # A file that is refused by itself has no values that could change.
+        with contextlib.suppress(InvalidArgument):
+            alone, in_folder = choose_dialect([file], self._given, _ignore), self._dialects[file.name]
+            if alone != in_folder:
+                return Comparison(file.name, alone, in_folder)
+        return None
 
     def looks_for_columns(self) -> list[Look]:
         """Return the second round."""
@@ -83,8 +96,16 @@ class Survey:
         for columns in filter(None, found):
             by_delimiter.setdefault(columns.delimiter, {})[columns.name] = columns.forms
         for alike in by_delimiter.values():
-            for name, forms in forms_of_files(alike, self._note).items():
+            for name, forms in forms_of_files(alike, self._note, warn_caller).items():
                 self.facts[name]["forms"] = forms
+
+    def warn_of_changes(self, found: Iterable[Change | None]) -> None:
+        """Take the results of the `comparisons`."""
+        files: dict[tuple[str, str], list[str]] = {}
+        for name, column in filter(None, found):
+            files.setdefault((column, advice_for(self._dialects[name])), []).append(name)
+        for (column, advice), names in files.items():
+            warn_caller(change_warning(column, names, "it follows the escapes and the null of other files", advice))
 
 
 def take_look(look: Look, path: str, texts: TextRows[Any], reading: Reading) -> Signs | Columns | None:

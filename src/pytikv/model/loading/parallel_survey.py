@@ -11,6 +11,7 @@ from pytikv.jobs.engine import Job
 from pytikv.jobs.ledgers import MemoryLedger
 from pytikv.jobs.parts import Part
 from pytikv.jobs.turns import Turn
+from pytikv.model.files.changed_cells import Comparison
 from pytikv.model.files.file_sets import FileSet, PartReader
 from pytikv.model.files.folder_survey import Look
 from pytikv.model.loading.load_ledger import load_label
@@ -18,7 +19,7 @@ from pytikv.model.loading.load_options import Load, release_of
 from pytikv.model.table import Table
 
 _CALLER_BYTES: Final = 256 << 10
-"""The caller reads a folder up to this size itself, which saves two rounds of tasks."""
+"""The caller reads a folder up to this size itself, which saves the rounds of tasks."""
 _SLOWEST_BYTES_PER_S: Final = 100_000
 """A task reads a whole file, so the caller waits longer for large ones."""
 
@@ -45,10 +46,13 @@ async def surveyed_by_workers(
     survey = reader.survey(parts, load.note)
     survey.decide_dialects(await _take(load, files, survey.looks_for_signs(), executor, turn_s))
     survey.decide_forms(await _take(load, files, survey.looks_for_columns(), executor, turn_s))
+    survey.warn_of_changes(await _take(load, files, survey.comparisons, executor, turn_s))
     return reader.with_facts(parts, survey.facts)
 
 
-async def _take(load: Load, files: FileSet, looks: list[Look], executor: Executor, turn_s: float) -> list[Any]:
+async def _take(
+    load: Load, files: FileSet, looks: Sequence[Look | Comparison], executor: Executor, turn_s: float
+) -> list[Any]:
     async def plan() -> list[Part]:
         return [Part(number, name=look.name, notes={"look": look}) for number, look in enumerate(looks)]
 

@@ -56,6 +56,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass format='csv'(?! or)", "add --format csv"),
     (r"pass format='dump'", "add --format dump"),
     (r"pass (decimal|format)='(\w+)' or \1='(\w+)'", r"add --\1 \2 or --\1 \3"),
+    (r"pass decimal='comma'", "add --decimal comma"),
     (r"pass date_format='([DMY/]+)' or '([DMY/]+)'", r"add --date-format \1 or \2"),
     (r"as in types=\{'(\w+)': '([^']+)'\}", r"as in --type '\1=\2'"),
     (r"pass api_v1=True", "add --api-v1"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import logging
+import warnings
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
@@ -130,7 +131,9 @@ def load(
         transaction_client(flags.url) as db,
         workers.executor(functools.partial(find_tables, flags.tables)) as executor,
         output.task(f"load {name}", known=file != "-") as update,
+        warnings.catch_warnings(),
     ):
+        warnings.showwarning = _show_warning
         written, is_resumable = 0, reading.resume is not None or executor is not None
 
         def tell(report: LoadReport) -> None:
@@ -162,6 +165,10 @@ def load(
             _note_interruption(written, is_resumable)
             raise typer.Exit(INTERRUPTED) from None
     _finish(report, resumable=is_resumable, as_json=flags.as_json)
+
+
+def _show_warning(message: Warning | str, *_place: Any, **_options: Any) -> None:
+    output.note(f"warning: {for_commands(str(message))}")
 
 
 def _layout(reading: InputFlags) -> dict[str, Any]:
