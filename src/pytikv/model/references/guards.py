@@ -12,6 +12,9 @@ mark instead of taking a guard, and the row has `MANY` from then on. Only a dele
 Under a busy row, quick children take every guard several times during a slow transaction. The retry of that one locks
 the mark instead, which they leave alone.
 
+A pessimistic child keeps its guard locked while it is open. Any guard will do, so its siblings move to another slot: a
+pessimistic one at once, and an optimistic one in its retry.
+
 `docs/decisions/0021-references.md` has the argument.
 """
 
@@ -33,10 +36,11 @@ from pytikv.client.txn.for_tables.access import (
     conditions_of,
     has_given_start,
     has_written,
+    set_replaceable_keys,
     shared_service,
 )
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import InvalidArgument, WriteConflict
+from pytikv.errors import InvalidArgument, KeyLocked, WriteConflict
 from pytikv.model.storage.place import GUARDS, Place
 from pytikv.model.storage.tuples import encode
 from pytikv.types import MAX_TIMESTAMP
@@ -58,6 +62,11 @@ def mark_key(table: Place, row_key: bytes) -> bytes:
     return table.head + GUARDS + row_key[len(table.rows_head) :]
 
 
+def guard_key(mark: bytes, slot: int, *, is_spread: bool) -> bytes:
+    """Return the guard of a row for a transaction's slot."""
+    return mark + _SLOTS[slot % (MANY if is_spread else FEW)]
+
+
 def all_guards(marks: Iterable[bytes], spread: Container[bytes]) -> list[bytes]:
     """Return the guards of the rows with these marks."""
     return [mark + slot for mark in marks for slot in _SLOTS[: MANY if mark in spread else FEW]]
@@ -76,16 +85,34 @@ def refuse_unguarded(txn: AsyncTransaction, table: str) -> None:
 
 @dataclasses.dataclass(slots=True)
 class _Call:
-    """What the attempts of one call share. A retry keeps its slot, because it has waited for its turn at that guard."""
+    """What the attempts of one call share. After a conflict the slot stays, because the retry queues at that guard."""
 
     slot: int
     slow_losses: int = 0
     """How many slow attempts have been overtaken at a guard, or have had a conflict at a mark."""
+    former_slots: frozenset[int] = frozenset()
+    """The slots among the few from which the call has moved on. It may still hold such guards of other rows."""
+    may_spread: bool = True
+    last_lock: tuple[bytes, int] | None = None
+    """The row's mark and the other transaction, for the last lock that has ended an attempt."""
+    has_met_delete: bool = False
 
     @property
     def locks_marks(self) -> bool:
         """Whether the next attempt locks the mark. Slow calls can conflict there too, so mark and guard alternate."""
         return self.slow_losses > 0 and self.slow_losses % 2 == 0
+
+    def move_to(self, slot: int) -> None:
+        """Use another slot from now on."""
+        self.former_slots |= {self.slot % FEW}
+        self.slot = slot
+
+
+def _slots_of(calls: Sequence[_Call]) -> set[int]:
+    """Return the slots among the few that an inner transaction must leave to its outer calls. One always remains."""
+    present = {call.slot % FEW for call in calls}
+    used = present.union(*(call.former_slots for call in calls))
+    return used if len(used) < FEW else present
 
 
 class _Connection:
@@ -98,31 +125,39 @@ class _Connection:
         self.contended: set[bytes] = set()
         """The marks to write. Losing one only costs another conflict."""
 
-    def call_for(self, txn: AsyncTransaction, outer: Sequence[AsyncTransaction]) -> _Call:
-        """Return the call of a transaction. Its slot differs from those of the `outer` ones, in whose blocks it runs.
+    def calls_for(self, txn: AsyncTransaction, outer: Sequence[AsyncTransaction]) -> list[_Call]:
+        """Return the calls of the `outer` transactions, in whose blocks `txn` runs, and then its own. The slots differ.
 
-        A conflict with one of those would repeat this transaction, and a wait for its lock would never end.
+        A conflict with an outer one would repeat this transaction, and a wait for its lock would never end.
         """
-        taken: set[int] = set()
+        calls: list[_Call] = []
         # An outer transaction gets its slot now, because it may add its own child later.
         for one in (*reversed(outer[: FEW - 1]), txn):
             call = call_of(one)
             if call not in self._calls:
-                self._calls[call] = _Call(self._next_slot(one, taken))
-            taken.add(self._calls[call].slot % FEW)
-        return self._calls[call_of(txn)]
+                self._calls[call] = _Call(self._next_slot(one, _slots_of(calls)))
+            calls.append(self._calls[call])
+        return calls
 
     def _next_slot(self, txn: AsyncTransaction, taken: Container[int]) -> int:
         """Skip the slots that an open transaction has among the few, unless all are in use."""
         slots = (number % MANY for number in self._numbers if number % FEW not in taken)
         slot = next(slots)
         for _ in range(FEW):
-            holder = self._holders[slot % FEW]()
-            if holder is None or not holder.is_open:
+            if not self.is_in_use(slot):
                 break
             slot = next(slots)
-        self._holders[slot % FEW] = weakref.ref(txn)
+        self.reserve(slot, txn)
         return slot
+
+    def is_in_use(self, slot: int) -> bool:
+        """Tell whether an open transaction has reserved a slot among the few."""
+        holder = self._holders[slot % FEW]()
+        return holder is not None and holder.is_open
+
+    def reserve(self, slot: int, txn: AsyncTransaction) -> None:
+        """Let other transactions prefer other slots while this one is open."""
+        self._holders[slot % FEW] = weakref.ref(txn)
 
     def note(self, mark: bytes) -> None:
         """Remember that children have met under a row."""
@@ -140,11 +175,13 @@ class Guards:
     def __init__(self, txn: AsyncTransaction) -> None:
         self._connection = shared_service(backend_of(txn), _Connection, _Connection)
         self._outer = [one for one in surrounding_transactions() if one is not txn]
-        self._call = self._connection.call_for(txn, self._outer)
+        *self._outer_calls, self._call = self._connection.calls_for(txn, self._outer)
         self._now = backend_of(txn).rt.now
         self._begun_s = begun_s(txn)
         self.held: dict[bytes, bytes] = {}
         """The locked keys, by the marks of the rows that were found. Like locks, they outlast a savepoint."""
+        if not self._call.former_slots or self._untried_slots():
+            set_replaceable_keys(txn, self.held.values())
 
     @staticmethod
     def of(txn: AsyncTransaction) -> Guards:
@@ -164,11 +201,12 @@ class Guards:
 
     def spreads(self, mark: bytes) -> bool:
         """Tell whether the transaction should write a mark, after it has locked it."""
-        return mark in self._connection.contended and not any(has_written(one, mark) for one in self._outer)
+        is_wanted = mark in self._connection.contended and self._call.may_spread
+        return is_wanted and not any(has_written(one, mark) for one in self._outer)
 
     def guard(self, mark: bytes, *, is_spread: bool) -> bytes:
         """Return the transaction's guard of a row."""
-        return mark + _SLOTS[self._call.slot % (MANY if is_spread else FEW)]
+        return guard_key(mark, self._call.slot, is_spread=is_spread)
 
     def needs_spread(self, mark: bytes, guard: bytes) -> bool:
         """Tell whether a delete locks a chosen key only if the row has its mark."""
@@ -179,6 +217,39 @@ class Guards:
         slot = _SLOTS[self._call.slot % FEW]
         if key is not None and key.endswith(slot) and (mark := key.removesuffix(slot)) in marks:
             self._connection.note(mark)
+
+    # --- moving away from a lock --------------------------------------------------------------------------------------
+
+    def other_slots(self) -> list[int]:
+        """Return the slots to try if the own guard is locked. Those that the connection does not use come first."""
+        taken = _slots_of(self._outer_calls)
+        following = [(self._call.slot + step) % MANY for step in range(1, FEW)]
+        return sorted((slot for slot in following if slot % FEW not in taken), key=self._connection.is_in_use)
+
+    def keep(self, slot: int, txn: AsyncTransaction) -> None:
+        """Stay at one of the `other_slots`, whose guards the transaction has locked."""
+        self._call.move_to(slot)
+        self._connection.reserve(slot, txn)
+
+    def _untried_slots(self) -> list[int]:
+        if self._call.has_met_delete:
+            return []
+        return [slot for slot in self.other_slots() if slot % FEW not in self._call.former_slots]
+
+    def _avoid(self, error: KeyLocked) -> None:
+        """Let the next attempt lock another key, if this one has ended at a locked guard or mark."""
+        call = self._call
+        mark = next((mark for mark, key in self.held.items() if key == error.key), None)
+        if mark is None:
+            return
+        if error.key == mark:
+            call.may_spread, call.slow_losses = False, 0
+        else:
+            self.note_conflict(error.key, self.held)
+            call.move_to(next(iter(self._untried_slots()), call.slot))
+        # Only a delete locks several keys of one row. It takes them all, so further moves would be in vain.
+        call.has_met_delete = call.last_lock == (mark, error.lock_ts)
+        call.last_lock = mark, error.lock_ts
 
     # --- the condition ------------------------------------------------------------------------------------------------
 
@@ -196,6 +267,8 @@ class Guards:
     def end_commit(self) -> None:
         """Note the conflict that ended the commit, if any. The transaction calls this while it raises that error."""
         error = sys.exception()
+        if isinstance(error, KeyLocked):
+            self._avoid(error)
         if not isinstance(error, WriteConflict):
             return
         self.note_conflict(error.key, self.held)

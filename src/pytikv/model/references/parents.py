@@ -27,7 +27,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyLocked
 from pytikv.model.catalog.links import Link
 from pytikv.model.errors import ReferenceViolation, shown
-from pytikv.model.references.guards import SPREAD, Guards, mark_key, refuse_unguarded
+from pytikv.model.references.guards import SPREAD, Guards, guard_key, mark_key, refuse_unguarded
 from pytikv.model.storage.layout import given_key
 
 
@@ -161,13 +161,18 @@ async def _lock_and_read(txn: AsyncTransaction, guards: Guards, parents: Sequenc
 async def _lock(
     txn: AsyncTransaction, guards: Guards, parents: Sequence[Parent], found: Mapping[bytes, bytes]
 ) -> dict[bytes, bytes]:
-    """Lock a guard or the mark of each parent. The first attempt does not wait, so that it notices contention."""
+    """Lock a guard or the mark of each parent. It waits only if no slot is free."""
     chosen = _choose(guards, parents, found)
     if await _try_lock(txn, guards, chosen):
         return chosen
     spreading = _choose(guards, parents, found)
     if spreading != chosen and await _try_lock(txn, guards, spreading):
         return spreading
+    for slot in guards.other_slots():
+        chosen = {one.mark: guard_key(one.mark, slot, is_spread=one.mark in found) for one in parents}
+        if await _try_lock(txn, guards, chosen):
+            guards.keep(slot, txn)
+            return chosen
     # Another child may be writing the mark. A crowd that waited there would run one by one.
     chosen = {one.mark: guards.guard(one.mark, is_spread=one.mark in found) for one in parents}
     await txn.lock_keys(chosen.values())

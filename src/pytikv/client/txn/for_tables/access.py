@@ -285,6 +285,12 @@ def call_of(txn: AsyncTransaction) -> object:
     return txn._writes.retry or txn
 
 
+def set_replaceable_keys(txn: AsyncTransaction, keys: Container[bytes]) -> None:
+    """Let an optimistic commit raise KeyLocked at a pessimistic lock on one of these keys, if a retry will follow."""
+    if txn._writes.retry is not None:
+        txn._writes.retry.replaceable_keys = keys
+
+
 def begun_s(txn: AsyncTransaction) -> float:
     """Return when a transaction began, as a value of `rt.now()`."""
     return txn._begun_s

@@ -30,9 +30,14 @@ class Retry(Protocol):
 
     is_own: bool
     likely_keys: Sequence[bytes]
+    replaceable_keys: Container[bytes]
 
     def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
         """Raise WriteConflict if the attempt should wait for its turn. Return what its commit must await first."""
+
+    def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
+        """Tell whether a retry without a locked key is better than a wait for that key."""
+        ...
 
     def used_iterators(self) -> UsedIterators:
         """Return the iterators that the attempts have used."""
@@ -227,6 +232,10 @@ class TransactionWrites:
             self.nest.refuse_repetition(self.backend, self.buffer)
             self.nest.warn_of_repetition()
         return None if self.retry is None else self.retry.admit(self, stretches, start_ts)
+
+    def can_avoid(self, key: bytes) -> bool:
+        """Tell whether a retry without a locked key is better than a wait for that key."""
+        return self.retry is not None and self.retry.can_avoid(self, key)
 
     async def roll_back(self, *, waits: bool) -> None:
         """Remove what the stores hold of the transaction. Without `waits`, locks are released in the background."""

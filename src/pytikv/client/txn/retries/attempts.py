@@ -15,7 +15,7 @@ their transactions: the inner transactions that they committed (`state.nesting`)
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Container, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -54,6 +54,8 @@ class Attempts:
     """Tells whether the program's code would really run again after a failed commit. None: it would."""
     likely_keys: Sequence[bytes] = ()
     """The keys that the attempt before has read. One that holds up a queue fetches them in one round trip."""
+    replaceable_keys: Container[bytes] = ()
+    """The keys of the running attempt for which a retry would lock others."""
     _began = 0.0
     _attempt_began = 0.0
     _attempt_s = 0.0
@@ -173,10 +175,19 @@ class Attempts:
         # A call without the time to queue takes its chance, unless a commit that is under way leaves it none.
         if not commit.has_rival and not self._has_time_to_queue():
             return
+        if self._may_stop(writes):
+            raise place.stop_at(turn, start_ts)
+
+    def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
+        """Tell whether a retry without a locked key is better than a wait for that key."""
+        # The retry may have to wait too, and a wait usually ends with a conflict, which needs one more attempt.
+        has_attempts = self._limit is None or self.made + 2 <= self._limit
+        return key in self.replaceable_keys and has_attempts and self._has_time_to_queue() and self._may_stop(writes)
+
+    def _may_stop(self, writes: TransactionWrites) -> bool:
         # Stopping would repeat the inner transactions.
         has_effects = writes.nest is not None and writes.nest.applied > 0
-        if not has_effects and (self.can_repeat is None or self.can_repeat()):
-            raise place.stop_at(turn, start_ts)
+        return not has_effects and (self.can_repeat is None or self.can_repeat())
 
     def _has_time_to_queue(self) -> bool:
         now, deadline = self._backend.rt.now(), current_deadline()
@@ -200,6 +211,7 @@ class Attempts:
             self._backend.shared[Turns].commits.end(self._commit)
         now = self._backend.rt.now()
         self._attempt_s = now - self._attempt_began
+        self.replaceable_keys = ()
         if self._conflicts is not None and isinstance(error, DeadlineExceeded):
             count, last_at, last = self._conflicts
             wording.say_conflicts(error, count, last_at - self._began, last, self._advice)

@@ -61,6 +61,10 @@ class Writes(Protocol):
     def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
         """Raise an error if the commit must not go on. Return what it must await first."""
 
+    def can_avoid(self, key: bytes) -> bool:
+        """Tell whether a retry without a locked key is better than a wait for that key."""
+        ...
+
 
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
 class Ending:
@@ -179,6 +183,7 @@ class Ending:
         if check is not None:
             terms.makes_readers_wait = True
         if locks is None:
+            plan.can_avoid = writes.can_avoid
             return Committer(backend, options, terms, plan, self.begun_s, check)
         terms.for_update_ts = locks.for_update_ts
         broken = _broken_assertion(buffer, self.own_id)

@@ -178,13 +178,15 @@ def broken_assertion(items: Iterable[Item]) -> tuple[bytes, int] | None:
 class Plan:
     """The mutations of a commit, and their sums.
 
-    `keys`: those that get a lock, which must be committed. `size`: bytes of all keys and values.
+    `keys`: those that get a lock, which must be committed. `size`: bytes of all keys and values. `can_avoid` tells
+    by a user key whether the commit should fail at a pessimistic lock there, because its retry will not need the key.
     """
 
-    __slots__ = ("has_shared_locks", "keys", "mutations", "size")
+    __slots__ = ("can_avoid", "has_shared_locks", "keys", "mutations", "size")
 
     def __init__(self, mutations: Sequence[Mutation]) -> None:
         self.mutations = mutations
+        self.can_avoid: Callable[[bytes], bool] | None = None
         self.has_shared_locks = False
         keys, total = [], 0
         for key, _, size, intent in mutations:

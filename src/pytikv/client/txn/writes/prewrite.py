@@ -3,7 +3,7 @@
 Each batch is sent until it gets a response. If its region changes, its keys are grouped again. If a batch meets a lock,
 the lock is resolved or waited for. An optimistic transaction that meets the lock of a younger transaction gives up at
 once, because it would conflict anyway. It does not wait for a pessimistic lock while other batches may hold locks
-(`withdrawal`). The first failure cancels the other batches.
+(`withdrawal`), or if a retry can do without the key. The first failure cancels the other batches.
 
 *Fallback.* A store that cannot commit before `max_commit_ts` returns the timestamp 0. Then the whole transaction
 changes to 2PC, and later requests no longer ask for async commit or 1PC.
@@ -54,7 +54,7 @@ from pytikv.client.txn.writes.plan import (
     sizes,
     write_size,
 )
-from pytikv.errors import InvalidArgument, Outcome, TikvError, WriteConflict, format_key
+from pytikv.errors import InvalidArgument, KeyLocked, Outcome, TikvError, WriteConflict, format_key
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
@@ -212,7 +212,13 @@ class Prewrite:
         is_pessimistic = terms.for_update_ts > 0
         may_withdraw = self.is_divided and not is_pessimistic
         await settle_locks(
-            self.backend, errors, terms.start_ts, call, may_wait_for_younger=is_pessimistic, may_withdraw=may_withdraw
+            self.backend,
+            errors,
+            terms.start_ts,
+            call,
+            may_wait_for_younger=is_pessimistic,
+            may_withdraw=may_withdraw,
+            can_avoid=self.plan.can_avoid,
         )
 
 
@@ -224,12 +230,14 @@ def settle_locks(
     *,
     may_wait_for_younger: bool,
     may_withdraw: bool = False,
+    can_avoid: Callable[[bytes], bool] | None = None,
     kind: backoff.BackoffKind = backoff.TXN_LOCK,
 ) -> Coroutine[Any, Any, None]:
     """Resolve the locks that a write met, and wait for those whose transactions are alive. Raises all other errors.
 
     Raises WriteConflict for the lock of a younger transaction, unless `may_wait_for_younger`. With `may_withdraw`,
-    raises MustWithdraw instead of waiting for a pessimistic lock. `kind`: how long the waits are.
+    raises MustWithdraw instead of waiting for a pessimistic lock. Raises KeyLocked for such a lock on a key that a
+    retry `can_avoid`. `kind`: how long the waits are.
     """
     for error in errors:
         if not error.HasField("locked"):
@@ -238,7 +246,8 @@ def settle_locks(
     for lock in locks:
         if lock.lock_version > start_ts and not may_wait_for_younger:
             raise _younger_lock(backend, lock, start_ts)
-    return as_step(backend.rt.now, "lock_wait", "write", _settle(backend, locks, start_ts, call, may_withdraw, kind))
+    settling = _settle(backend, locks, start_ts, call, may_withdraw, can_avoid, kind)
+    return as_step(backend.rt.now, "lock_wait", "write", settling)
 
 
 def _younger_lock(backend: TxnBackend, lock: kvrpcpb.LockInfo, start_ts: int) -> WriteConflict:
@@ -253,12 +262,23 @@ def _younger_lock(backend: TxnBackend, lock: kvrpcpb.LockInfo, start_ts: int) ->
     )
 
 
+def _refuse_avoidable_wait(
+    backend: TxnBackend, locks: Sequence[kvrpcpb.LockInfo], can_avoid: Callable[[bytes], bool]
+) -> None:
+    # Other locks belong to commits, which end soon.
+    for lock in locks:
+        if lock.lock_type == kvrpcpb.PessimisticLock and can_avoid(key := backend.codec.decode_key(lock.key)):
+            text = f"key {format_key(key)} is locked by transaction {lock.lock_version}: a retry uses another key"
+            raise KeyLocked(text, key=key, lock_ts=lock.lock_version)
+
+
 async def _settle(
     backend: TxnBackend,
     locks: Sequence[kvrpcpb.LockInfo],
     start_ts: int,
     call: Call,
     may_withdraw: bool,
+    can_avoid: Callable[[bytes], bool] | None,
     kind: backoff.BackoffKind,
 ) -> None:
     resolver = LockResolver.of(backend)
@@ -267,6 +287,8 @@ async def _settle(
         key = format_key(backend.codec.decode_key(locks[0].key))
         met = "a lock" if len(locks) == 1 else f"{len(locks)} locks, the first"
         cause = f"a write met {met} on {key} of transaction {locks[0].lock_version}"
+        if can_avoid is not None:
+            _refuse_avoidable_wait(backend, locks, can_avoid)
         if may_withdraw and any(group.is_pessimistic for group in group_locks(locks)):
             raise MustWithdraw(cause, start_ts=start_ts)
         most_s = longest_pause_s(locks[0], wait_ms / 1000, call.backoffer.uses(kind))

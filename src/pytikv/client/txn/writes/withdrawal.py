@@ -51,7 +51,7 @@ async def wait_for_keys(backend: TxnBackend, options: TxnOptions, plan: Plan, ol
     end = call.backoffer.deadline
     try:
         # The probe is the older one, so that the commit does not give way to a lock that the probe has left.
-        probe = _Probe(backend, options.write_context(), old_id, await backend.timestamp(end))
+        probe = _Probe(backend, options.write_context(), plan, old_id, await backend.timestamp(end))
         new_id = await backend.timestamp(end)
         # After this read, no async commit of these keys can get a timestamp below the new id.
         reader = SnapshotReader(backend, new_id, at_leaders(options.read_options()))
@@ -72,6 +72,7 @@ class _Probe:
 
     backend: TxnBackend
     context: RequestContext
+    plan: Plan
     old_id: int
     own_id: int
 
@@ -86,7 +87,13 @@ class _Probe:
                     error.conflict.start_ts = self.old_id
                     error.conflict.reason = kvrpcpb.WriteConflict.Optimistic
             await settle_locks(
-                backend, errors, self.old_id, call, may_wait_for_younger=False, kind=backoff.TXN_LOCK_FAST
+                backend,
+                errors,
+                self.old_id,
+                call,
+                may_wait_for_younger=False,
+                can_avoid=self.plan.can_avoid,
+                kind=backoff.TXN_LOCK_FAST,
             )
         await release_locks(backend, keys, self.own_id, self.context, call)
 
