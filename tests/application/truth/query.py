@@ -24,6 +24,8 @@ class RowFunction:
     source: str
     bind: Callable[[Database], Callable[[Row], Any]]
     """Reads the other tables that it needs, and returns the function."""
+    keyword: str = ""
+    """The same condition as a keyword argument, if it has that form."""
 
     @classmethod
     def of(cls, source: str, function: Callable[[Row], Any]) -> RowFunction:
@@ -45,9 +47,14 @@ class Query:
     form: RowFunction = RECORDS
     lacks: tuple[str, ...] = ()
     """The `PERMISSIONS` that it does not have."""
+    is_chained: bool = False
+    """Whether each condition has its own `where`, and is a keyword if it can be."""
 
     def __str__(self) -> str:
         source = f"{self.table.name}.select({', '.join(one.source for one in self.conditions)})"
+        if self.is_chained:
+            calls = "".join(f".where({one.keyword or one.source})" for one in self.conditions)
+            source = f"{self.table.name}.select(){calls}"
         if self.using:
             source += f".using({self.using.name!r})"
         if self.order:

@@ -8,16 +8,17 @@ import re
 
 from tests.application.truth.query import PERMISSIONS, Query, RowFunction
 from tests.application.truth.schema import INDEX_CONDITIONS, Index, Table, names_in, value_of, values_of
+from tests.application.truth.stated import COMPARISONS, SIGNS, Field, Leaf, Stated
 from tests.application.workload.draw import SCALARS, SORTABLE, Draw
+from tests.application.workload.stated import TEXTS, part_of_text, resembling
 
 _MAX_DEPTH = 3
-_COMPARISONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _TEXT_SEARCHES = {
-    "startswith": str.startswith,
-    "endswith": str.endswith,
+    "startswith": lambda text, part: text.startswith(part),
+    "endswith": lambda text, part: text.endswith(part),
     "contains": operator.contains,
-    "istartswith": lambda text, part: text.lower().startswith(part.lower()),
-    "icontains": lambda text, part: part.lower() in text.lower(),
+    "istartswith": lambda text, part: text.casefold().startswith(part.casefold()),
+    "icontains": lambda text, part: part.casefold() in text.casefold(),
 }
 _INTS = ("id", "parent", "owner", "size", "tenant")
 
@@ -68,7 +69,7 @@ class Conditions:
         if field == "tags":
             return self.equal(field)
         kinds = {self.equal: 4, self.unequal: 1, self.in_list: 2, self.comparison: 3, self.between: 1}
-        if field in ("status", "code", "note", "status.lower()", "code.casefold()"):
+        if field in TEXTS:
             kinds |= {self.prefix: 2, self.text_search: 1}
         return self.draw.kind(kinds)(field)
 
@@ -80,7 +81,8 @@ class Conditions:
             tag = self.draw.value(self.table, "tag")
             return self._test(field, f".contains({tag!r})", lambda tags: tag in tags)
         given = self.draw.value(self.table, field)
-        return self._test(field, f" == {_spelled(field, given)}", lambda value: value == given)
+        condition = self._test(field, f" == {_spelled(field, given)}", lambda value: value == given)
+        return RowFunction(condition.source, condition.bind, f"{field}={given!r}" if field.isidentifier() else "")
 
     def unequal(self, field: str) -> RowFunction:
         given = self.draw.value(self.table, field)
@@ -88,12 +90,12 @@ class Conditions:
 
     def in_list(self, field: str) -> RowFunction:
         if field == "tags":
-            return _joined("|", [self.equal(field), self.equal(field)])
+            return joined("|", [self.equal(field), self.equal(field)])
         given = [self.draw.value(self.table, field) for _ in range(self.draw.choice([0, 1, 2, 2, 3, 3, 6, 12]))]
         return self._test(field, f".in_({given})", lambda value: any(value == one for one in given))
 
     def comparison(self, field: str) -> RowFunction:
-        sign, compare = self.draw.choice(list(_COMPARISONS.items()))
+        sign, compare = self.draw.choice(list(COMPARISONS.items()))
         given = self.draw.present(self.table, field)
         source = f" {sign} {_spelled(field, given)}"
         return self._test(field, source, lambda value: value is not None and compare(value, given))
@@ -106,27 +108,28 @@ class Conditions:
         return self.text_search(field, "startswith")
 
     def text_search(self, field: str, method: str = "") -> RowFunction:
-        method = method or self.draw.choice(list(_TEXT_SEARCHES))
-        part, search = self.draw.present(self.table, field)[: self.draw.randrange(5)], _TEXT_SEARCHES[method]
+        whole = self.draw.present(self.table, field)
+        # Bytes have no case.
+        method = method or self.draw.choice([one for one in _TEXT_SEARCHES if isinstance(whole, str) or one[0] != "i"])
+        part, search = part_of_text(self.draw, whole, method), _TEXT_SEARCHES[method]
         return self._test(field, f".{method}({part!r})", lambda text: text is not None and search(text, part))
 
     # --- combinations -------------------------------------------------------------------------------------------------
 
     def two_fields(self) -> RowFunction:
         left, right = self.draw.some([*_INTS, "price", "tags.length()"], 2, 2)
-        sign, compare = self.draw.choice([*_COMPARISONS.items(), ("==", operator.eq), ("!=", operator.ne)])
-
-        def test(row):
-            values = values_of(row, (left, right))
-            return (sign not in _COMPARISONS or None not in values) and compare(*values)
-
-        return RowFunction.of(f"c.{left} {sign} c.{right}", test)
+        leaf = Leaf(left, self.draw.choice(list(SIGNS)), Field(right))
+        return RowFunction.of(str(leaf), leaf)
 
     def of_index(self, index: Index) -> RowFunction:
         """Return the condition of a partial index, or one on the same field, which may or may not imply it."""
+        stated = INDEX_CONDITIONS[index.where]
+        if isinstance(stated, Stated):
+            stated = resembling(self.draw, self.table, stated) if self.draw.chance(0.75) else stated
+            return RowFunction.of(str(stated), stated)
         if self.draw.chance(0.3):
             return self.on(self.draw.choice(re.findall(r"c\.(\w+(?:\.lower\(\))?)", index.where)))
-        return RowFunction.of(index.where, INDEX_CONDITIONS[index.where])
+        return RowFunction.of(index.where, stated)
 
     def of_any_index(self) -> RowFunction:
         if partial := [index for index in self.table.indexes if index.where]:
@@ -134,20 +137,20 @@ class Conditions:
         return self.on_any_field()
 
     def several_tags(self) -> RowFunction:
-        return _joined(self.draw.choice("&&|"), [self.equal("tags") for _ in range(self.draw.randint(2, 3))])
+        return joined(self.draw.choice("&&|"), [self.equal("tags") for _ in range(self.draw.randint(2, 3))])
 
     def ranges_of_one_field(self) -> RowFunction:
         field = self._field()
-        return _joined(self.draw.choice("&||"), [self.on(field) for _ in range(self.draw.randint(2, 3))])
+        return joined(self.draw.choice("&||"), [self.on(field) for _ in range(self.draw.randint(2, 3))])
 
     def either(self) -> RowFunction:
-        return _joined("|", self._inner().some(2, 3))
+        return joined("|", self._inner().some(2, 3))
 
     def either_equal(self, fields: list[str]) -> RowFunction:
-        return _joined("|", list(map(self.equal, fields)))
+        return joined("|", list(map(self.equal, fields)))
 
     def both(self) -> RowFunction:
-        return _joined("&", self._inner().some(2, 2))
+        return joined("&", self._inner().some(2, 2))
 
     def negation(self) -> RowFunction:
         return _negated(self._inner(is_negated=not self.is_negated).one())
@@ -155,9 +158,12 @@ class Conditions:
     def guarded_property(self) -> RowFunction:
         """Return a condition that raises unless it is evaluated from left to right."""
         guard = self._test("size", " > 0", lambda size: size is not None and size > 0)
-        return _joined("&", [guard, self._test("share", " < 7", lambda share: share < 7)])
+        return joined("&", [guard, self._test("share", " < 7", lambda share: share < 7)])
 
     def function(self) -> RowFunction:
+        if self.draw.chance(0.4):
+            size = self.draw.value(self.table, "size")
+            return RowFunction.of(f"lambda row: row.size != {size}", lambda row: row["size"] != size)
         divisor = self.draw.randint(2, 4)
         return RowFunction.of(f"lambda row: row.id % {divisor} > 0", lambda row: row["id"] % divisor > 0)
 
@@ -189,12 +195,15 @@ class Conditions:
         draw, other = self.draw, self.draw.table()
         field = draw.choice([name for name in SCALARS if name != "score"])
         returned = draw.choice(_INTS) if field in _INTS else field
+        if self.table.extra_fields and other.extra_fields == self.table.extra_fields and draw.chance(0.2):
+            field = returned = draw.choice(list(other.extra_fields))
         if field == "code" and draw.chance(0.5):
             field = "code.casefold()"
         query = Query(other, self._inner(table=other).some(0, 2))
         distinct = ""
         if draw.chance(0.2):
-            query = query.but(order=draw.directed(draw.some(SORTABLE, 0, 1)), limit=draw.randint(1, 6))
+            offset, limit = draw.choice([(0, draw.randint(0, 6)), (draw.randint(1, 3), draw.choice([None, 2]))])
+            query = query.but(order=draw.directed(draw.some(SORTABLE, 0, 1)), offset=offset, limit=limit)
         elif draw.chance(0.1):
             distinct = ".distinct()"
 
@@ -208,7 +217,7 @@ class Conditions:
         return RowFunction(f"{self.table.name}.c.{field}.in_({query}.values({returned!r}){distinct})", bind)
 
 
-def _joined(sign: str, parts) -> RowFunction:
+def joined(sign: str, parts) -> RowFunction:
     combine = all if sign == "&" else any
 
     def bind(db):

@@ -6,25 +6,26 @@ from collections.abc import Sequence
 
 from tests.application.truth.query import PERMISSIONS, RECORDS, Query, RowFunction
 from tests.application.truth.schema import Reference, Table, names_in, values_of
-from tests.application.workload.conditions import Conditions
+from tests.application.workload.conditions import Conditions, joined
 from tests.application.workload.draw import SORTABLE, Draw, fields_of
 
 
 def draw_query(draw: Draw, table: Table) -> Query:
     conditions = Conditions(draw, table)
-    kinds = {_any_conditions: 4, _along_a_path: 4, _several_paths: 4, _named_index: 1, _repetition: 1}
-    kinds[_along_two_paths] = 1.5
+    kinds = {_any_conditions: 4, along_a_path: 4, _several_paths: 4, named_index: 1, _repetition: 1}
+    kinds |= {_along_two_paths: 1.5, union: 2.5, _along_a_partial_index: 3}
     query = draw.last_queries[table.name] = draw.kind(kinds)(draw, conditions)
     if draw.chance(0.08):
         last = draw.choice([conditions.function, conditions.guarded_property])()
-        query = query.but(conditions=(*query.conditions, last))
+        functions = [conditions.function()] if draw.chance(0.3) else []
+        query = query.but(conditions=(*query.conditions, last, *functions))
     if not query.order and draw.chance(0.25):
         query = query.but(order=_order(draw, table))
     if draw.chance(0.35):
         query = _sliced(draw, query)
     if draw.chance(0.2):
         query = query.but(lacks=draw.some(PERMISSIONS, 1, 2))
-    return query
+    return query.but(is_chained=True) if draw.chance(0.2) else query
 
 
 def overlapping_queries(draw: Draw, table: Table) -> list[Query]:
@@ -55,7 +56,7 @@ def _repetition(draw: Draw, conditions: Conditions) -> Query:
     return draw.last_queries.get(conditions.table.name) or _any_conditions(draw, conditions)
 
 
-def _along_a_path(draw: Draw, conditions: Conditions, parts: Sequence[str] = ()) -> Query:
+def along_a_path(draw: Draw, conditions: Conditions, parts: Sequence[str] = ()) -> Query:
     """Fix the first fields of the key or of an index. Perhaps search the next field, and sort by the rest."""
     parts = parts or _path(draw, conditions.table)
     fields, fixed = names_in(parts), draw.randint(0, len(parts))
@@ -65,8 +66,38 @@ def _along_a_path(draw: Draw, conditions: Conditions, parts: Sequence[str] = ())
     partial = [index for index in conditions.table.indexes if index.where and index.parts == parts]
     if partial and draw.chance(0.8):
         searched.append(conditions.of_index(partial[0]))
-    order = _either_direction(draw, parts[draw.choice([0, fixed, fixed]) :]) if draw.chance(0.6) else ()
+    order = (
+        _either_direction(draw, conditions.table, parts[draw.choice([0, fixed, fixed]) :]) if draw.chance(0.6) else ()
+    )
     return Query(conditions.table, (*searched, *conditions.some(0, 1)), order)
+
+
+def _along_a_partial_index(draw: Draw, conditions: Conditions) -> Query:
+    partial = [index for index in conditions.table.indexes if index.where]
+    if not partial:
+        return along_a_path(draw, conditions)
+    index = draw.choice(partial)
+    stated = [conditions.of_index(index) for _ in range(draw.choice([1, 1, 2]))]
+    searched = [conditions.on(index.fields[0])] if draw.chance(0.6) else []
+    return Query(conditions.table, (*searched, *stated))
+
+
+def union(draw: Draw, conditions: Conditions) -> Query:
+    """Join up to four searches with `|`. Their rows overlap."""
+    either = joined("|", [_term(draw, conditions) for _ in range(draw.randint(2, 4))])
+    return Query(conditions.table, (either, *conditions.some(0, draw.randint(0, 1))))
+
+
+def _term(draw: Draw, conditions: Conditions) -> RowFunction:
+    table = conditions.table
+    index = draw.choice([None, *(index for index in table.indexes if not index.is_partial)])
+    *fixed, last = (index.fields if index else table.key_fields)[: draw.choice([1, 1, 3])]
+    parts = [*map(conditions.equal, fixed), draw.choice([conditions.equal, conditions.on])(last)]
+    if index and index.where:
+        parts.append(conditions.of_index(index))
+    if draw.chance(0.2):
+        parts.append(draw.choice([conditions.on_any_field, conditions.either])())
+    return joined("&", parts)
 
 
 def _along_two_paths(draw: Draw, conditions: Conditions) -> Query:
@@ -78,7 +109,9 @@ def _along_two_paths(draw: Draw, conditions: Conditions) -> Query:
     if draw.chance(0.5) and other[0].lstrip("-") not in names_in(order):
         order.insert(draw.randint(0, len(order)), other[0])
     either = conditions.either_equal(list(names_in([one[0], other[0]])))
-    return Query(table, (either,), _either_direction(draw, order))
+    if draw.chance(0.3):
+        either = joined("|", [either, _term(draw, conditions)])
+    return Query(table, (either,), _either_direction(draw, table, order))
 
 
 def ordered_union(draw: Draw, table: Table) -> Query:
@@ -93,20 +126,20 @@ def first_of_union(draw: Draw, table: Table) -> Query:
 def merged_query(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
     """Search several values of the first field of an index, and sort by the rest."""
     listed = Conditions(draw, table).in_list(names_in(parts)[0])
-    return Query(table, (listed,), _either_direction(draw, parts[1:]))
+    return Query(table, (listed,), _either_direction(draw, table, parts[1:]))
 
 
 def search_of_tail(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
     """Filter on the last field of an index and sort by the others. The filter can match several stored values."""
     conditions, fields = Conditions(draw, table), names_in(parts)
     search = conditions.equal if fields[-1] == "weight" else conditions.in_list
-    return Query(table, (conditions.on(fields[0]), search(fields[-1])), _either_direction(draw, parts[:-1]))
+    return Query(table, (conditions.on(fields[0]), search(fields[-1])), _either_direction(draw, table, parts[:-1]))
 
 
-def _named_index(draw: Draw, conditions: Conditions) -> Query:
+def named_index(draw: Draw, conditions: Conditions) -> Query:
     table = conditions.table
     index = draw.choice(table.indexes)
-    query = _along_a_path(draw, conditions, index.parts)
+    query = along_a_path(draw, conditions, index.parts)
     if index.is_new:
         return query
     return query.but(using=index, order=query.order or table.key)
@@ -114,14 +147,25 @@ def _named_index(draw: Draw, conditions: Conditions) -> Query:
 
 def _order(draw: Draw, table: Table) -> tuple[str, ...]:
     if draw.chance(0.6):
-        return _either_direction(draw, _path(draw, table))
-    return draw.directed(draw.some([*SORTABLE, *table.extra_fields], 1, 2))
+        return _either_direction(draw, table, _path(draw, table))
+    return draw.directed(draw.some(sortable(table), 1, 2))
 
 
-def _either_direction(draw: Draw, parts: Sequence[str]) -> tuple[str, ...]:
-    parts = [part for part in parts if part.lstrip("-") in SORTABLE][: draw.choice([1, 3, 3])]
-    if draw.chance(0.5):
-        return tuple(parts)
+def sortable(table: Table) -> tuple[str, ...]:
+    return *SORTABLE, *table.extra_fields
+
+
+def _either_direction(draw: Draw, table: Table, parts: Sequence[str]) -> tuple[str, ...]:
+    """Return the order of a path or its opposite. Some orders go on into the key, or differ in one direction."""
+    parts = [part for part in parts if part.lstrip("-") in sortable(table)][: draw.choice([1, 3, 3])]
+    if draw.chance(0.15):
+        parts += [part for part in table.key if part.lstrip("-") not in names_in(parts)][: draw.randint(1, 3)]
+    if draw.chance(0.15):
+        parts[-1:] = reversed_order(parts[-1:])
+    return tuple(parts) if draw.chance(0.5) else reversed_order(parts)
+
+
+def reversed_order(parts: Sequence[str]) -> tuple[str, ...]:
     return tuple(part[1:] if part.startswith("-") else f"-{part}" for part in parts)
 
 

@@ -170,12 +170,16 @@ def without_class(draw: Draw, table: Table) -> Call:
     return Call(f"reflected(txn, {table.name}, lambda {table.name}, c: {call.source})", call.expect)
 
 
-def pages(draw: Draw, table: Table) -> Call:
+def paged_query(draw: Draw, table: Table) -> Query:
     query = draw.kind({draw_query: 3, ordered_union: 1})(draw, table)
     for index in table.indexes:
         if index.name == "with_tail" and draw.chance(0.7):
             query = search_of_tail(draw, table, index.parts)
-    query = query.but(limit=draw.choice([1, 2, 3, 7]))
+    return query.but(limit=draw.choice([1, 2, 3, 7]))
+
+
+def pages(draw: Draw, table: Table) -> Call:
+    query = paged_query(draw, table)
     if draw.chance(0.15):
         query = query.but(form=with_relatives(draw, table))
     return page(query, draw.randint(1, 5))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import datetime
 import math
 from collections.abc import Callable, Sequence
 from fractions import Fraction
@@ -12,10 +13,11 @@ from tests.application.truth.answers import Call, Refused
 from tests.application.truth.query import Query, order_source
 from tests.application.truth.schema import Row, Table, in_order, names_in, value_of, values_of
 from tests.application.workload.conditions import Conditions
-from tests.application.workload.draw import SCALARS, SORTABLE, Draw
-from tests.application.workload.queries import draw_fields, draw_query, only, values
+from tests.application.workload.draw import SCALARS, Draw
+from tests.application.workload.queries import draw_fields, draw_query, only, sortable, values
 
 _NUMBERS = ("id", "size", "price", "score", "weight", "bucket", "is_open", "meta['level']")
+_TYPED_NUMBERS = ("number", "ratio", "amount", "flag", "span")
 
 
 def _sum(numbers: list[Any], divisor: int | None = None) -> Any:
@@ -24,7 +26,7 @@ def _sum(numbers: list[Any], divisor: int | None = None) -> Any:
     # Floats are added exactly, and rounded once.
     if float in map(type, numbers) and all(map(math.isfinite, numbers)):
         return float(sum(map(Fraction, numbers)) / (divisor or 1))
-    total = sum(numbers)
+    total = sum(numbers, datetime.timedelta() if isinstance(numbers[0], datetime.timedelta) else 0)
     if total != total:
         return math.nan
     return total / divisor if divisor else total
@@ -59,7 +61,8 @@ def _total(draw: Draw, table: Table) -> _Total:
         return _of_field(table, draw.choice(["Sum", "Avg"]), draw.choice(["score", "weight"]))
     if draw.chance(0.05):
         return _Total(function, f"{c}.tenant / {c}.id", _quotient)
-    field, *_ = draw_fields(draw, table, _NUMBERS if function in ("Sum", "Avg") else SORTABLE)
+    summable = [*_NUMBERS, *(field for field in table.extra_fields if field in _TYPED_NUMBERS)]
+    field, *_ = draw_fields(draw, table, summable if function in ("Sum", "Avg") else sortable(table))
     return _of_field(table, function, field)
 
 
@@ -102,7 +105,7 @@ def count(draw: Draw, table: Table) -> Call:
 def count_by(draw: Draw, table: Table) -> Call:
     query, field = (
         draw_query(draw, table),
-        draw_fields(draw, table, [*SORTABLE, "weight", "tags", *table.extra_fields])[0],
+        draw_fields(draw, table, [*sortable(table), "weight", "tags"])[0],
     )
 
     def expect(db):
@@ -136,7 +139,7 @@ def extremes(draw: Draw, table: Table) -> Call:
 def groups(draw: Draw, table: Table) -> Call:
     query, totals = draw_query(draw, table), [_total(draw, table) for _ in range(draw.randint(1, 2))]
     parts, most = (
-        draw.directed(draw_fields(draw, table, [*SORTABLE, *table.extra_fields])),
+        draw.directed(draw_fields(draw, table, sortable(table))),
         draw.choice([3, 1000, 1000, 1000]),
     )
     order, limit, options = (), draw.choice([None, None, 0, 1, 3]), ""
@@ -156,11 +159,15 @@ def groups(draw: Draw, table: Table) -> Call:
     return Call(source + _ending(totals), expect, lacks=query.lacks)
 
 
+def _first(results: list[Any]) -> Any:
+    return results[0] if results else None
+
+
 def distinct(draw: Draw, table: Table) -> Call:
-    fields, most = draw_fields(draw, table, SCALARS), draw.choice([3, 1000, 1000, 1000])
+    fields, most = draw_fields(draw, table, [*SCALARS, *table.extra_fields]), draw.choice([3, 1000, 1000, 1000])
     form = only(fields) if len(fields) > 1 else values(fields[0])
     query = draw_query(draw, table).but(order=draw.directed(draw.some(fields, 0, 2)), form=form)
-    ending, finish = draw.skewed([("all", list), ("count", len), ("exists", bool)])
+    ending, finish = draw.skewed([("all", list), ("count", len), ("exists", bool), ("first", _first)])
     # It may stop at the first row, or it may not.
     if ending == "exists":
         most = 1000

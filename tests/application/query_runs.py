@@ -1,0 +1,139 @@
+"""The kind `queries`: tiny tables in memory, one client, and hundreds of compared queries a second.
+
+It has no network and no faults. Time is virtual, so rows expire and indexes are built without a wait.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import json
+import tempfile
+import traceback
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any
+from unittest import mock
+
+from pytikv import AsyncTransactionClient
+from pytikv.model import Migrations
+from pytikv.testing.sim import World
+from pytikv.tools.simulation.simulated import Outcome, SimulationOptions, play_out
+from tests.application import limits
+from tests.application.application import _as_separate_processes, _without_advice
+from tests.application.program import NESTED_CLASSES, RECORD_CLASSES, Program
+from tests.application.query_session import Session
+from tests.application.runs import _cpu_limit
+from tests.application.truth.replay import Disagreement
+from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS
+from tests.application.workload.close_values import CloseDraw
+from tests.application.workload.query_tables import draw_query_schema, field_declarations
+from tests.application.workload.tables import declaration, is_managed
+
+_PIECES_OF_WORK = 250
+_MOST_PAGES = 200
+_SHOWN_FRAMES = 6
+_LIMITED = ("model.queries", "model.r", "model.storage", "client.txn.reads", "client.txn.s")
+_IMPORTS = """
+from uuid import UUID
+from tests.application.query_runs import changed_by, every_page
+from tests.application.workload.close_values import Color
+"""
+
+
+async def every_page(page: Callable[[Any, str | None], Awaitable[Any]], txn: Any) -> list[Any]:
+    results, cursor = [], None
+    for _ in range(_MOST_PAGES):
+        rows, cursor = await page(txn, cursor)
+        results += rows
+        if cursor is None:
+            return results
+    raise Disagreement("the pages have no end")
+
+
+async def changed_by(job: Awaitable[Any]) -> int:
+    return (await job).changed
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class QueriesOutcome(Outcome):
+    failure: str
+    history: list[tuple[str, Any]]
+    figures: dict[str, int]
+
+    def counts(self) -> dict[str, int]:
+        return self.figures
+
+    def history_lines(self) -> Iterator[str]:
+        return (json.dumps([source, repr(answer)]) for source, answer in self.history)
+
+    def describe(self) -> str:
+        return self.failure or Outcome.describe(self)
+
+
+def run_queries(seed: int) -> QueriesOutcome:
+    """Run one seed. Its failure is in the outcome."""
+    with mock.patch.dict(INDEX_CONDITIONS), mock.patch.dict(CHECKS):
+        run, world = _Run(seed), World(seed)
+        with limits.applied(run.draw.limits), _as_separate_processes(), _without_advice(), _cpu_limit():
+            error = play_out(world, run.main(world), [])
+        failure = "\n".join(run.describe(error)) if error else ""
+    history, counts = (run.session.history, dict(run.session.counts)) if run.session else ([], {})
+    return QueriesOutcome(
+        seed, SimulationOptions(clients=1), world.digest, world.now, {}, error, failure, history, counts
+    )
+
+
+class _Run:
+    def __init__(self, seed: int) -> None:
+        draw = self.draw = CloseDraw(seed, "queries")
+        draw.limits = {name: value for name, value in limits.draw_limits(seed).items() if name.startswith(_LIMITED)}
+        draw.now = lambda: datetime.datetime.fromtimestamp(0, datetime.UTC)
+        self.session: Session | None = None
+        self._seed = seed
+        self._tables = list(draw_query_schema(draw).tables.values())
+        self._record_class = draw.choice(NESTED_CLASSES if draw.has("nested records", 0.3) else RECORD_CLASSES)
+        self._is_managed = is_managed(draw) and draw.chance(0.6)
+        self._is_strict = draw.chance(0.8)
+
+    async def main(self, world: World) -> None:
+        rt = world.process("main")
+        rt.blocking_max_s = 0
+        async with await AsyncTransactionClient._open(rt, "embedded://:memory:", {"strict": self._is_strict}) as db:
+            session = self.session = Session(self.draw, self._program(with_new_indexes=False), db, rt)
+            self.draw.now = session.now
+            if self._is_managed:
+                await self._migrate(session.program, db)
+            await session.fill()
+            if any(index.is_new for table in self._tables for index in table.indexes):
+                session.program = self._program(with_new_indexes=True)
+            for _ in range(_PIECES_OF_WORK):
+                await session.work()
+            await session.finish()
+
+    async def _migrate(self, program: Program, db: AsyncTransactionClient) -> None:
+        with tempfile.TemporaryDirectory() as folder:
+            migrations = Migrations(folder)
+            migrations.make([program.names[table.name] for table in self._tables], "initial")
+            await migrations.apply(db)
+
+    def _program(self, *, with_new_indexes: bool) -> Program:
+        source = "\n".join([_IMPORTS, *self._declarations(with_new_indexes=with_new_indexes)])
+        program = Program(source, b"queries%d/" % self._seed)
+        program._ids |= {field: field for field in self._tables[0].extra_fields}
+        return program
+
+    def _declarations(self, *, with_new_indexes: bool) -> Iterator[str]:
+        yield f"Row = {self._record_class}"
+        yield f"class Row(Row): {'; '.join(field_declarations(self._tables[0]))}"
+        yield "if dataclasses.is_dataclass(Row): Row = dataclasses.dataclass(Row)"
+        yield "c = columns(Row)"
+        yield from (declaration(table, with_new_indexes=with_new_indexes) for table in self._tables)
+
+    def describe(self, error: BaseException) -> Iterator[str]:
+        yield f"seed {self._seed}, managed: {self._is_managed}, strict: {self._is_strict}, limits: {self.draw.limits}"
+        yield from self._declarations(with_new_indexes=True)
+        yield from self.session.last_piece() if self.session else ()
+        if isinstance(error, Disagreement):
+            yield str(error)
+        else:
+            yield "".join(traceback.format_exception(error, limit=-_SHOWN_FRAMES, chain=False))

@@ -1,0 +1,241 @@
+"""Draws the calls of a client that has the store to itself, so that even a job or all pages have one true answer."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import dataclasses
+from collections.abc import Callable
+
+from tests.application.truth.answers import AnyOrder, Call, Refused
+from tests.application.truth.database import Database
+from tests.application.truth.query import Query, RowFunction, order_source
+from tests.application.truth.schema import Index, Row, Table, in_order, names_in
+from tests.application.workload import queries, reads, writes
+from tests.application.workload.conditions import Conditions
+from tests.application.workload.draw import Draw, fields_of
+
+# --- reads ------------------------------------------------------------------------------------------------------------
+
+
+def whole_index(table: Table, index: Index) -> Call:
+    """Read the fields that an index has, which mostly needs no rows."""
+    stored = {*table.key_fields, *index.fields, *index.covering} - {"tags"}
+    form = queries.only(tuple(field for field in fields_of(table) if field in stored))
+    return reads.all_of(Query(table, using=index, form=form))
+
+
+def every_page(draw: Draw, table: Table) -> Call:
+    query = reads.paged_query(draw, table).but(limit=None, form=queries.draw_form(draw, table))
+    source = f"every_page({query}.limit({draw.choice([1, 2, 3, 5])}).page, txn)"
+    return Call(source, lambda db: query.formed(db, query.rows(db)), lacks=query.lacks)
+
+
+def in_order_of_index(draw: Draw, table: Table) -> Call:
+    """Without `order_by`, a named index gives the order."""
+    query = queries.named_index(draw, Conditions(draw, table)).but(order=(), form=queries.draw_projection(draw, table))
+    order = query.using.parts if query.using else ()
+    has_known_order = "keys" not in table.options and set(names_in(order)) <= set(queries.sortable(table))
+
+    def expect(db):
+        rows = query.rows(db)
+        return query.formed(db, in_order(rows, order)) if has_known_order else query.answer(db, rows)
+
+    return Call(f"every_page({query}.limit({draw.choice([1, 2, 5])}).page, txn)", expect)
+
+
+# --- the calls from before `select` -----------------------------------------------------------------------------------
+
+
+def _keyword(draw: Draw, table: Table, field: str) -> RowFunction:
+    one, other = draw.value(table, field), draw.value(table, field)
+    low, high = sorted(draw.present(table, field) for _ in range(2))
+    forms = {
+        repr(one): lambda value: value == one,
+        repr([one, other]): lambda value: value in (one, other),
+        f"Not({one!r})": lambda value: value != one,
+    }
+    if isinstance(low, str):
+        forms[f"Prefix({low[:3]!r})"] = lambda value: value is not None and value.startswith(low[:3])
+    else:
+        forms[f"({low!r}, None)"] = lambda value: value is not None and low <= value
+        forms[f"(None, {high!r})"] = lambda value: value is not None and value < high
+    source, test = draw.choice(list(forms.items()))
+    return RowFunction.of(f"{field}={source}", lambda row: test(row[field]))
+
+
+def _earlier_query(draw: Draw, table: Table) -> tuple[Query, str]:
+    """Return a query, and the arguments that mean the same."""
+    fields = draw.some(["id", "tenant", "size", "status", "price", "code"], 0, 2)
+    conditions = Conditions(draw, table, with_subqueries=False).some(0 if fields else 1, 1)
+    conditions += tuple(_keyword(draw, table, field) for field in fields)
+    return Query(table, conditions), ", ".join([*(one.source for one in conditions), "scan=True"])
+
+
+def earlier_pages(draw: Draw, table: Table) -> Call:
+    """These calls promise no order of ties, so a sorted one returns only the fields of its order."""
+    query, arguments = _earlier_query(draw, table)
+    whole = [index.parts for index in table.indexes if not (index.where or index.is_partial or index.is_new)]
+    order, reverse = draw.choice([table.key, *whole])[: draw.randint(0, 3)], draw.chance(0.4)
+    if order and "keys" not in table.options and {*names_in(order)} <= {*queries.sortable(table)} & {*fields_of(table)}:
+        query = query.but(order=queries.reversed_order(order) if reverse else order, form=queries.only(names_in(order)))
+        arguments += f", order_by=[{order_source(order)}], fields={names_in(order)}"
+    page = f"{table.name}.page(txn, {arguments}, reverse={reverse}, limit={draw.choice([1, 3, 5])}, cursor=cursor)"
+    return Call(f"every_page(lambda txn, cursor: {page}, txn)", lambda db: query.answer(db, query.rows(db)))
+
+
+# --- writes -----------------------------------------------------------------------------------------------------------
+
+_FORMULAS = {
+    "size": ["c.size - 1", "3 - c.id", "c.id % 3", "(c.id - 4) // 3", "-c.tenant", "7 // (1 + c.id)", "c.owner"],
+    "owner": ["c.size", "c.parent", "5 % (c.tenant + 2)"],
+    "price": ["c.price - c.tenant", "-1 * c.price", "c.price * c.tenant"],
+    "score": ["c.id / 4", "1 / (c.tenant + 1)"],
+    "note": ["'re ' + c.status", "c.status + c.code"],
+}
+
+
+class _Columns:
+    def __init__(self, row: Row) -> None:
+        vars(self).update(row)
+
+
+def _formulas(draw: Draw, table: Table) -> tuple[str, Callable[[Row], Row]]:
+    """Return the source of some changes, and their function. Each formula reads the row as it was before them all."""
+    fields = draw.some([field for field in _FORMULAS if field not in table.key_fields], 1, 3)
+    source = "{" + ", ".join(f"{field!r}: {draw.choice(_FORMULAS[field])}" for field in fields) + "}"
+    code = compile(source, "<formulas>", "eval")
+
+    def changes(row):
+        try:
+            return eval(code, {"c": _Columns(row)})
+        except TypeError:
+            raise Refused("RowError") from None
+
+    return source, changes
+
+
+def update_by_formulas(draw: Draw, table: Table) -> Call:
+    query, (source, changes) = queries.draw_query(draw, table).but(lacks=()), _formulas(draw, table)
+    return Call(f"{query}.update(txn, **{source})", lambda db: len(db.update(table, query.rows(db), changes)))
+
+
+def exchange_values(draw: Draw, table: Table, db: Database) -> Call:
+    """Let some rows pass their values on in a circle, which must not count as duplicates."""
+    old = draw.some(db.rows(table), 2, 3)
+    kept = (*table.key_fields, "revision")
+    rows = [old[at - 1] | {field: row[field] for field in kept} for at, row in enumerate(old)]
+    return _store_many(table, "put", rows)
+
+
+def refill(draw: Draw, table: Table, db: Database) -> Call:
+    """Insert as many drawn rows as the rules of the table allow."""
+    rows = []
+    for row in (draw.row(table) | {"until": None} for _ in range(table.ids)):
+        with contextlib.suppress(Refused):
+            after = copy.copy(db)
+            after.insert(table, [row])
+            db = after
+            rows.append(row)
+    return _store_many(table, "insert", rows)
+
+
+def _store_many(table: Table, method: str, rows: list[Row]) -> Call:
+    return writes._store_many(table, method, rows)
+
+
+def pages_with_writes(draw: Draw, table: Table) -> Call:
+    """Most writes change the last row of a page, or add a row that resembles it."""
+
+    def between(last: Row, following: Call) -> Call:
+        draw.targets[table.name] = dict(last)
+        if draw.chance(0.4):
+            write = writes.update(draw, table, table.key_of(last))
+        else:
+            write = draw.choice([writes.put, writes.put, writes.delete])(draw, table)
+        return dataclasses.replace(write, then=lambda _: following)
+
+    return reads.page(reads.paged_query(draw, table), 4, between=between)
+
+
+def job(draw: Draw, table: Table, db: Database) -> Call:
+    """Draw a change in many transactions. One that would fail halfway has no known result, so it is drawn again."""
+    for _ in range(5):
+        query, source, change = draw.choice([_update_in_steps, _update_in_steps, _delete_in_steps])(draw, table)
+        if _succeeds_in_any_order(db, query, change):
+            return Call(f"changed_by({source})", lambda db: len(change(db, query.rows(db))))  # noqa: B023 (it returns)
+    return writes.put(draw, table)
+
+
+_Change = Callable[[Database, list[Row]], list[Row]]
+
+
+def _succeeds_in_any_order(db: Database, query: Query, change: _Change) -> bool:
+    rows = query.rows(db)
+    with contextlib.suppress(Refused):
+        for step in [rows, *([row] for row in rows)]:
+            after = copy.copy(db)
+            change(after, step)
+            # A delete may reach other rows of its own table.
+            if any(
+                row not in step and row != after.get(query.table, query.table.key_of(row))
+                for row in db.rows(query.table)
+            ):
+                return False
+        return True
+    return False
+
+
+def _query_of_job(draw: Draw, table: Table) -> tuple[Query, str]:
+    conditions = queries.along_a_path(draw, Conditions(draw, table, with_subqueries=False)).conditions
+    name = draw.choice([None, None, "job"])
+    options = f"batch={draw.choice([1, 2, 5])}, jobs={draw.choice([1, 1, 3])}, name={name!r}"
+    return Query(table, conditions, lacks=("allow_sort",)), options
+
+
+def _update_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
+    """The rows move within the indexes, so the job may meet them again."""
+    step = draw.choice([-1, 1])
+    if draw.chance(0.3):
+        query, arguments = _earlier_query(draw, table)
+        changes = repr({field: draw.value(table, field) for field in ("size", "status")})
+        source = f"{table.name}.update_where(txn, {changes}, {arguments}, batch=2)"
+    else:
+        query, options = _query_of_job(draw, table)
+        changes = f"{{'price': c.price + {step}, 'size': (c.size or 0) + {step}}}"
+        source = f"{query}.backfill(txn, lambda c: {changes}, {options})"
+    return query, source, lambda db, rows: db.update(table, rows, lambda row: eval(changes, {"c": _Columns(row)}))
+
+
+def _delete_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
+    if draw.chance(0.3):
+        query, arguments = _earlier_query(draw, table)
+        source = f"{table.name}.delete_where(txn, {arguments}, batch=2)"
+    else:
+        query, options = _query_of_job(draw, table)
+        source = f"{query}.delete_in_steps(txn, {options})"
+    return query, source, lambda db, rows: db.delete(table, rows)
+
+
+def overtaken_update(draw: Draw, table: Table, before: Database) -> tuple[Call, Call]:
+    """Draw a write, and an update for a pessimistic transaction that has begun before it.
+
+    The update finds its rows in its snapshot. It must judge and change their newest versions.
+    """
+    conditions = Conditions(draw, table, with_subqueries=False)
+    query = draw.choice([queries.along_a_path, queries.named_index, queries.union])(draw, conditions)
+    functions = [conditions.function()] if draw.chance(0.3) else []
+    query = query.but(conditions=(*query.conditions, *functions), limit=draw.choice([1, 2, 99]))
+    found = list(map(table.key_of, query.matching(before)))
+    source, changes = _formulas(draw, table)
+
+    def expect(db):
+        matching = {table.key_of(row): row for row in query.matching(db)}
+        return AnyOrder(db.update(table, query.sliced([matching[key] for key in found if key in matching]), changes))
+
+    rival = writes.delete(draw, table)
+    if found and draw.chance(0.8):
+        old = before.get(table, draw.skewed(found))
+        row = draw.row(table) | {field: old[field] for field in (*table.key_fields, "revision")}
+        rival = Call(f"{table.name}.put(txn, {writes.record(row)})", lambda db: db.put(table, [row])[0])
+    return rival, Call(f"{query}.returning().update(txn, **{source})", expect)
