@@ -74,8 +74,9 @@ class Operator:
             try:
                 await self._run("apply", target, during)
             except SchemaError as error:
-                # Only the old store knows that the releases in between have stopped.
-                if not (is_new_store and self._is_right_refusal(error, target)):
+                # Only the old store knows that the releases in between have stopped, and that it has done their drops.
+                is_expected = is_new_store or "a second time" in str(error)
+                if not (is_expected and self._is_right_refusal(error, target)):
                     raise
                 await self._run("apply", target, during, stopped=True)
             await self._retire_values()

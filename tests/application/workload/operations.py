@@ -23,7 +23,9 @@ def backfill_job(backfill: Backfill, table: Table) -> Job:
     def step(db, written):
         keys = [key for key, is_stored in written.items() if is_stored]
         rows = [row for key in keys if (row := db.get(table, key)) and backfill.name not in row and changes(row)]
-        db.update(table, rows, lambda row: changes(row) | {backfill.name: True})
+        # A row that is only rewritten, to store a missing value, keeps its revision.
+        changed = [row for row in rows if row | changes(row) != row]
+        db.update(table, changed, lambda row: changes(row) | {backfill.name: True})
         return sorted(set(keys) - set(map(table.key_of, rows)))
 
     return Job(table, str(backfill), step, always(due))

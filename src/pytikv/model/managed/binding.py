@@ -87,20 +87,22 @@ class _StructRows(BoundRows[Any]):
         self._constraints.check_stored(values)
 
 
-def rows_of(schema: Schema, *, is_for_deletes: bool = False) -> Rows[Any]:
+def rows_of(schema: Schema, *, is_for_deletes: bool = False, keeps_updated: bool = False) -> Rows[Any]:
     """Return rows with all indexes of a schema, whose records are generated structs; see `structs`.
 
     They have all fields, unless they are those of `indexed_rows`. Like those of any class, their reads and writes
-    follow the schema that the store has at that moment.
+    follow the schema that the store has at that moment. `keeps_updated` is as in `BoundRows`.
     """
     records, declared = struct_of(schema, indexed_fields(schema) if is_for_deletes else schema.fields)
+    again = functools.partial(rows_of, is_for_deletes=is_for_deletes, keeps_updated=keeps_updated)
 
     def bind(stored: Schema | None) -> Rows[Any]:
         if stored is None:
             raise schema.error("it is no longer managed, because it was dropped or restored meanwhile")
         view = fit(declared, stored)._replace(indexes={name: name for name in schema.indexes})
-        rows = _StructRows(records, declared.replace(indexes=schema.indexes), stored, view, bindings)
-        rows.origin = lambda: (functools.partial(rows_of, is_for_deletes=is_for_deletes), (schema,))
+        own = declared.replace(indexes=schema.indexes)
+        rows = _StructRows(records, own, stored, view, bindings, keeps_updated=keeps_updated)
+        rows.origin = lambda: (again, (schema,))
         if is_for_deletes and stored.announced.ending_refs:
             rows.writer.add(EndingReferences(stored, rows))
         return _with_references(rows, {})

@@ -18,7 +18,7 @@ from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.pending import Pending
 from pytikv.model.rows.row_checks import RowChecks
-from pytikv.model.rows.updated import time_of_write
+from pytikv.model.rows.updated import Updated, time_of_write
 from pytikv.model.schemas.fields import Field
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -170,6 +170,14 @@ class OmittedStamps(Participant):
 
 def _under_all_names(field: Field, value: object) -> Members:
     return dict.fromkeys(field.stored_names, value)
+
+
+class KeptUpdated(Updated):
+    """Lets updates keep the time of the last write. They still cannot name its field."""
+
+    def stamp(self, write: Write[Any], record: Any) -> Any:
+        """See `Participant`."""
+        return record if write.kind == UPDATE else super().stamp(write, record)
 
 
 class OmittedExpiry(Expiry):

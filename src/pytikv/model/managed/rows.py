@@ -14,6 +14,7 @@ from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.encoders import encoder_of, layout_of
 from pytikv.model.managed.participants import (
     DeclaredCheck,
+    KeptUpdated,
     OmittedExpiry,
     OmittedFields,
     OmittedIds,
@@ -47,6 +48,7 @@ class BoundRows(Rows[R]):
         fit: How the class shows it.
         bindings: Those of the declaration, which choose other rows when the schema has changed.
         ids: The sequence that the class declares.
+        keeps_updated: Whether updates leave the time of the last write as it is.
     """
 
     def __init__(
@@ -57,6 +59,8 @@ class BoundRows(Rows[R]):
         fit: Fit,
         bindings: Bindings[Rows[R]],
         ids: object = None,
+        *,
+        keeps_updated: bool = False,
     ) -> None:
         self.stored_schema = schema
         self.managed_codec = codec = ManagedCodec(records, schema, fit)
@@ -73,13 +77,13 @@ class BoundRows(Rows[R]):
         self._revision = self._own_names.get(schema.revision, declared.revision)
         super().__init__(encoder, catalog, ids, self._revision, bindings)
         self.layout, self.schema = layout, layout.schema
-        for participant in self._participants(declared, fit):
+        for participant in self._participants(declared, fit, KeptUpdated if keeps_updated else Updated):
             self.writer.add(participant)
 
-    def _participants(self, declared: Schema, fit: Fit) -> Iterator[Participant]:
+    def _participants(self, declared: Schema, fit: Fit, time_rule: type[Updated]) -> Iterator[Participant]:
         schema, records = self.stored_schema, self.records
         if time := self._own_names.get(schema.updated, declared.updated):
-            yield Updated(time, self.schema, records, self._revision)
+            yield time_rule(time, self.schema, records, self._revision)
         id_field = self.schema.key_fields[-1]
         if schema.ids and self.writer.ids is None and records.fields[id_field].constant:
             yield OmittedIds(records, id_field, schema.ids)

@@ -112,8 +112,9 @@ class Migrations:
         after the store passed their file. `batch`, `jobs`, `rate` and `executor` are those of `Table.build_index`.
 
         Raises SchemaError before any change if an earlier release must be finished first, if a finished step was
-        edited, or if another folder owns a table. Raises SchemaError too if rows break a new rule, which is then no
-        longer enforced. Other errors of a file's functions are raised as they are.
+        edited, if another folder owns a table, or if the rows of a table do not fit the file that adopts it. Without
+        `stopped`, it also refuses to repeat a drop that a restore has undone. Raises SchemaError too if rows break a
+        new rule, which is then no longer enforced. Other errors of a file's functions are raised as they are.
         """
         return self._run(db, "stopped" if _flag("stopped", stopped) else "apply", dict(options))
 

@@ -1,15 +1,18 @@
 """Refuse to adopt a table with a schema that would lose or misread something of it. Nothing here writes.
 
 The catalog row and the description say what the table has. Earlier versions did not always keep them complete, so the
-rows are read too. Whether the rows meet the types and checks is a question for `finish`, after the last older writer.
+rows are read too. They must fit before the schema binds any writer. `finish` tests them again, after the last writer of
+an earlier version.
 """
 
 from __future__ import annotations
 
+import datetime
 import functools
 import json
+import logging
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
@@ -27,7 +30,13 @@ from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
 from pytikv.model.migrations.runner.scans import Scan
 from pytikv.model.migrations.runner.schema_rows import shared_rows
+from pytikv.model.migrations.runner.tasks import Kind, Task
+from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.migrations.steps.data import Backfill, Run
+from pytikv.model.migrations.steps.fields import AlterField, DropField, SetMissing
+from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.records.framing import Framing
+from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.schema import FIELD_OPTIONS, Schema
 from pytikv.model.schemas.subtypes import conflict
@@ -37,6 +46,13 @@ from pytikv.model.storage.upgrades import plain_fields
 from pytikv.model.storage.walk import Found, Pace
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.table_job import TableJob
+
+logger: Final = logging.getLogger("pytikv")
+
+Demand = Literal["nothing", "readable", "types", "rules"]
+"""How well values must fit a schema: not at all, so that a Backfill can read them, its types, or also its checks."""
+
+_REPAIRS: Final = (Backfill, Run, AlterField, SetMissing, DropField)
 
 
 class Past(NamedTuple):
@@ -52,20 +68,63 @@ async def read_past(reader: Reader, schema: Schema) -> Past:
     return Past(CatalogRow.decode(await reader.get(schema.place.catalog_key)), stored.description if stored else None)
 
 
-async def check_adoption(db: AsyncTransactionClient, schema: Schema, file: str, pace: Pace, *, is_last: bool) -> None:
-    """Raise SchemaError unless a schema can take over the stored table of its name. `is_last`: no file follows."""
+def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:
+    """Return the first planned step that may make the rows fit before `finish` checks them, if there is one."""
+    for task in tasks:
+        is_in_time = task.kind is Kind.STEP and task.file == adoption.file and not task.is_after
+        if is_in_time and adoption.place in task.places and isinstance(task.step, _REPAIRS):
+            return task.step
+    return None
+
+
+async def check_adoption(
+    db: AsyncTransactionClient, step: CreateTable, repair: MigrationStep | None, pace: Pace, *, is_last: bool
+) -> None:
+    """Raise SchemaError unless a step can take over the stored table of its name. `is_last`: no file follows."""
+    schema = step.schema
     past = await read_past(await db.snapshot(), schema)
-    reason = "; ".join(_differences(schema, past))
-    if not reason:
-        scan = Scan(db, schema, functools.partial(EarlierRows, schema, past), pace, None)
-        reason = await scan.faults_in([prefix_range(schema.place.rows_head)])
+    reason = "; ".join(_differences(schema, past)) or await _faults_of_rows(db, schema, past, repair, pace)
     reason = reason or await _CodedIndexes(db, shared_rows(schema), pace, None).difference(past.row)
     if not reason:
         return
-    advice = "The file must describe the table as it is, for all its services. Leave changes to a later file"
+    advice = (
+        "The file must describe the table as it is, for all its services. Leave changes to a later file, and make "
+        "this one with the deployed classes"
+    )
     if not is_last:
         advice += ". If this is a test store that a later release has written before any `apply`, use a new store"
-    raise SchemaError(f"{file} cannot adopt table {schema.name!r}, which is unchanged: {reason}. {advice}")
+    raise SchemaError(f"{step.migration} cannot adopt table {schema.name!r}, which is unchanged: {reason}. {advice}")
+
+
+async def _faults_of_rows(
+    db: AsyncTransactionClient, schema: Schema, past: Past, repair: MigrationStep | None, pace: Pace
+) -> str:
+    """Describe the rows that prevent an adoption. Warn of those that only have to be corrected until `finish`."""
+    now = (await db.current_timestamp()).datetime
+
+    async def faults(demand: Demand) -> str:
+        test = functools.partial(EarlierRows, schema, past, demand, now)
+        return await Scan(db, schema, test, pace, None).faults_in([prefix_range(schema.place.rows_head)])
+
+    # A table whose rows all fit is read only once.
+    reason = await faults("rules")
+    if not reason or (repair is None and not schema.checks):
+        return reason
+    if reason := await faults(_least_demand(repair)):
+        return reason
+    logger.warning(
+        "some rows of table %r break a check or a type of the file that adopts it. From apply on, all writes must keep "
+        "these rules, and finish fails until the rows are corrected. table.check(db) lists them",
+        schema.name,
+    )
+    return ""
+
+
+def _least_demand(repair: MigrationStep | None) -> Demand:
+    if repair is None:
+        # A row may be older than a check that the running release already has, and all releases can read it.
+        return "types"
+    return "readable" if isinstance(repair, Backfill) else "nothing"
 
 
 # --- the catalog row and the description ------------------------------------------------------------------------------
@@ -143,13 +202,18 @@ def _fields_for(schema: Schema, described: Description) -> dict[str, Field]:
 
 
 class EarlierRows:
-    """A `RowTest`: the schema knows all that a row stores, and reads it as before. `is_final` adds its constraints."""
+    """A `RowTest`: the schema knows all that a row stores, and reads it as before.
 
-    def __init__(self, schema: Schema, past: Past, *, is_final: bool = False) -> None:
+    The values must also meet the `demand`, unless the row has expired by `now`. Nobody could correct such a row.
+    """
+
+    def __init__(self, schema: Schema, past: Past, demand: Demand, now: datetime.datetime | None = None) -> None:
         row, described = past
         self._schema = schema
         self._rows = shared_rows(schema)
-        self._constraints = Constraints(schema) if is_final else None
+        self._constraints = Constraints(schema if demand == "rules" else schema.replace(checks={}))
+        self._demand = demand
+        self._now = now
         self._knows_key = bool(row.rows)
         self._known = names_in(schema.record).union(schema.tag, (one.stored_name for one in schema.dropped))
         upgrades = [*row.stored_memory.get("upgrades", ()), *(described.upgrades if described else ())]
@@ -175,8 +239,22 @@ class EarlierRows:
         self._defaults.check(members)
         if not self._knows_key:
             self._check_key(row)
-        if self._constraints is not None:
+        try:
+            self._check_values(row)
+        except RowError:
+            if not self._is_expired(row):
+                raise
+
+    def _check_values(self, row: StoredRow) -> None:
+        if self._demand == "readable":
+            self._rows.codec.decode(row.values)
+        elif self._demand != "nothing":
             self._constraints.check_stored(row.values)
+
+    def _is_expired(self, row: StoredRow) -> bool:
+        if self._now is None or self._schema.expires is None:
+            return False
+        return is_expired(self._rows.stored.field(row, self._schema.expires), self._now)
 
     def _unknown(self, members: Mapping[str, Any]) -> Iterator[str]:
         if not self._schema.has_extras:

@@ -7,6 +7,7 @@ import itertools
 from collections.abc import Iterator, Sequence
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner.losses import repeated_drops
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
@@ -36,6 +37,8 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         yield from _left_for_finish(folder, state, tasks)
         yield from _functions_behind_drops(folder, state)
         yield from _functions_after_restore(folder, state, tasks)
+    for task in repeated_drops(state, tasks):
+        yield f"`{task}` of {folder.names[task.file]} runs again, and deletes what a restore has brought back"
     yield from _repeated_backfills(folder, state)
     for task in tasks:
         if task.kind is not Kind.STEP or not task.job:

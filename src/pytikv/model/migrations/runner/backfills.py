@@ -7,6 +7,7 @@ failed one has not reached.
 from __future__ import annotations
 
 import contextlib
+import functools
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -22,12 +23,15 @@ from pytikv.jobs.stored import cancel_job, free_name
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.migrations.runner import records
+from pytikv.model.migrations.runner.backfill_steps import BackfillSteps
 from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.runner.tasks import Task
+from pytikv.model.queries.language.query import Query
 from pytikv.model.schemas.fields import Record, definitions_in
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record, kind_of
 from pytikv.model.schemas.values import typed
+from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.storage.job_ledgers import directory_of, place_of
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, repeatable
@@ -124,7 +128,9 @@ class BackfillJob:
         self._directory = directory_of(task.place)
         self._name = _job_name(task.job)
 
-    async def run(self, schema: Schema, function: Function, pace: Pace, on_progress: OnProgress | None) -> Progress:
+    async def run(
+        self, schema: Schema, function: Function, keeps_updated: bool, pace: Pace, on_progress: OnProgress | None
+    ) -> Progress:
         """Start or continue the job. Raises what the function raises, the errors of writes, and JobCancelled."""
         snapshot = await self._db.snapshot()
         record = await self._directory.read_record(snapshot, self._name)
@@ -133,11 +139,13 @@ class BackfillJob:
         # A truncation cancels the job, and leaves no row that it could change twice.
         if record and record.is_cancelled and await is_empty(snapshot, [prefix_range(schema.place.rows_head)]):
             await free_name(self._db, self._name, self._directory)
-        options: dict[str, Any] = {"batch": pace.batch, "jobs": pace.jobs, "rate": pace.rate, "executor": pace.executor}
-        everything, changes = table_of(schema).select().allow_scan(), _OnDicts(function, schema)
-        return await everything.backfill(
-            self._db, changes, name=self._name, once=True, on_progress=on_progress, **options
+        table, everything = table_of(schema, keeps_updated), Query()
+        steps = BackfillSteps(
+            table.rows, table.queries.planner.plan(everything), everything, _OnDicts(function, schema)
         )
+        run = functools.partial(steps.run, pace=pace, on_progress=on_progress, name=self._name, once=True)
+        progress: Progress = await on_whole_table(table.schema, "backfill", self._db, run, checks_restores=True)
+        return progress
 
     async def cancel(self) -> None:
         """End the job, if it is unfinished."""

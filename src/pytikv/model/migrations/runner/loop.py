@@ -19,11 +19,12 @@ from pytikv.model.catalog import leases
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.managed.ending_references import program_tables
 from pytikv.model.migrations.runner import effects
-from pytikv.model.migrations.runner.adoption import check_adoption
+from pytikv.model.migrations.runner.adoption import check_adoption, first_repair
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.declarations import stopped_by_finish
 from pytikv.model.migrations.runner.lock import FolderLock
+from pytikv.model.migrations.runner.losses import refuse_repeated_drops
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.status import StepStatus, steps_of
@@ -93,6 +94,8 @@ class Runner:
         options, (state, tasks) = self._options, await self._plan()
         steps = steps_of(self._folder, state, tasks)
         if tasks and options.command == "apply":
+            # Later plans may also drop from a table that this call has created. A restore meanwhile stops the call.
+            refuse_repeated_drops(self._folder, state, tasks)
             refuse_past_expiry(self._folder, state, (await self._db.current_timestamp()).datetime)
         for text in warnings_for(self._folder, state, tasks, options.command):
             logger.warning("%s", text)
@@ -146,10 +149,8 @@ class Runner:
         for task in tasks:
             is_due = task.kind is Kind.ADOPT and task not in self._adoptable
             if is_due and isinstance(task.step, CreateTable) and task.place in state.existing:
-                is_last = task.step.migration == self._folder.names[-1]
-                await check_adoption(
-                    self._db, task.step.schema, task.step.migration, self._options.pace, is_last=is_last
-                )
+                is_last, repair = task.step.migration == self._folder.names[-1], first_repair(task, tasks)
+                await check_adoption(self._db, task.step, repair, self._options.pace, is_last=is_last)
                 self._adoptable.add(task)
 
     async def _commit(self, old: State, new: State) -> State:

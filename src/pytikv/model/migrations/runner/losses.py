@@ -157,6 +157,35 @@ def _skipped_release(folder: Folder, state: State, function: Task, skipped: int,
     )
 
 
+def repeated_drops(state: State, tasks: Sequence[Task]) -> list[Task]:
+    """Return the planned drops that the store has done before, on tables that a restore has taken back."""
+    drops = [task for task in tasks if task.kind is Kind.STEP and isinstance(task.step, (DropField, DropTable))]
+    return [task for task in drops if task.place in state.existing and _was_done(state, task)]
+
+
+def _was_done(state: State, task: Task) -> bool:
+    if task.is_after:
+        return task.file < state.folder.position.finished
+    # If the table has applied the file too, the step was added to it afterwards.
+    record = state.records.get(task.place)
+    return (record.position.applied if record else 0) <= task.file < state.folder.position.applied
+
+
+def refuse_repeated_drops(folder: Folder, state: State, tasks: Sequence[Task]) -> None:
+    """Raise SchemaError if `apply` would delete restored data. The restore may be meant to bring it back."""
+    if not (drops := repeated_drops(state, tasks)):
+        return
+    steps = " and ".join(f"{task} ({folder.names[task.file]})" for task in drops)
+    tables = dict.fromkeys(task.place.name for task in drops)
+    copies = " and ".join(f"`pytikv restore FOLDER --table {name} --as {name}_kept`" for name in tables)
+    raise SchemaError(
+        f"apply has changed nothing, because it would {steps} a second time. That deletes what a restore has brought "
+        "back, and what was written there since. First stop all programs that use the tables. To keep the data, save "
+        f"it with `pytikv backup FOLDER` and {copies}. Then run apply with --stopped (stopped=True), which does the "
+        "drops, and copy the saved rows or values back"
+    )
+
+
 def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> SchemaError:
     """Return the error for a file that depends on an unfinished step."""
     name, step, caution = folder.names[waiting.file], waiting.step, ""

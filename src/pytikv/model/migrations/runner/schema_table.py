@@ -11,9 +11,9 @@ from pytikv.model.table import Table
 
 
 class _SchemaTable(Table[Any]):
-    def __init__(self, schema: Schema) -> None:
-        self._stored_schema = schema
-        self.rows = rows_of(schema)
+    def __init__(self, schema: Schema, keeps_updated: bool) -> None:
+        self._arguments = (schema, keeps_updated)
+        self.rows = rows_of(schema, keeps_updated=keeps_updated)
         self.schema = self.rows.schema
         self.cls = self.rows.records.cls
         self.upgrades = None
@@ -21,12 +21,12 @@ class _SchemaTable(Table[Any]):
         self.queries = Queries(self.rows, b"")
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return table_of, (self._stored_schema,)
+        return table_of, self._arguments
 
     def _declaration_for_workers(self) -> tuple[str, str]:
         return f"table {self.name!r}", self.rows.catalog.rules.digest()
 
 
-def table_of(schema: Schema) -> Table[Any]:
+def table_of(schema: Schema, keeps_updated: bool = False) -> Table[Any]:
     """Return a table with the `rows_of` a schema. It can be pickled, and does not count as a declaration."""
-    return _SchemaTable(schema)
+    return _SchemaTable(schema, keeps_updated)

@@ -88,7 +88,7 @@ class Work:
         assert step is not None
         if isinstance(step, Backfill):
             job = BackfillJob(self._db, self._task)
-            return await job.run(self._schema, step.function, self._pace, self._on_progress)
+            return await job.run(self._schema, step.function, step.keep_updated, self._pace, self._on_progress)
         if isinstance(step, DropField):
             # It has only waited for the leases. The purge deletes the values.
             return NO_ROWS
@@ -121,7 +121,7 @@ class Work:
 
     async def _end_adoption(self) -> Progress:
         past = await read_past(await self._db.snapshot(), self._schema)
-        test = functools.partial(EarlierRows, self._schema, past, is_final=True)
+        test = functools.partial(EarlierRows, self._schema, past, "rules")
         await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
         # Earlier versions computed entries with their own defaults and code.
         check = NamedCheck(self._db, self.rows, self._pace, self._on_progress, repair=True)

@@ -48,13 +48,21 @@ class Backfill(DataStep):
     """Change each row of a table once.
 
     `function` gets the row as a dict, typed by the schema at this step. It returns the fields to change, or None.
+
+    A row whose values stay the same keeps its revision and its `updated` time. With `keep_updated`, the changed rows
+    keep their time too, and only their revision rises. Changing that option does not count as an edit of the step.
     """
 
-    def __init__(self, table: str, function: Callable[[dict[str, Any]], Mapping[str, Any] | None]) -> None:
+    def __init__(
+        self, table: str, function: Callable[[dict[str, Any]], Mapping[str, Any] | None], *, keep_updated: bool = False
+    ) -> None:
         super().__init__(function, [table])
         if inspect.iscoroutinefunction(function):
             raise SchemaError(f"{function.__name__} must not be async: it is called for each row, and is not awaited")
+        if not isinstance(keep_updated, bool):
+            raise SchemaError(f"keep_updated must be True or False, not {keep_updated!r}")
         self.table = table
+        self.keep_updated = keep_updated
 
     def __str__(self) -> str:
         return f"backfill {self.table} with {self.function.__name__}"

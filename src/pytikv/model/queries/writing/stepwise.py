@@ -199,11 +199,16 @@ class StepwiseChange(Generic[R]):
         if self._function is None:
             return await rows.writer.delete_at(txn, rows.layout.row_keys(await judge.accepted(txn, keys)))
 
-        compute = functools.partial(self._changes, judge, self._function)
+        return await self._change(txn, keys, functools.partial(self._changes, judge, self._function))
+
+    async def _change(
+        self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[R], Mapping[str, object]]
+    ) -> int:
+        """Store the changes that `compute` returns for some rows. Return how many rows were written."""
         # Taking a duty may change the catalog, so a job does that only after the writer has found a row to change.
         count = await self._change_plainly(txn, keys, compute) if self._has_changed else None
         if count is None:
-            count = len(await rows.writer.update_rows(txn, keys, {}, compute=compute, skips_expired=True))
+            count = len(await self._rows.writer.update_rows(txn, keys, {}, compute=compute, skips_expired=True))
         self._has_changed |= count > 0
         return count
 

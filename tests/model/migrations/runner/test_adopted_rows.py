@@ -1,0 +1,79 @@
+"""An adoption checks the rows before its schema binds any writer."""
+
+import dataclasses
+import datetime
+
+import pytest
+
+from pytikv.model import SchemaError, Table
+from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, User, column, fill, pairs, users
+
+NAMED = (USER % "").replace("], key", ', Field("name", str)], key')
+POSITIVE = (USER % "").replace("int, missing=0", "Annotated[int, Limits(ge=0)], missing=0")
+CODE = "from typing import Annotated" + RAISE
+
+
+def with_fields(*fields, **options):
+    return Table("user", dataclasses.make_dataclass("User", fields, bases=(User,), kw_only=True), key="id", **options)
+
+
+def test_a_new_required_field_is_refused_and_the_advice_works(folder, db):
+    fill(db)
+    new, stored = with_fields(("name", str)), pairs(db)
+    path = folder.make([new], "initial")
+    for options in ({}, {"dry_run": True}, {"stopped": True}):
+        with pytest.raises(SchemaError, match=r"is unchanged.*'name' is required.*with the deployed classes"):
+            folder.apply(db, **options)
+    assert pairs(db) == stored
+
+    path.unlink()
+    folder.make([users()], "initial")
+    folder.deploy(db)
+    folder.make([new], "name", values={"user.name": "?"})
+    folder.apply(db)
+    users().insert(db, User(7, "old release"))
+    assert [new.get(db, key).name for key in (1, 7)] == ["?", "?"]
+
+
+@pytest.mark.parametrize("key", [0, 2, 4])
+def test_one_row_outside_its_type_is_refused_until_it_is_corrected(folder, db, key):
+    fill(db)
+    users().update(db, key, credit=-1)
+    with pytest.raises(SchemaError, match=f"cannot adopt.*the key {key} does not fit"):
+        folder.write(1, POSITIVE, BACKFILL, CODE).apply(db, batch=2)
+    users().update(db, key, credit=key)
+    folder.deploy(db)
+    assert column(db) == [1, 2, 3, 4, 5]
+
+
+def test_a_row_that_breaks_a_check_may_be_corrected_until_finish(folder, db, caplog):
+    fill(db)
+    folder.write(1, USER % ", checks={'credit': c.credit > 0}").apply(db)
+    assert "some rows of table 'user' break a check" in caplog.text
+    assert len(users().check(db).problems) == 1
+    users().update(db, 0, credit=1)
+    folder.finish(db)
+    assert folder.states(db) == ["finished"]
+
+
+@pytest.mark.parametrize("steps", [f"{POSITIVE}, {BACKFILL}", f'{NAMED}, SetMissing("user", "name", "")'])
+def test_the_file_itself_may_make_the_rows_fit(folder, db, steps):
+    users().put(db, User(1, "a", -1))
+    folder.write(1, steps, code=CODE).deploy(db)
+    assert folder.states(db) == ["finished"]
+
+
+@pytest.mark.parametrize("steps", [f"{NAMED}, {BACKFILL}", NAMED[:-1] + ", checks={'credit': c.credit > 9})"])
+def test_neither_a_backfill_nor_a_check_hides_a_required_field(folder, db, steps):
+    fill(db)
+    with pytest.raises(SchemaError, match=r"cannot adopt.*name"):
+        folder.write(1, steps, code=CODE).apply(db)
+
+
+def test_an_expired_row_need_not_fit(folder, db):
+    until = ("until", datetime.datetime)
+    old = with_fields(until, expires="until")
+    old.put(db, old.cls(1, "a", until=datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)))
+    folder.make([with_fields(until, ("name", str), expires="until")], "initial")
+    folder.deploy(db)
+    assert folder.states(db) == ["finished"]
