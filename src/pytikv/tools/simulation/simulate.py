@@ -32,7 +32,7 @@ import sys
 import time
 import traceback
 from collections import Counter
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.tools.simulation import overload_report
@@ -83,8 +83,13 @@ class _Result(NamedTuple):
     cpu_s: float
 
 
-def main(arguments: list[str] | None = None, *, kinds: Kinds = KINDS, command: str = _COMMAND) -> int:
-    """Run the command line. A program with further `kinds` gives its own `command`, which a failure names."""
+def main(
+    arguments: list[str] | None = None, *, kinds: Kinds = KINDS, command: str = _COMMAND, rates: Sequence[str] = ()
+) -> int:
+    """Run the command line. A program with further `kinds` gives its own `command`, which a failure names.
+
+    The summary of a single kind also shows the counts named in `rates` per second of CPU.
+    """
     options = _parser(kinds, command).parse_args(arguments)
     if options.kind == _OVERLOAD:
         return overload_report.show(options.seed or 0, as_json=options.json, svg=options.svg)
@@ -103,6 +108,8 @@ def main(arguments: list[str] | None = None, *, kinds: Kinds = KINDS, command: s
         report.summarize(as_json=options.json)
         return _INTERRUPTED
     report.summarize(as_json=options.json)
+    if len(chosen) == 1 and not options.json:
+        report.print_rates(rates)
     return 1 if report.failed else 0
 
 
@@ -244,6 +251,10 @@ class _Report:
         sys.stdout.write(f"{done} seeds in {seconds:.1f} s, {done / seconds:.1f} a second: {verdict}; {counts}\n")
         if next_seed is not None:
             sys.stdout.write(f"stopped after {self._cpu_s:.0f} s of CPU; continue with --start {next_seed}\n")
+
+    def print_rates(self, names: Sequence[str]) -> None:
+        for name in filter(self._totals.get, names):
+            sys.stdout.write(f"{self._totals[name] / max(self._cpu_s, 1e-9):.0f} {name} per second of CPU\n")
 
 
 def _say(text: str) -> None:
