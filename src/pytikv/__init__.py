@@ -53,6 +53,7 @@ from pytikv.errors import (
     WrongType,
     redact_keys,
 )
+from pytikv.observe.redaction import redact_logs
 from pytikv.rt.tls import TLS
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.policies import (
@@ -214,6 +215,7 @@ if not TYPE_CHECKING:
     __getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
 
 keep_former_paths()
+redact_logs()
 
 
 def __dir__() -> list[str]:

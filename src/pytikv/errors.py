@@ -9,8 +9,8 @@ Every error has three attributes:
 
 `outcome` tells whether a retry is *safe*, `retryable` whether a retry is *useful*. Reads always carry NOT_APPLIED.
 
-Invariants: every class below `TikvError` can be pickled, and its `str` never contains a value; keys are shown
-escaped, or not at all after `redact_keys(True)`. The public tree is a contract; add to it, never rename.
+Invariants: every class below `TikvError` can be pickled. Keys are shown escaped, or not at all after
+`redact_keys(True)`. The public tree is a contract; add to it, never rename.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ _redact = False
 
 
 def redact_keys(on: bool) -> None:
-    """Hide keys in the texts of errors and logs from now on, for the whole process. Values are never shown."""
+    """Hide keys in errors, logs and metrics from now on, for the whole process.
+
+    The errors of tables then also hide the values that they quote. Logs, spans and metrics never have values.
+    """
     global _redact
     _redact = on
 
@@ -60,6 +63,10 @@ class TikvError(Exception):
     code: str = "TikvError"
     retryable: bool = False
     outcome: Outcome = Outcome.NOT_APPLIED
+    _quotes_values: bool = True
+    """Whether the text can quote a value, and so stays out of logs and spans; see `observe.redaction`."""
+    _redactions: tuple[tuple[str, str], ...] = ()
+    """Parts of the text, each with what logs and spans show in its place."""
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -101,13 +108,19 @@ class WrongType(InvalidArgument, TypeError):
 class ClientClosed(TikvError):
     """The client is closed, or was opened by the parent process."""
 
+    _quotes_values = False
+
 
 class UnsupportedByServer(TikvError):
     """The store lacks this feature or has it switched off."""
 
+    _quotes_values = False
+
 
 class ConfigError(TikvError):
     """The configuration is wrong or does not fit the cluster. The message names the option and the remedy."""
+
+    _quotes_values = False
 
 
 class IncompleteWrite(TikvError):
@@ -128,18 +141,21 @@ class ConnectionFailed(TikvError, ConnectionError):
     """A connection could not be opened, or it broke. The message names the address and the reason."""
 
     retryable = True
+    _quotes_values = False
 
 
 class DeadlineExceeded(TikvError, TimeoutError):
     """The call took too long. The message contains the last causes."""
 
     retryable = True
+    _quotes_values = False
 
 
 class Overloaded(TikvError):
     """The store, or a limit of this client, refuses more requests at the moment."""
 
     retryable = True
+    _quotes_values = False
 
 
 class CircuitOpen(Overloaded):
@@ -160,10 +176,13 @@ class RegionUnavailable(TikvError):
     """No replica of the key's region could serve the request in time."""
 
     retryable = True
+    _quotes_values = False
 
 
 class ServerError(TikvError):
     """The server returned an error that has no class of its own. The message is the server's."""
+
+    _quotes_values = False
 
 
 class BatchError(TikvError):
@@ -171,6 +190,8 @@ class BatchError(TikvError):
 
     Its outcome is NOT_APPLIED only if no key of the batch was written.
     """
+
+    _quotes_values = False
 
     def __init__(self, message: str = "", *, failed: Mapping[bytes, TikvError]) -> None:
         super().__init__(message)
@@ -185,6 +206,8 @@ class BatchError(TikvError):
 
 class TransactionError(TikvError):
     """Base class of all errors of transactions. `key` is the key concerned, or None if it is not known."""
+
+    _quotes_values = False
 
     def __init__(
         self,
@@ -347,6 +370,8 @@ class SnapshotTooOld(TransactionError):
 class TransactionTooLarge(TransactionError):
     """The transaction, or one of its entries, is too large. The write that exceeded the limit was not added."""
 
+    _quotes_values = True
+
 
 class CommitUndetermined(TransactionError):
     """The response to a commit was lost, so the commit may have happened.
@@ -368,6 +393,8 @@ class WatchBroken(TikvError):
     All changes up to `resume_ts` were delivered, so a new watch can start there.
     """
 
+    _quotes_values = False
+
     def __init__(self, message: str = "", *, resume_ts: int = 0) -> None:
         super().__init__(message)
         self.resume_ts = resume_ts
@@ -378,3 +405,5 @@ class WatchBroken(TikvError):
 
 class StorageError(TikvError):
     """The embedded store is damaged, full, read-only or open in another process."""
+
+    _quotes_values = False

@@ -11,6 +11,8 @@ from pytikv.errors import Outcome, TikvError
 class BackupError(TikvError):
     """A folder or a store was refused, or a file could not be read or written."""
 
+    _quotes_values = False
+
 
 class BackupDamaged(BackupError):
     """A file of a backup is missing or is not what was written."""

@@ -8,9 +8,13 @@ from pytikv.errors import TikvError
 class JobCancelled(TikvError):
     """Another program has cancelled or restarted the job, or has restored or emptied its table."""
 
+    _quotes_values = False
+
 
 class RestoreUnfinished(TikvError):
     """A job has not begun or has stopped, because a restore or a copy into its table is unfinished."""
+
+    _quotes_values = False
 
 
 class WorkerFailed(TikvError):

@@ -16,6 +16,8 @@ from pytikv.errors import ConfigError, ConnectionFailed, DeadlineExceeded, Inval
 class ApiError(TikvError):
     """The Kubernetes API refused a request. Subclasses name the common reasons."""
 
+    _quotes_values = False
+
     def __init__(
         self,
         message: str = "",

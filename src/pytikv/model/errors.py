@@ -39,6 +39,8 @@ def explained(error: Exception) -> str:
 class SchemaError(ConfigError):
     """The declaration of a table contradicts itself, its class or an earlier declaration of the same table."""
 
+    _quotes_values = True
+
 
 class RowError(InvalidArgument):
     """A record or a stored row does not fit its table. Nothing was written.
@@ -107,6 +109,8 @@ class RowExists(KeyExists):
     It is `retryable` if the row is newer than the pessimistic transaction that met it, so `run` starts again.
     """
 
+    _quotes_values = True
+
     def __init__(self, message: str = "", *, table: str = "", key: bytes | None = None) -> None:
         super().__init__(message, key=key)
         self.table = table
@@ -118,6 +122,8 @@ class UniqueViolation(KeyExists):
     `value` is the tuple of the index's fields, `key` the key of the index entry. Like `RowExists`, it is `retryable` if
     the other row is newer than the transaction.
     """
+
+    _quotes_values = True
 
     def __init__(
         self,

@@ -35,6 +35,7 @@ from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
 from pytikv.errors import format_key
+from pytikv.observe.redaction import redacted_error
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step
 from pytikv.observe.tables import query_facts, table_around
 from pytikv.observe.telemetry import CallRecord, ids_of
@@ -232,9 +233,9 @@ def call_facts(record: CallRecord) -> dict[str, Any]:
 
 
 def error_text(error: BaseException, limit: int = MAX_TEXT) -> str:
-    """Return an error's text, shortened and without secrets, or the name of its class."""
+    """Return what `redacted_error` shows of an error, shortened and without secrets."""
     try:
-        text = str(error)
+        text = redacted_error(error)
     except Exception:  # `__str__` failed
         text = ""
     return _cut(scrub(text[:_LOOKED_AT]), limit) or type(error).__name__

@@ -2,7 +2,7 @@
 
 Calls follow the stable conventions for database clients (``db.*``, ``server.*``, ``error.type``; version 1.45), RPCs
 those for gRPC (``rpc.system.name``, ``rpc.method``, ``rpc.response.status_code``). Attributes specific to TiKV are
-named ``tikv.*``. Keys, values and tokens never become attributes; an error's text follows `redact_keys`.
+named ``tikv.*``. Keys, values and tokens never become attributes; an error's text follows `observe.redaction`.
 
     span of a call   raw_get, or "raw_get shop" in the keyspace shop
         db.system.name=tikv  db.operation.name  db.namespace  server.address  server.port  db.operation.batch.size
@@ -26,6 +26,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from pytikv.codec.address import split_address
+from pytikv.observe.redaction import without_keys
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step, server_time_of_step, service_of
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import CallRecord, Step
@@ -150,7 +151,7 @@ def step_attributes(step: Step) -> dict[str, Value]:
     if step.store:
         found["tikv.store"] = step.store
     if isinstance(step.detail, str) and step.detail:
-        found["tikv.detail"] = step.detail[:MAX_TEXT]
+        found["tikv.detail"] = without_keys(step.detail)[:MAX_TEXT]
     elif step.kind == "tso" and isinstance(step.detail, int):
         found["tikv.tso_batch_size"] = step.detail
     elif step.kind == "turn" and step.detail is not None:

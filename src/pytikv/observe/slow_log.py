@@ -31,6 +31,7 @@ from pytikv.observe import telemetry
 from pytikv.observe.attribution import Call, Part, attribute_call
 from pytikv.observe.log_lines import FACTS, call_facts
 from pytikv.observe.rate_limit import RateLimit
+from pytikv.observe.redaction import without_keys
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import MAX_STEPS, CallRecord, Sink
 
@@ -172,8 +173,12 @@ def slow_facts(record: CallRecord) -> dict[str, Any]:
 def phases(record: CallRecord) -> dict[str, float]:
     """Return the milliseconds of a call by what they were spent on, longest first. The sum is its duration."""
     sums: defaultdict[str, float] = defaultdict(float)
+    # The keys of an index contain values of rows.
+    in_indexes = {step.name for step in record.steps if step.kind == "turn" and step.detail and step.detail[1]}
     for slot, seconds in attribute_call(Call.of(record)).items():
         about = slot.store or (slot.name if slot.part in _NAMED_PARTS else "")
+        if about in in_indexes:
+            about = without_keys(about)
         sums[f"{slot.part.value} {about}".rstrip()] += seconds * 1e3
     longest = sorted(sums.items(), key=lambda item: -item[1])
     found = {name: round(ms, 3) for name, ms in longest[:MAX_PHASES]}

@@ -44,7 +44,8 @@ __all__ = ["Link", "SeededRandom", "SimRuntime", "SimulationStuck", "World"]
 
 T = TypeVar("T")
 
-logger: Final = logging.getLogger("pytikv")
+# This logger is not redacted, because a failed test needs the whole exception.
+logger: Final = logging.getLogger("pytikv.testing")
 
 _EPOCH_S: Final = 1_700_000_000.0
 _STEPS_WITHOUT_TIME: Final = 1_000_000

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
+from pytikv.observe.redaction import with_values
 
 
 class FoundEncoding(NamedTuple):
@@ -103,9 +104,8 @@ def _western(rest: bytes, line: int) -> FoundEncoding:
             f"line {line} is not UTF-8 and would be {shown!r} in Windows-1252: name the file's encoding, as in "
             "encoding='cp1251'"
         )
-    return FoundEncoding(
-        "cp1252", f"line {line} is not UTF-8: the file is read as Windows-1252 (cp1252), as in {shown!r}"
-    )
+    note = f"line {line} is not UTF-8: the file is read as Windows-1252 (cp1252), as in {shown!r}"
+    return FoundEncoding("cp1252", with_values(note, repr(shown)))
 
 
 def check_encoding(name: str) -> str:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.errors import ConfigError, InvalidArgument
+from pytikv.observe.redaction import quoting
 from pytikv.transfer.cells import LongNumber, cell_text, is_exact_integer, significant
 from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names
 from pytikv.transfer.csv_rows import Note
@@ -74,7 +75,7 @@ class Sheet:
         """Report the first number that a text applies to."""
         if text not in self._warned:
             self._warned.add(text)
-            self._note(f"{number} {text}")
+            self._note(quoting(f"{number} {text}", f"a number {text}"))
 
 
 def read_sheet(

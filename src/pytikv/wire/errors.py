@@ -47,6 +47,8 @@ class RpcError(Exception):
     the request.
     """
 
+    _quotes_values = False
+
     def __init__(self, status: int, details: str = "", *, not_processed: bool = False) -> None:
         super().__init__(status, details, not_processed)
         self.status = int(status)

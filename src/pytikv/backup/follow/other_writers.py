@@ -12,7 +12,7 @@ from pytikv.backup.store.stores import Store, patiently
 from pytikv.client.bulk_access import next_changes, watch_log
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import RESTORE_SOURCE, Change
-from pytikv.errors import InvalidArgument, SnapshotTooOld, UnsupportedByServer, WatchBroken, format_key
+from pytikv.errors import InvalidArgument, SnapshotTooOld, UnsupportedByServer, WatchBroken
 from pytikv.rt.clock import monotonic
 from pytikv.types import KeyRange
 
@@ -76,7 +76,7 @@ class OtherWriters:
     def _note(self, written: list[bytes]) -> None:
         keys = [key for key in written if not key.startswith(MARKER_PREFIX)]
         if keys and not self._keys:
-            logger.warning("another program has written the key %s into %s", format_key(keys[0]), self._store)
+            logger.warning("another program has written into %s", self._store)
         self._keys.update(keys)
         if len(self._keys) > MAX_KEYS:
             self._give_up("other programs have written many keys")

@@ -37,6 +37,7 @@ from pytikv.client.raw.scan import raw_scan
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.scans import AsyncScans
 from pytikv.errors import BatchError, InvalidArgument, TikvError, WrongType, format_key
+from pytikv.observe.redaction import containing, quote_error
 from pytikv.observe.telemetry import Telemetry
 from pytikv.settings.client_config import view_options
 from pytikv.settings.strictness import Hazard, report
@@ -404,5 +405,6 @@ def _report(name: str, count: int, failed: dict[bytes, TikvError]) -> None:
 def _batch_error(name: str, count: int, failed: dict[bytes, TikvError]) -> BatchError:
     first = next(iter(failed.values()))
     error = BatchError(f"{name}: {len(failed)} of {count} keys failed, the first with: {first}", failed=failed)
+    containing(error, quote_error(first))
     settle(error, count - len(failed))
     return error

@@ -23,6 +23,7 @@ from pytikv.errors import (
     UnsupportedByServer,
     format_key,
 )
+from pytikv.observe.redaction import containing, quote_store
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 _USE_VERSION: Final = "the store has API v{0}: add ?api_version={0} to the URL, or pass api_version={0}"
@@ -66,8 +67,8 @@ def raw_error(text: str) -> TikvError:
     shown = _shown(text)
     for mark, kind, remedy in _RULES:
         if re.search(mark, lowered):
-            return kind(f"{shown}; {remedy}")
-    return ServerError(shown)
+            return containing(kind(f"{shown}; {remedy}"), quote_store(text))
+    return containing(ServerError(shown), quote_store(text))
 
 
 def check_pairs(pairs: Iterable[kvrpcpb.KvPair]) -> None:
@@ -90,9 +91,10 @@ def check_written(rpc: Rpc, data: bytes) -> None:
 def check_text(text: str) -> None:
     """Raise the error for the text in the response to a write, unless the text is empty."""
     if any(mark in text.lower() for mark in _MAY_HAVE_APPLIED):
-        raise ServerError(
+        error = ServerError(
             f"{_shown(text)}; the write may have been applied", outcome=Outcome.UNDETERMINED, retryable=True
         )
+        raise containing(error, quote_store(text))
     if text:
         raise raw_error(text)
 

@@ -14,6 +14,7 @@ from pytikv.model.files.columns import Pieces, UnclearColumn
 from pytikv.model.files.notations import ANY_FORM, WHICH_MARK, WHICH_ORDER, Form, marks_of, orders_of
 from pytikv.model.files.text_values import has_dates, has_numbers
 from pytikv.model.records.classes import Records
+from pytikv.observe.redaction import with_values
 from pytikv.transfer.csv_rows import BadRow, Note
 
 _DAY_OR_MONTH_FIRST: Final = re.compile(r"\n\s*\d\d?[./-]")
@@ -93,10 +94,11 @@ class ColumnForm:
 
 def pointed_note(column: ColumnForm) -> str:
     """Return the remark for a column in which nothing shows what `1.250` means."""
-    return (
+    text = (
         f"column {column.name!r} contains {column.pointed!r}, whose point is read as a decimal mark: "
         "it may separate thousands, so pass decimal='point' or decimal='comma'"
     )
+    return with_values(text, repr(column.pointed))
 
 
 class ColumnForms:

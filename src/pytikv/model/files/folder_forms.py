@@ -12,6 +12,7 @@ from typing import Any
 
 from pytikv.model.files.column_forms import ColumnForm, ColumnForms, pointed_note
 from pytikv.model.files.columns import UnclearColumn
+from pytikv.observe.redaction import with_values
 from pytikv.transfer.csv_rows import Note
 
 _ByFile = dict[str, ColumnForm]
@@ -52,13 +53,14 @@ def _kind(column: ColumnForm) -> tuple[str, str]:
 def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note, warn: Note) -> None:
     witnesses = {form: name for name, column in clear.items() for form in column.shown}
     examples = " and ".join(f"{clear[name].example!r} in {name}" for name in witnesses.values())
+    cells = [repr(clear[name].example) for name in witnesses.values()]
     ambiguous = [name for name, column in undecided.items() if column.is_ambiguous]
     subject = f"column {next(iter((clear or undecided).values())).name!r}"
     if len(witnesses) > 1:
         both = f"{subject} has two formats, as in {examples}"
         if ambiguous:
             raise UnclearColumn(f"{both}, and {ambiguous[0]} may have either: load the files separately")
-        note(f"{both}: each file is read by itself")
+        note(with_values(f"{both}: each file is read by itself", *cells))
     if not undecided:
         return
 
@@ -70,10 +72,11 @@ def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note, warn: Note) -
     # A point is a decimal mark also without a witness.
     if ambiguous or "." not in witnesses:
         more = f" (files with such values: {len(undecided):,})" if len(undecided) > 1 else ""
-        note(
+        text = (
             f"{subject} contains {undecided[name].example!r} in {name}{more}, which is read in the format of "
             f"{examples}: if their formats differ, load the files separately"
         )
+        note(with_values(text, repr(undecided[name].example), *cells))
     # An ambiguous file has no values by itself, because its load is refused.
     if "," in witnesses and (changed := [name for name, column in undecided.items() if not column.is_ambiguous]):
         cause = f"its points separate thousands, because {witnesses[',']} has a decimal comma"

@@ -14,6 +14,7 @@ from pytikv.model.files.columns import Numbered, RowReader
 from pytikv.model.files.parquet_folders import Partitions, SourceFile
 from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.files.typed_cells import typed_reader
+from pytikv.observe.redaction import with_values
 from pytikv.transfer.csv_rows import FILE_NULLS, BadRow
 
 
@@ -89,7 +90,8 @@ class ParquetRows:
                 first_with.setdefault(frozenset(self._wanted.columns_of([*frame.names, *constants])), file.name)
             for name, text in constants.items():
                 if name not in file.partitions:
-                    self._texts.note(f"column {name!r} is {text!r} in all rows, from the name of their folder")
+                    note = f"column {name!r} is {text!r} in all rows, from the name of their folder"
+                    self._texts.note(with_values(note, repr(text)))
         given = frozenset[str]().union(*first_with)
         if given:
             self._texts.note_missing(given)

@@ -12,9 +12,11 @@ from pytikv.calls.outcome import settle
 from pytikv.errors import IncompleteWrite, TikvError
 from pytikv.model.loading.deferred_fields import DeferredFields
 from pytikv.model.loading.losses import Losses
+from pytikv.observe.redaction import Quoting, quote_error, quoting
 from pytikv.settings import strictness
 
 logger: Final = logging.getLogger("pytikv.load")
+_SEE_REPORT: Final = "`errors` of its report has the reason"
 
 
 class Refused(NamedTuple):
@@ -37,7 +39,8 @@ class LoadReport:
         error: The error that stopped the load. An error of the store is NOT_APPLIED only if no row was written.
         done_bytes: Number of bytes read from the file.
         size_bytes: Size of the file, or None if unknown.
-        notes: Remarks on how the source was read, such as columns that match no field. Each is logged as a warning.
+        notes: Remarks on how the source was read, such as columns that match no field. Each is logged as a warning,
+            without the cells that it quotes.
         duplicates: Number of rows whose key an earlier row of the source had, without the skipped rows.
     """
 
@@ -72,7 +75,8 @@ OnLoad = Callable[[LoadReport], None]
 def warn_of(report: LoadReport, table: str, note: str) -> None:
     """Add a new note to a report, and log it at once, because the load may never return the report."""
     if note not in report.notes:
-        report.tell(note)
+        # The program gets a plain string, which any library can serialize.
+        report.tell(str(note))
         logger.warning("the load into table %r: %s", table, note)
 
 
@@ -106,13 +110,13 @@ class Ending:
         if not report.is_complete:
             self._report_stop()
         elif report.errors:
-            logger.warning("the load into table %r %s", self._table, _shortfall(report))
+            logger.warning("%s", _shortfall(self._table, report))
 
     def _note(self, note: str) -> None:
         warn_of(self._report, self._table, note)
 
     def _report_stop(self) -> None:
-        done, text = self._report, f"the load into table {self._table!r} {_shortfall(self._report)}"
+        done, text = self._report, _shortfall(self._table, self._report)
         kept = ". The written rows stay" if done.rows else ""
         outcome = None if done.error is None else done.error.outcome
         error = IncompleteWrite(text + self._advice_on_stop() + kept, result=done, outcome=outcome)
@@ -128,13 +132,17 @@ class Ending:
         return ". Correct the row, or pass max_errors=... to skip bad rows"
 
 
-def _shortfall(report: LoadReport) -> str:
+def _shortfall(table: str, report: LoadReport) -> Quoting:
     """Say what a load has not written, and why."""
     counts = f"rows written: {report.rows:,}, bad rows: {len(report.errors):,}"
     if report.error is not None:
-        return f"has stopped ({counts}): {report.error}"
-    if report.is_complete:
-        line, reason = report.errors[0]
-        return f"has skipped bad rows ({counts}), the first in line {line}: {reason}"
-    line, reason = report.errors[-1]
-    return f"has stopped at a bad row ({counts}), in line {line}: {reason}"
+        event = f"has stopped ({counts})"
+        reason = quote_error(report.error)
+    elif report.is_complete:
+        event = f"has skipped bad rows ({counts}), the first in line {report.errors[0].line}"
+        reason = quoting(report.errors[0].reason, _SEE_REPORT)
+    else:
+        event = f"has stopped at a bad row ({counts}), in line {report.errors[-1].line}"
+        reason = quoting(report.errors[-1].reason, _SEE_REPORT)
+    head = f"the load into table {table!r} {event}"
+    return quoting(f"{head}: {reason}", f"{head}: {reason.redacted}")

@@ -6,7 +6,8 @@ import functools
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from pytikv.model.storage.tuples import encode, prefix_range
+from pytikv.errors import InvalidArgument
+from pytikv.model.storage.tuples import decode_first, encode, prefix_range
 
 # Without text keys, one of these or the name of an index follows the name of the table.
 ROWS: Final = encode((0,))
@@ -87,6 +88,16 @@ class Place(NamedTuple):
     def index_head(self, index: str) -> bytes:
         """Return the first bytes of the keys of an index's entries."""
         return self.prefix + f"idx_{index}_".encode() if self.is_text else self.head + encode((index,))
+
+    def index_in(self, key: bytes) -> str | None:
+        """Return the name of the index if a key is an entry of this table. Text keys do not show that."""
+        if self.is_text or not key.startswith(self.head):
+            return None
+        try:
+            (part,), _ = decode_first(key.removeprefix(self.head), 1)
+        except InvalidArgument:
+            return None
+        return part if isinstance(part, str) else None
 
     def ranges(self, indexes: Iterable[str]) -> list[tuple[bytes, bytes]]:
         """Return the ranges of all keys of a table that has these indexes."""

@@ -57,7 +57,9 @@ def owner_of(key: bytes) -> tuple[str, str | None] | None:
     for registration in list(_registered.values()):
         place = registration.schema.place
         heads[place.head] = place.name, None
-        heads.update({place.index_head(index): (place.name, index) for index in registration.schema.indexes})
+        # A class may omit an index that its writes keep.
+        indexes = filter(None, [*registration.schema.indexes, place.index_in(key)])
+        heads.update({place.index_head(index): (place.name, index) for index in indexes})
     # The name of one table or index may begin with that of another.
     longest = max(filter(key.startswith, heads), key=len, default=None)
     return None if longest is None else heads[longest]

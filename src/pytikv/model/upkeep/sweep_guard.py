@@ -26,6 +26,7 @@ class SweepRefused(SchemaError):
     """A sweep has not begun or has stopped, because of `reason`. Its earlier deletions stay."""
 
     reason = ""
+    _quotes_values = False
 
 
 class SweepGuard:

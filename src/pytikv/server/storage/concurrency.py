@@ -42,6 +42,8 @@ _TIDB: Final = kvrpcpb.RequestOrigin.RequestOriginTiDB
 class InvalidMaxTsUpdate(InvalidArgument):
     """A timestamp too far above PD's. Nothing was read or written; a real TiKV would crash."""
 
+    _quotes_values = False
+
     def __init__(self, ts: int, limit: int) -> None:
         super().__init__(
             f"invalid max_ts update: {ts} is above the limit {limit}; such a request would crash a real TiKV"

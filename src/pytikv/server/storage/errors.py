@@ -117,6 +117,8 @@ class EmptyRequest(StorageRefusal, InvalidArgument):
 class FatalRequest(StorageRefusal, InvalidArgument):
     """A request that would crash a real TiKV. `what` describes the problem."""
 
+    _quotes_values = False
+
     def __init__(self, what: str) -> None:
         super().__init__(f"{what}; such a request would crash a real TiKV", f'Other("{what}")')
 

@@ -19,6 +19,7 @@ from pytikv.model import Progress, Table
 from pytikv.model.storage.walk import BATCH, Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
 from pytikv.model.upkeep.sweep_guard import SweepRefused
+from pytikv.observe.redaction import redacted_error
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
@@ -90,7 +91,7 @@ async def _connected(rt: Runtime, plan: Plan) -> AsyncIterator[Site]:
 
 
 def _text(error: Exception) -> str:
-    return " ".join(str(error).split()) or type(error).__name__
+    return " ".join(redacted_error(error).split())
 
 
 class Maintainer:

@@ -31,6 +31,7 @@ from pytikv.errors import (
     WriteConflict,
     format_key,
 )
+from pytikv.observe.redaction import containing, quote_store
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 
@@ -51,7 +52,8 @@ def key_error(error: kvrpcpb.KeyError, codec: KeyCodec, start_ts: int) -> TikvEr
     if "TxnLockNotFound" in error.retryable:
         return _rolled_back(None, codec, start_ts)
     if error.retryable:
-        return TransactionAborted(f"transaction {start_ts} must be retried: {_shown(error.retryable)}")
+        aborted = TransactionAborted(f"transaction {start_ts} must be retried: {_shown(error.retryable)}")
+        return containing(aborted, quote_store(error.retryable))
     if error.abort:
         return raw_error(error.abort)
     return ServerError(f"the store refused a request of transaction {start_ts} without a reason")

@@ -35,6 +35,7 @@ from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import DeadlineExceeded, ReadConflict, TransactionError, WriteConflict
+from pytikv.observe.redaction import Quoting, containing, quote_error
 from pytikv.observe.telemetry import gave_up
 from pytikv.settings.strictness import Hazard, report
 
@@ -64,7 +65,7 @@ class Attempts:
     _place: Place | None = None
     _iterators: UsedIterators | None = None
     _commit: Commit | None = None
-    _conflicts: tuple[int, float, str] | None = None
+    _conflicts: tuple[int, float, Quoting] | None = None
     """How many attempts ended with a conflict, and when and how the last of them did."""
     _advice = ""
     _inner_applied = 0
@@ -215,6 +216,7 @@ class Attempts:
         if self._conflicts is not None and isinstance(error, DeadlineExceeded):
             count, last_at, last = self._conflicts
             wording.say_conflicts(error, count, last_at - self._began, last, self._advice)
+            containing(error, last)
         if txn._writes.nest is not None:
             self._note_inner(error, txn, txn._writes.nest)
         if not may_retry(error, txn.outcome):
@@ -234,7 +236,7 @@ class Attempts:
         self.used_iterators().end_attempt(fn, args)
         self.likely_keys = () if txn._made_reads is None else txn._made_reads.cached_keys(_FETCHED_AHEAD_BYTES)
         if isinstance(error, TransactionError):
-            self._conflicts = (1 if self._conflicts is None else self._conflicts[0] + 1), now, str(error)
+            self._conflicts = (1 if self._conflicts is None else self._conflicts[0] + 1), now, quote_error(error)
         self._pause_s = policy.pause_s(self.made, now, self._backend.rt.rng.random()) if must_pause else 0.0
         return True
 

@@ -20,6 +20,7 @@ from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.loops import Position, falls_through, resumes_loop
+from pytikv.observe.redaction import redacted_error
 from pytikv.observe.telemetry import gave_up
 from pytikv.settings.strictness import Hazard, report
 
@@ -111,7 +112,7 @@ class BlockLoop:
         if not is_of_commit and is_strict and not resumes_loop(*position):
             _refuse(error)
             report(Hazard.SWALLOWED_FAILURE, error, strict=is_strict)
-        iterator, text = self._iterator(), str(error)
+        iterator, text = self._iterator(), redacted_error(error)
         if iterator is not None and not is_of_commit:
             self._alarm = weakref.ref(iterator, lambda _: logger.error(_LOST, text))
         self._retry(error)

@@ -35,11 +35,11 @@ async def refuse_mixed_state(writes: Writes, options: TxnOptions, own_id: int, r
     except ReadConflict as conflict:
         raise conflict from reason
     except TikvError as failure:
-        text = f"the reads of transaction {log.read_ts} could not be checked, and may not fit together: {failure}"
+        text = f"the reads of transaction {log.read_ts} could not be checked, and may not fit together"
         if reason is None:
-            logger.warning(text)
+            logger.warning("%s: %s", text, failure)
         else:
-            reason.add_note(text)
+            reason.add_note(f"{text}: {failure}")
 
 
 def _may_come_from_data(reason: BaseException | None) -> bool:

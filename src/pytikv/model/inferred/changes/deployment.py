@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import logging
 from collections.abc import Callable, Coroutine, Iterable
@@ -190,9 +191,11 @@ async def _carry_out(
 ) -> list[Step]:
     # A restore may have begun while earlier tables were changed.
     await fence_of(db, table.schema.place)
-    for step in planned.warnings.values():
+    for difference, step in planned.warnings.items():
         if not step.is_accepted:
-            logger.warning("applying a change that plan reports: %s", step)
+            # The step's reason may quote rows.
+            kind = difference.change.name.lower().replace("_", " ")
+            logger.warning("applying a change that plan reports: %s", dataclasses.replace(step, reason=kind))
     if planned.ambiguity:
         logger.warning("applying table %r as its next release. %s", table.name, planned.ambiguity)
     # This makes the indexes of an empty table ready, before an older release writes the first row.

@@ -235,7 +235,8 @@ async def _release_before(db: AsyncTransactionClient, table: Table[Any]) -> Stor
         found = await read_stored(snapshot, place)
         return found or await read_stored(snapshot, place._replace(is_text=not place.is_text))
     except SchemaError as error:
-        logger.warning("the declaration is compared only with the rows: %s", error)
+        # This error is about a description, and quotes no row.
+        logger.warning("the declaration is compared only with the rows: %s", str(error))
         return None
 
 

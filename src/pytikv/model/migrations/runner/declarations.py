@@ -13,7 +13,7 @@ from pytikv._interrupts import pass_interrupt
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.errors import TikvError
-from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.errors import SchemaError
 from pytikv.model.managed.ending_references import program_tables
 from pytikv.model.managed.rows import BoundRows
 from pytikv.model.migrations.runner import effects
@@ -25,11 +25,11 @@ from pytikv.model.rows.expiry import time_of
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
 from pytikv.model.schemas.schema import Schema
-from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import read_batch
 from pytikv.model.upkeep.checks import record_with_stored_key
+from pytikv.observe.redaction import redacted_error
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -138,14 +138,14 @@ def _misreading(rows: Rows[Any], row: StoredRow) -> str:
         stored = {entry.key for entry in encoder.entry_layout.entries(plain, row.encoded_key, row.key)}
     except Exception as error:  # a validator may raise anything
         pass_interrupt()
-        refusal = error if isinstance(error, RowError) else rows.records.error(f"cannot be read: {error!r}")
-        return str(rows.stored.named(refusal, row.row_key))
-    return next((_missed(rows, row, entry.index_name) for entry in wanted if entry.key not in stored), "")
+        cls = rows.records.cls.__name__
+        return f"table {rows.schema.name!r} has a stored row that cannot be read as {cls}: {redacted_error(error)}"
+    return next((_missed(rows, entry.index_name) for entry in wanted if entry.key not in stored), "")
 
 
-def _missed(rows: Rows[Any], row: StoredRow, index: str) -> str:
+def _missed(rows: Rows[Any], index: str) -> str:
     return (
-        f"queries by the index {index!r} of table {rows.schema.name!r} miss the row {shown(given_key(row.key))}, "
+        f"queries by the index {index!r} of table {rows.schema.name!r} miss a row, "
         f"because {rows.records.cls.__name__} changes the stored value when it reads it. Store that change with a "
         "Backfill. The old release would then miss the row, so stop it and use apply --stopped. If it already finds "
         "both values, as by an index on lower(), list the Backfill in both `before` and `after` instead"

@@ -15,8 +15,9 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.client.txn.for_tables.lending import Borrower, SharedTransaction
 from pytikv.client.txn.retries.arguments import awaitable_result, plain_result
-from pytikv.errors import CommitUndetermined, DeadlineExceeded, Outcome, TikvError, TransactionTooLarge
+from pytikv.errors import ClientClosed, CommitUndetermined, DeadlineExceeded, Outcome, TikvError, TransactionTooLarge
 from pytikv.model.patterns.group_commit.queue import Limits, Member, Queue, Signal
+from pytikv.observe.redaction import containing, quote_error
 from pytikv.rt.caller import CallerRuntime
 
 _POLL_S: Final = 0.05
@@ -117,8 +118,8 @@ class Call:
         signal = member.signal.result() if member.signal.done() else None
         if signal is Signal.UNDETERMINED:
             assert member.group is not None
-            cause = member.group.lost_commit or "the client was closed"
-            raise CommitUndetermined(f"the commit of this call's group may have happened: {cause}")
+            cause = member.group.lost_commit or quote_error(ClientClosed("the client was closed"))
+            raise containing(CommitUndetermined(f"the commit of this call's group may have happened: {cause}"), cause)
         if signal is Signal.COMMITTED or (signal is not None and self._backend.rt.now() < self._until):
             return signal
         raise self._timed_out(queue)
@@ -136,7 +137,10 @@ class Call:
 
     def _timed_out(self, queue: Queue) -> TikvError:
         text = f"the time ran out after {self._backend.rt.now() - self.member.began:.3g} s"
-        last_error = f". Its last attempt raised: {self._error}" if isinstance(self._error, TikvError) else ""
         if self.leave(queue):
             return CommitUndetermined(f"{text}, during the commit of this call's group, which may have happened")
-        return DeadlineExceeded(f"{text} of waiting for a group commit, and the call has written nothing{last_error}")
+        text += " of waiting for a group commit, and the call has written nothing"
+        if not isinstance(self._error, TikvError):
+            return DeadlineExceeded(text)
+        last_error = quote_error(self._error)
+        return containing(DeadlineExceeded(f"{text}. Its last attempt raised: {last_error}"), last_error)

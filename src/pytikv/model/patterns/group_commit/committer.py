@@ -13,6 +13,7 @@ from pytikv.client.txn.for_tables.access import backend_of, own_store, was_commi
 from pytikv.client.txn.for_tables.lending import Lender, run_shared
 from pytikv.errors import CommitUndetermined, KeyExists, Outcome, TikvError, WriteConflict
 from pytikv.model.patterns.group_commit.queue import Group, Member, Queue, Signal
+from pytikv.observe.redaction import quote_error
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -108,7 +109,7 @@ class Committer:
 
     async def _recover(self, group: Group, error: TikvError, largest_group: int) -> None:
         """Find out whether a failed commit is applied, and dissolve its group if it is not."""
-        group.lost_commit = str(error)
+        group.lost_commit = quote_error(error)
         if isinstance(error, CommitUndetermined):
             await was_committed(group.txn, error)
         if group.txn.outcome is Outcome.NOT_APPLIED:

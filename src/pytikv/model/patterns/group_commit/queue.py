@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 from pytikv.calls.context import NOBODY, CallContext
 from pytikv.client.txn.for_tables.lending import Lender, SharedTransaction
 from pytikv.errors import Outcome, Overloaded
+from pytikv.observe.redaction import Quoting
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
@@ -82,7 +83,7 @@ class Group:
     closed: SharedFuture[None] = dataclasses.field(default_factory=SharedFuture)
     is_committing: bool = False
     is_over: bool = False
-    lost_commit: str = ""
+    lost_commit: Quoting | None = None
 
 
 class Queue:
