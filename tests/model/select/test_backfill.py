@@ -91,3 +91,12 @@ def test_deleting_in_steps_spares_a_row_that_stops_matching(db, items, monkeypat
     monkeypatch.setattr(AsyncTransaction, "batch_get_for_update", change_first)
     assert items.select(items.c.stock > 0, shelf=0).delete_in_steps(db, batch=1).changed == 2
     assert items.select().values("id").all(db) == [0, 1, 3, 5]
+
+
+@pytest.mark.parametrize("name", [None, "restock"])
+def test_a_job_whose_named_index_has_no_range_to_search_changes_nothing(db, items, name):
+    for impossible in (items.c.shelf.in_([]), items.c.shelf.between(1, 0)):
+        query = items.select(impossible).using("shelf")
+        assert query.backfill(db, lambda item: {"stock": 9}, name=name).changed == 0
+        assert query.delete_in_steps(db, name=name).changed == 0
+    assert items.select().count_by(db, "stock") == {3: 6}

@@ -114,8 +114,8 @@ class Plan:
 
     @property
     def head_size(self) -> int:
-        """The number of bytes before the position in a stored key."""
-        return len(self.spans[0][0].head)
+        """The number of bytes before the position in a stored key, or 0 if the plan has no ranges."""
+        return len(self.spans[0][0].head) if self.spans else 0
 
     @property
     def has_only_points(self) -> bool:
