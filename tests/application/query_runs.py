@@ -8,6 +8,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import json
+import random
 import tempfile
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
@@ -16,6 +17,7 @@ from unittest import mock
 
 from pytikv import AsyncTransactionClient
 from pytikv.model import Migrations
+from pytikv.model.queries.running.trial_history import History
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.simulated import Outcome, SimulationOptions, play_out
 from tests.application import limits
@@ -30,12 +32,13 @@ from tests.application.workload.query_tables import draw_query_schema, field_dec
 from tests.application.workload.tables import declaration, is_managed
 
 _PIECES_OF_WORK = 250
+_DELAYS_BYTES = (0, 2000, 20_000, 10**6, 2 * 10**6)
 _MOST_PAGES = 200
 _SHOWN_FRAMES = 6
 _LIMITED = ("model.queries", "model.r", "model.storage", "client.txn.reads", "client.txn.s")
 _IMPORTS = """
 from uuid import UUID
-from tests.application.query_runs import changed_by, every_page
+from tests.application.query_runs import arrow_rows, changed_by, every_page
 from tests.application.workload.close_values import Color
 """
 
@@ -48,6 +51,10 @@ async def every_page(page: Callable[[Any, str | None], Awaitable[Any]], txn: Any
         if cursor is None:
             return results
     raise Disagreement("the pages have no end")
+
+
+async def arrow_rows(stream: Any) -> list[Any]:
+    return (await stream.read_all()).to_pylist()
 
 
 async def changed_by(job: Awaitable[Any]) -> int:
@@ -75,7 +82,7 @@ def run_queries(seed: int) -> QueriesOutcome:
     with mock.patch.dict(INDEX_CONDITIONS), mock.patch.dict(CHECKS):
         run, world = _Run(seed), World(seed)
         with limits.applied(run.draw.limits), _as_separate_processes(), _without_advice(), _cpu_limit():
-            error = play_out(world, run.main(world), [])
+            error = run.play(world)
         failure = "\n".join(run.describe(error)) if error else ""
     history, counts = (run.session.history, dict(run.session.counts)) if run.session else ([], {})
     return QueriesOutcome(
@@ -95,7 +102,15 @@ class _Run:
         self._is_managed = is_managed(draw) and draw.chance(0.6)
         self._is_strict = draw.chance(0.8)
 
-    async def main(self, world: World) -> None:
+    def play(self, world: World) -> BaseException | None:
+        if not self.draw.has("slow paths", 0.75):
+            return play_out(world, self._main(world), [])
+        # In a tiny table the first path or a scan would win most trials, and hide the faults of the other paths.
+        rng = random.Random(self._seed)
+        with mock.patch.object(History, "_delays", lambda _, places: rng.choices(_DELAYS_BYTES, k=len(places))):
+            return play_out(world, self._main(world), [])
+
+    async def _main(self, world: World) -> None:
         rt = world.process("main")
         rt.blocking_max_s = 0
         async with await AsyncTransactionClient._open(rt, "embedded://:memory:", {"strict": self._is_strict}) as db:

@@ -1,10 +1,11 @@
-"""One client that compares each answer with the truth at once. A new piece of work is a method with a weight in `work`."""
+"""One client that compares each answer with the truth at once. New work is a method with a weight in `work`."""
 
 from __future__ import annotations
 
 import collections
+import contextlib
 import datetime
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 from pytikv import AsyncTransaction, AsyncTransactionClient
@@ -16,14 +17,16 @@ from tests.application.truth.database import Database, empty, time_at
 from tests.application.truth.query import Query
 from tests.application.truth.replay import Disagreement, _difference, _expected
 from tests.application.truth.schema import Index, Table
-from tests.application.workload import lone_calls, reads, writes
+from tests.application.workload import earlier, lone_calls, reads, writes
 from tests.application.workload.close_values import EXPIRY_STEP_S, CloseDraw
 
 _READS = {
     reads.draw_read: 30,
     lone_calls.every_page: 2,
     lone_calls.in_order_of_index: 0.7,
-    lone_calls.earlier_pages: 1,
+    earlier.by_named_index: 1.2,
+    earlier.in_given_order: 1.2,
+    lone_calls.nearby_values: 1,
 }
 _LAST_WAIT_S = 5 * EXPIRY_STEP_S
 _SHOWN_CHARS = 100
@@ -63,7 +66,9 @@ class Session:
     async def work(self) -> None:
         """Do one drawn piece of work, and then compare the tables that it has changed."""
         kinds = {
-            self.single_read: 100,
+            self.single_read: 85,
+            self.similar_reads: 10,
+            self.arrow_read: 1,
             self.single_write: 7,
             self.transaction: 4,
             self.pages_with_writes: 1.5,
@@ -110,16 +115,19 @@ class Session:
     async def _compare(self, call: Call | None, txn: Any) -> None:
         """Make a call and those that follow from it. Raises `Disagreement`."""
         while call is not None:
-            try:
-                answer = await self._run(call.source, txn)
-            except (RowError, RowExists, UniqueViolation, SchemaError) as error:
-                answer = Refusal(type(error).__name__, str(error))
-            self.history[-1] = call.source, answer
-            if self._has_no_path(call, answer):
-                self.counts["without a path"] += 1
-                return
-            self._judge(call, answer)
-            call = None if isinstance(answer, Refusal) else call.then(answer)
+            call = await self._compare_one(call, txn)
+
+    async def _compare_one(self, call: Call, txn: Any) -> Call | None:
+        try:
+            answer = await self._run(call.source, txn)
+        except (RowError, RowExists, UniqueViolation, SchemaError) as error:
+            answer = Refusal(type(error).__name__, str(error))
+        self.history[-1] = call.source, answer
+        if self._has_no_path(call, answer):
+            self.counts["without a path"] += 1
+            return None
+        self._judge(call, answer)
+        return None if isinstance(answer, Refusal) else call.then(answer)
 
     def _has_no_path(self, call: Call, answer: Any) -> bool:
         if not isinstance(answer, Refusal) or not call.lacks:
@@ -156,6 +164,17 @@ class Session:
     async def single_read(self, table: Table) -> None:
         await self._compare(self._read(table), self._db)
 
+    async def similar_reads(self, table: Table) -> None:
+        """Repeat the same choices with the values of other rows. A table caches its plans by the form of a query."""
+        seed = self._draw.getrandbits(64)
+        for row in self._draw.some(self._truth.rows(table), 3, 3):
+            self._draw.seed(seed)
+            self._draw.targets[table.name] = row
+            await self.single_read(table)
+
+    async def arrow_read(self, table: Table) -> None:
+        await self._compare(lone_calls.as_arrow(self._draw, table), self._db)
+
     async def single_write(self, table: Table) -> None:
         await self._compare(self._write(table), self._db)
 
@@ -171,12 +190,17 @@ class Session:
         await self._compare(lone_calls.refill(self._draw, table, self._truth), self._db)
 
     async def later(self, table: Table) -> None:
-        """Build a new index, or else let some rows expire."""
-        if self._unbuilt:
+        """Between the first pages of some queries and their further ones, let rows expire and build an index."""
+        first_pages = [reads.page(reads.paged_query(self._draw, table), 3) for _ in range(2)]
+        second_pages = [await self._compare_one(call, self._db) for call in first_pages]
+        if self._unbuilt and self._draw.chance(0.5):
             table, index = self._unbuilt.pop()
             await self._run(f"{table.name}.build_index(txn, {index.name!r})", self._db)
         if self._rt.world.now < _LAST_WAIT_S:
             await self._rt.sleep(EXPIRY_STEP_S - self._rt.time() % EXPIRY_STEP_S)
+        self._truth.now = time_at(await self._db.current_timestamp())
+        for call in second_pages:
+            await self._compare(call, self._db)
 
     async def old_snapshot(self, table: Table) -> None:
         self._note("snapshot = db.snapshot()")
@@ -191,29 +215,32 @@ class Session:
 
     async def overtaken_update(self, table: Table) -> None:
         rival, update = lone_calls.overtaken_update(self._draw, table, self._truth)
-        txn = await self._begin(pessimistic=True, isolation="SI")
-        self._note("# The next call has the client in place of this transaction.")
-        await self._compare(rival, self._db)
-        await self._compare(update, txn)
-        await self._run("txn.commit()", txn)
+        async with self._transaction(pessimistic=True, isolation="SI") as txn:
+            self._note("# The next call has the client in place of this transaction.")
+            await self._compare(rival, self._db)
+            await self._compare(update, txn)
 
     async def transaction(self, table: Table) -> None:
         draw = self._draw
         isolation = draw.choice(["serializable", "serializable", "SI", "RC"])
-        txn = await self._begin(pessimistic=draw.chance(0.4), isolation=isolation, cache=draw.chance(0.7))
-        for _ in range(draw.randint(1, 3)):
-            await self._write_within(txn, table if draw.chance(0.8) else draw.table())
-            for _ in range(draw.randint(0, 4)):
-                await self._compare(self._read(table), txn)
-        if draw.chance(0.1):
-            await self._run("txn.rollback()", txn)
-            self._truth.stored = self._rows_before
-        else:
-            await self._run("txn.commit()", txn)
+        async with self._transaction(pessimistic=draw.chance(0.4), isolation=isolation, cache=draw.chance(0.7)) as txn:
+            for _ in range(draw.randint(1, 3)):
+                await self._write_within(txn, table if draw.chance(0.8) else draw.table())
+                for _ in range(draw.randint(0, 5)):
+                    await self._compare(self._read(table), txn)
 
-    async def _begin(self, **options: Any) -> AsyncTransaction:
+    @contextlib.asynccontextmanager
+    async def _transaction(self, **options: Any) -> AsyncIterator[AsyncTransaction]:
         self._note(f"txn = db.begin(**{options})")
-        return await self._db.begin(**options)
+        # Inside a transaction's own `with` block, a strict client would refuse the rival's write.
+        txn = await self._db.begin(**options)
+        try:
+            yield txn
+        except Exception:
+            await txn.rollback()
+            raise
+        self._note("txn.commit(); txn = db")
+        await txn.commit()
 
     async def _write_within(self, txn: AsyncTransaction, table: Table) -> None:
         draw, before = self._draw, self._truth.stored

@@ -101,3 +101,23 @@ class Query:
         """Return what a caller gets of these rows, who stops after `most` of them."""
         results = self.formed(db, rows)
         return results[:most] if self.is_ordered else AnyOrder(results, most)
+
+    def answer_by_index(self, db: Database, most: int | None = None, *, reverse: bool = False) -> list[Any] | AnyOrder:
+        """Like `answer`, in the order of the named index. A row with several entries stands at its first one."""
+        rows = self.rows(db)
+        if not self._has_order_of_index():
+            return self.answer(db, rows, most)
+        fields = self.using.fields
+        entries = [
+            dict(zip(fields, entry, strict=True), at=at)
+            for at, row in enumerate(rows)
+            for entry in self.using.entries(row)
+        ]
+        places = [entry["at"] for entry in in_order(entries, self.using.parts)]
+        return self.formed(db, [rows[at] for at in dict.fromkeys(places[::-1] if reverse else places)])[:most]
+
+    def _has_order_of_index(self) -> bool:
+        """The truth knows neither the order of text keys or of mixed classes, nor which elements a path searches."""
+        if self.using is None or "keys" in self.table.options or "weight" in self.using.fields:
+            return False
+        return "tags" not in self.using.fields or not any("tags" in one.source for one in self.conditions)

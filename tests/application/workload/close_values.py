@@ -90,15 +90,13 @@ class CloseDraw(Draw):
         if field == "until":
             return self._expiry() if "expires" in table.options else None
         target = self.targets.get(table.name)
-        if target and field != "tag" and self.chance(0.5):
-            value = value_of(target, field)
-        else:
-            value = self._fresh(table, field)
+        is_copied = target and field != "tag" and self.chance(0.5)
+        value = value_of(target, field) if is_copied else self._fresh(table, field)
         return beside(self, field, value) if field in _LADDERS and self.chance(0.15) else value
 
     def _fresh(self, table: Table, field: str) -> Any:
-        if field == "weight" and _may_mix_equal_numbers(table) and self.chance(0.3):
-            return self.choice([1.0, 3.0, True])
+        if field == "weight" and self.has("equal numbers") and self.chance(0.4):
+            return self.choice([1.0, 1.0, 3.0, True])
         if field not in self._common:
             return super().value(table, field)
         is_optional = field == "size" or None in table.extra_fields.get(field, ())
@@ -122,8 +120,3 @@ class CloseDraw(Draw):
         if self.chance(0.8):
             row["code"] = self._fresh(table, "code")
         return row
-
-
-def _may_mix_equal_numbers(table: Table) -> bool:
-    """An order holds for rows with 1 and 1.0 only if their field comes first in its indexes."""
-    return all("weight" not in index.fields[1:] for index in table.indexes)

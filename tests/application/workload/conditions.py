@@ -101,7 +101,7 @@ class Conditions:
         return self._test(field, source, lambda value: value is not None and compare(value, given))
 
     def between(self, field: str) -> RowFunction:
-        low, high = sorted(self.draw.present(self.table, field) for _ in range(2))
+        low, high = sorted((self.draw.present(self.table, field) for _ in range(2)), reverse=self.draw.chance(0.1))
         return self._test(field, f".between{low, high}", lambda value: value is not None and low <= value <= high)
 
     def prefix(self, field: str) -> RowFunction:
@@ -153,7 +153,8 @@ class Conditions:
         return joined("&", self._inner().some(2, 2))
 
     def negation(self) -> RowFunction:
-        return _negated(self._inner(is_negated=not self.is_negated).one())
+        inner = self._inner(is_negated=not self.is_negated)
+        return _negated(self.draw.choice([inner.one, inner.one, inner.either, inner.both])())
 
     def guarded_property(self) -> RowFunction:
         """Return a condition that raises unless it is evaluated from left to right."""
@@ -199,7 +200,8 @@ class Conditions:
             field = returned = draw.choice(list(other.extra_fields))
         if field == "code" and draw.chance(0.5):
             field = "code.casefold()"
-        query = Query(other, self._inner(table=other).some(0, 2))
+        inner = self._inner(table=other)
+        query = Query(other, (*inner.some(0, 2), *([inner.function()] if draw.chance(0.1) else [])))
         distinct = ""
         if draw.chance(0.2):
             offset, limit = draw.choice([(0, draw.randint(0, 6)), (draw.randint(1, 3), draw.choice([None, 2]))])

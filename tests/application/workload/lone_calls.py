@@ -9,11 +9,13 @@ from collections.abc import Callable
 
 from tests.application.truth.answers import AnyOrder, Call, Refused
 from tests.application.truth.database import Database
-from tests.application.truth.query import Query, RowFunction, order_source
-from tests.application.truth.schema import Index, Row, Table, in_order, names_in
+from tests.application.truth.query import PERMISSIONS, Query, RowFunction
+from tests.application.truth.schema import Index, Row, Table
+from tests.application.truth.stated import Leaf
 from tests.application.workload import queries, reads, writes
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw, fields_of
+from tests.application.workload.earlier import earlier_query
 
 # --- reads ------------------------------------------------------------------------------------------------------------
 
@@ -34,54 +36,25 @@ def every_page(draw: Draw, table: Table) -> Call:
 def in_order_of_index(draw: Draw, table: Table) -> Call:
     """Without `order_by`, a named index gives the order."""
     query = queries.named_index(draw, Conditions(draw, table)).but(order=(), form=queries.draw_projection(draw, table))
-    order = query.using.parts if query.using else ()
-    has_known_order = "keys" not in table.options and set(names_in(order)) <= set(queries.sortable(table))
-
-    def expect(db):
-        rows = query.rows(db)
-        return query.formed(db, in_order(rows, order)) if has_known_order else query.answer(db, rows)
-
-    return Call(f"every_page({query}.limit({draw.choice([1, 2, 5])}).page, txn)", expect)
+    source = f"every_page({query}.limit({draw.choice([1, 2, 5])}).page, txn)"
+    return Call(source, query.answer_by_index)
 
 
-# --- the calls from before `select` -----------------------------------------------------------------------------------
+def nearby_values(draw: Draw, table: Table) -> Call:
+    """When such a query is repeated, it may read several of its values with one scan."""
+    first = [index.fields[0] for index in table.indexes if not (index.covering or index.where or index.is_partial)]
+    field = draw.choice([one for one in first if one in ("tenant", "parent", "owner", "size")] or ["id"])
+    listed = Leaf(field, "in_", list(draw.some(range(-1, 9), 3, 8)))
+    query = Query(table, (RowFunction.of(str(listed), listed),), draw.some([field], 0, 1), lacks=PERMISSIONS)
+    call = reads.all_of(query.but(form=queries.draw_projection(draw, table)))
+    return dataclasses.replace(call, then=lambda _: call)
 
 
-def _keyword(draw: Draw, table: Table, field: str) -> RowFunction:
-    one, other = draw.value(table, field), draw.value(table, field)
-    low, high = sorted(draw.present(table, field) for _ in range(2))
-    forms = {
-        repr(one): lambda value: value == one,
-        repr([one, other]): lambda value: value in (one, other),
-        f"Not({one!r})": lambda value: value != one,
-    }
-    if isinstance(low, str):
-        forms[f"Prefix({low[:3]!r})"] = lambda value: value is not None and value.startswith(low[:3])
-    else:
-        forms[f"({low!r}, None)"] = lambda value: value is not None and low <= value
-        forms[f"(None, {high!r})"] = lambda value: value is not None and value < high
-    source, test = draw.choice(list(forms.items()))
-    return RowFunction.of(f"{field}={source}", lambda row: test(row[field]))
-
-
-def _earlier_query(draw: Draw, table: Table) -> tuple[Query, str]:
-    """Return a query, and the arguments that mean the same."""
-    fields = draw.some(["id", "tenant", "size", "status", "price", "code"], 0, 2)
-    conditions = Conditions(draw, table, with_subqueries=False).some(0 if fields else 1, 1)
-    conditions += tuple(_keyword(draw, table, field) for field in fields)
-    return Query(table, conditions), ", ".join([*(one.source for one in conditions), "scan=True"])
-
-
-def earlier_pages(draw: Draw, table: Table) -> Call:
-    """These calls promise no order of ties, so a sorted one returns only the fields of its order."""
-    query, arguments = _earlier_query(draw, table)
-    whole = [index.parts for index in table.indexes if not (index.where or index.is_partial or index.is_new)]
-    order, reverse = draw.choice([table.key, *whole])[: draw.randint(0, 3)], draw.chance(0.4)
-    if order and "keys" not in table.options and {*names_in(order)} <= {*queries.sortable(table)} & {*fields_of(table)}:
-        query = query.but(order=queries.reversed_order(order) if reverse else order, form=queries.only(names_in(order)))
-        arguments += f", order_by=[{order_source(order)}], fields={names_in(order)}"
-    page = f"{table.name}.page(txn, {arguments}, reverse={reverse}, limit={draw.choice([1, 3, 5])}, cursor=cursor)"
-    return Call(f"every_page(lambda txn, cursor: {page}, txn)", lambda db: query.answer(db, query.rows(db)))
+def as_arrow(draw: Draw, table: Table) -> Call:
+    """It needs a client or a snapshot."""
+    fields = queries.draw_fields(draw, table, ["id", "tenant", "size", "status", "code", "note", "tags"])
+    query = queries.draw_query(draw, table).but(form=queries.only(fields))
+    return dataclasses.replace(reads.all_of(query), source=f"arrow_rows({query}.arrow(txn))")
 
 
 # --- writes -----------------------------------------------------------------------------------------------------------
@@ -93,6 +66,13 @@ _FORMULAS = {
     "score": ["c.id / 4", "1 / (c.tenant + 1)"],
     "note": ["'re ' + c.status", "c.status + c.code"],
 }
+_BACKFILLS = (
+    "'price': c.price + 1",
+    "'size': (c.size or 0) + 1",
+    "'size': (c.size or 0) - 1",
+    "'note': c.note + '!'",
+    "'tags': [*c.tags[1:], 'pink']",
+)
 
 
 class _Columns:
@@ -171,45 +151,42 @@ _Change = Callable[[Database, list[Row]], list[Row]]
 
 
 def _succeeds_in_any_order(db: Database, query: Query, change: _Change) -> bool:
-    rows = query.rows(db)
+    table, rows = query.table, query.rows(db)
     with contextlib.suppress(Refused):
         for step in [rows, *([row] for row in rows)]:
             after = copy.copy(db)
             change(after, step)
             # A delete may reach other rows of its own table.
-            if any(
-                row not in step and row != after.get(query.table, query.table.key_of(row))
-                for row in db.rows(query.table)
-            ):
+            if [row for row in db.rows(table) if row not in step and row != after.get(table, table.key_of(row))]:
                 return False
         return True
     return False
 
 
 def _query_of_job(draw: Draw, table: Table) -> tuple[Query, str]:
-    conditions = queries.along_a_path(draw, Conditions(draw, table, with_subqueries=False)).conditions
+    kind = draw.choice([queries.along_a_path, queries.along_a_path, queries.named_index])
+    query = kind(draw, Conditions(draw, table, with_subqueries=False))
     name = draw.choice([None, None, "job"])
     options = f"batch={draw.choice([1, 2, 5])}, jobs={draw.choice([1, 1, 3])}, name={name!r}"
-    return Query(table, conditions, lacks=("allow_sort",)), options
+    return query.but(order=(), lacks=("allow_sort",)), options
 
 
 def _update_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
     """The rows move within the indexes, so the job may meet them again."""
-    step = draw.choice([-1, 1])
     if draw.chance(0.3):
-        query, arguments = _earlier_query(draw, table)
+        query, arguments = earlier_query(draw, table)
         changes = repr({field: draw.value(table, field) for field in ("size", "status")})
         source = f"{table.name}.update_where(txn, {changes}, {arguments}, batch=2)"
     else:
         query, options = _query_of_job(draw, table)
-        changes = f"{{'price': c.price + {step}, 'size': (c.size or 0) + {step}}}"
+        changes = "{" + ", ".join(draw.some(_BACKFILLS, 1, 2)) + "}"
         source = f"{query}.backfill(txn, lambda c: {changes}, {options})"
     return query, source, lambda db, rows: db.update(table, rows, lambda row: eval(changes, {"c": _Columns(row)}))
 
 
 def _delete_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
     if draw.chance(0.3):
-        query, arguments = _earlier_query(draw, table)
+        query, arguments = earlier_query(draw, table)
         source = f"{table.name}.delete_where(txn, {arguments}, batch=2)"
     else:
         query, options = _query_of_job(draw, table)

@@ -129,6 +129,10 @@ def merged_query(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
     return Query(table, (listed,), _either_direction(draw, table, parts[1:]))
 
 
+def any_merged_query(draw: Draw, table: Table) -> Query:
+    return merged_query(draw, table, _path(draw, table))
+
+
 def search_of_tail(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
     """Filter on the last field of an index and sort by the others. The filter can match several stored values."""
     conditions, fields = Conditions(draw, table), names_in(parts)

@@ -42,11 +42,11 @@ def _with_key(draw: Draw, table: Table, field: str) -> Table:
 
 def _with_rules(draw: Draw, table: Table) -> Table:
     stated = [*_STATED, *(field for field in table.extra_fields if field != "pair")]
-    indexes = {index.fields: index for index in _indexes(draw, table, stated)}
-    taken = {index.fields for index in table.indexes}
-    added = [index for fields, index in indexes.items() if fields not in taken]
-    checks = (*table.checks, *_checks(draw, table, stated))
-    return dataclasses.replace(table, indexes=(*table.indexes, *added), checks=checks)
+    for index in list(_indexes(draw, table, stated)):
+        # `by` and `upsert` name a unique index only by its fields.
+        if set(index.fields) not in [set(table.key_fields), *(set(one.fields) for one in table.unique)]:
+            table = dataclasses.replace(table, indexes=(*table.indexes, index))
+    return dataclasses.replace(table, checks=(*table.checks, *_checks(draw, table, stated)))
 
 
 def _indexes(draw: Draw, table: Table, stated: list[str]) -> Iterator[Index]:

@@ -12,6 +12,7 @@ from tests.application.workload import totals
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw, fields_of
 from tests.application.workload.queries import (
+    any_merged_query,
     draw_form,
     draw_projection,
     draw_query,
@@ -56,8 +57,10 @@ def key_exists(draw: Draw, table: Table) -> Call:
 
 
 def by(draw: Draw, table: Table, method: str = "by") -> Call:
-    if not table.unique:
-        return get(draw, table)
+    if not table.unique or draw.chance(0.1):
+        key = draw.key(table)
+        fields = dict(sorted(zip(table.key_fields, key, strict=True)))
+        return Call(f"{table.name}.{method}(txn, **{fields})", lambda db: db.get(table, key))
     index = draw.choice(table.unique)
     wanted = {field: draw.present(table, "tag" if field == "tags" else field) for field in index.fields}
     return Call(f"{table.name}.{method}(txn, **{wanted})", lambda db: db.by(table, index, tuple(wanted.values())))
@@ -171,11 +174,11 @@ def without_class(draw: Draw, table: Table) -> Call:
 
 
 def paged_query(draw: Draw, table: Table) -> Query:
-    query = draw.kind({draw_query: 3, ordered_union: 1})(draw, table)
+    query = draw.kind({draw_query: 3, ordered_union: 1, any_merged_query: 1})(draw, table)
     for index in table.indexes:
         if index.name == "with_tail" and draw.chance(0.7):
             query = search_of_tail(draw, table, index.parts)
-    return query.but(limit=draw.choice([1, 2, 3, 7]))
+    return query.but(limit=draw.choice([1, 1, 2, 3, 7]))
 
 
 def pages(draw: Draw, table: Table) -> Call:

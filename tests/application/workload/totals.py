@@ -63,7 +63,8 @@ def _total(draw: Draw, table: Table) -> _Total:
         return _Total(function, f"{c}.tenant / {c}.id", _quotient)
     summable = [*_NUMBERS, *(field for field in table.extra_fields if field in _TYPED_NUMBERS)]
     field, *_ = draw_fields(draw, table, summable if function in ("Sum", "Avg") else sortable(table))
-    return _of_field(table, function, field)
+    total = _of_field(table, function, field)
+    return total._replace(operand=repr(field)) if field in SCALARS and draw.chance(0.3) else total
 
 
 def _revenue(row: Row) -> Any:
@@ -124,14 +125,21 @@ def aggregate(draw: Draw, table: Table) -> Call:
 
 def extremes(draw: Draw, table: Table) -> Call:
     """Draw a `Min` or `Max` that the end of an index can answer."""
-    fields = draw.choice([table.key_fields, *(index.fields for index in table.indexes if "tags" not in index.fields)])
+    index = draw.choice([None, *(index for index in table.indexes if "tags" not in index.fields)])
+    fields = index.fields if index else table.key_fields
     *fixed, field = fields[: draw.randint(1, len(fields))]
     conditions = Conditions(draw, table)
     searched = [draw.choice([conditions.equal, conditions.in_list])(name) for name in fixed]
+    if index and index.where:
+        searched.append(conditions.of_index(index))
+    if draw.chance(0.3):
+        searched.append(conditions.on(field))
     if (twins := [index for index in table.indexes if index.name.startswith("twin")]) and draw.chance(0.6):
         searched, field = [conditions.either_equal([index.fields[0] for index in twins])], twins[0].fields[1]
     functions = [conditions.function()] if draw.chance(0.4) else []
     query = Query(table, (*searched, *conditions.some(0, 1), *functions))
+    if draw.chance(0.15):
+        query = query.but(offset=draw.randrange(2), limit=draw.choice([None, 2]))
     totals = [_of_field(table, function, field) for function in draw.some(["Min", "Max"], 1, 2)]
     return Call(f"{query}{_ending(totals)}", lambda db: _computed(totals, query.rows(db)))
 
@@ -167,7 +175,7 @@ def distinct(draw: Draw, table: Table) -> Call:
     fields, most = draw_fields(draw, table, [*SCALARS, *table.extra_fields]), draw.choice([3, 1000, 1000, 1000])
     form = only(fields) if len(fields) > 1 else values(fields[0])
     query = draw_query(draw, table).but(order=draw.directed(draw.some(fields, 0, 2)), form=form)
-    ending, finish = draw.skewed([("all", list), ("count", len), ("exists", bool), ("first", _first)])
+    ending, finish = draw.skewed([("all", list), ("count", len), ("exists", bool), ("first", _first), ("iter", list)])
     # It may stop at the first row, or it may not.
     if ending == "exists":
         most = 1000
@@ -176,4 +184,5 @@ def distinct(draw: Draw, table: Table) -> Call:
         rows = in_order(_grouped(query.matching(db), fields, (), most), query.order + fields)
         return finish(query.formed(db, query.sliced(rows)))
 
-    return Call(f"{query}.distinct({most}).{ending}(txn)", expect, lacks=query.lacks)
+    source = f"{query}.distinct({most}).{ending}(txn)"
+    return Call(f"take({source}, None)" if ending == "iter" else source, expect, lacks=query.lacks)
