@@ -97,7 +97,7 @@ def _by_present_names(type_: Type) -> Type:
 def struct_of(schema: Schema, names: Collection[str], *, is_lenient: bool = False) -> tuple[Records[Any], Schema]:
     """Return the records of a struct with the key and some fields, and its declaration for `fit`.
 
-    `is_lenient`: a field that has no value is None, as in a row that is not complete yet.
+    `is_lenient`: a field that has no value is None, as in a row that is not complete yet; see `_stays_absent`.
     """
     declared = declaration_of(schema, names)
     fields = declared.fields
@@ -110,7 +110,7 @@ def struct_of(schema: Schema, names: Collection[str], *, is_lenient: bool = Fals
         # A typed dict would drop extra members, and a changed element of a list could not get them back.
         if not is_lenient and name not in used and _has_listed_records(field.type):
             hint, untyped[name] = Any, field.type
-        members.append(_member(field, hint, is_lenient))
+        members.append(_member(field, hint, is_lenient and not _stays_absent(field, schema)))
     cls = msgspec.defstruct(
         "Row",
         members,
@@ -119,6 +119,11 @@ def struct_of(schema: Schema, names: Collection[str], *, is_lenient: bool = Fals
         namespace={"__post_init__": _typing_of(untyped)} if untyped else {},
     )
     return records_of(cls, schema.name, schema.codec), declared
+
+
+def _stays_absent(field: Field, schema: Schema) -> bool:
+    """Tell whether index entries must tell an absent value from None. Covered values can, but keys cannot."""
+    return field.may_be_absent and not any(field.name in index.fields for index in schema.indexes.values())
 
 
 def _has_listed_records(type_: Type) -> bool:

@@ -8,12 +8,20 @@ from typing import Any
 
 from pytikv.client.txn.for_tables.access import show_unchanged, write_all, write_at_once, write_in_order
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.rows.changes import Write
+from pytikv.model.rows.changes import PROGRAM, Write
 
 
 def read_to_write(txn: AsyncTransaction, keys: Sequence[bytes]) -> Awaitable[dict[bytes, bytes]]:
     """Read keys that a change depends on. A pessimistic transaction locks them."""
     return txn.batch_get_for_update(keys) if txn.is_pessimistic else txn.batch_get(keys)
+
+
+def _shows_entries(write: Write[Any], index: str) -> bool:
+    """Tell whether the transaction may take the computed entries of old rows for stored ones.
+
+    An index that is not ready may lack them, and the job that builds it must see that.
+    """
+    return index in write.duty.ready or (write.source == PROGRAM and index not in write.duty.unsettled)
 
 
 class Pending:
@@ -67,5 +75,5 @@ class Pending:
         # Queries of a pessimistic transaction must find the entries that rows keep, also those newer than its start.
         for write in self.decided if txn.is_pessimistic else ():
             for entry in [entry for row in write.rows for entry in row.before]:
-                if entry.key not in self.writes and entry.index_name not in write.duty.unsettled:
+                if entry.key not in self.writes and _shows_entries(write, entry.index_name):
                     show_unchanged(txn, entry.key, entry.value)
