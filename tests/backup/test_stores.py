@@ -335,7 +335,7 @@ def test_the_keys_of_other_writers_are_known_up_to_their_limit(store, monkeypatc
         for keys, known in (([b"a", b"b"], [b"a", b"b"]), ([b"c"], [b"a", b"b", b"c"]), ([b"d"], None)):
             store.txn.run(pytikv.Transaction.batch_put, dict.fromkeys(keys, b"v"))
             assert others.keys() == known
-    assert caplog.text.count("has written the key") == caplog.text.count("has written the key b'a'") == 1
+    assert caplog.text.count("another program has written into") == 1
     assert others.untouched_until < store.txn.mvcc(b"a").versions[0].commit_ts
 
 

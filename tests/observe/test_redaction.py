@@ -23,6 +23,8 @@ from pytikv.errors import format_key
 from pytikv.model import Migrations, Ref, RowError, Table, UniqueViolation, bulk
 from pytikv.model.storage.registry import owner_of
 from pytikv.model.storage.tuples import encode
+from pytikv.observe import slow_log
+from pytikv.observe.rate_limit import RateLimit
 from pytikv.observe.redaction import redacted_error, without_keys
 from tests.observe.exporters import exporter, provider
 from tests.support.crowds import in_simulation, sim
@@ -60,8 +62,9 @@ cards = Table("redacted_card", Card, key="id", index=["owner"], refs={"owner": R
 
 
 @pytest.fixture
-def written(exporter, caplog):
+def written(exporter, caplog, monkeypatch):
     """A function that returns all that went to the JSON log, to a plain handler, to spans and to metrics."""
+    monkeypatch.setattr(slow_log._sink, "_limit", RateLimit(1_000_000))
     stream = io.StringIO()
     registry = prometheus_client.CollectorRegistry()
 
@@ -223,13 +226,10 @@ async def test_a_wait_at_an_index_names_no_entry(written, sim):
     db = await sim.connect(slow_log=1e-9)
     table = Table("redacted_crowd", User, key="id", index=["email"])
     await table.put(db, User("first", ""))
-    # The slow log writes only a few lines in each second.
-    await sim.rt.sleep(2)
 
     async def join(txn, name):
         await table.select(email=MARK).count(txn)
         await table.put(txn, User(name, MARK))
-        await sim.rt.sleep(2)
 
     await sim.rt.gather(*(db.run(join, name) for name in "abc"))
     assert "turn wait the range from ? to ? of index 'email'" in written()

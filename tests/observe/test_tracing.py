@@ -341,7 +341,7 @@ def test_a_failing_exporter_does_not_affect_calls(caplog: pytest.LogCaptureFixtu
     provider.shutdown()
 
 
-class ErrorWithoutText(Exception):
+class ErrorWithoutText(pytikv.ServerError):
     def __str__(self) -> str:
         raise RuntimeError("no text")
 
@@ -349,10 +349,10 @@ class ErrorWithoutText(Exception):
 @pytest.mark.parametrize(
     ("error", "text"),
     [
-        (ValueError("user_token=hunter2 was refused"), "user_token=*** was refused"),
+        (ConnectionError("user_token=hunter2 was refused"), "user_token=*** was refused"),
         (asyncio.CancelledError(), "CancelledError"),
         (ErrorWithoutText(), "ErrorWithoutText"),
-        (ValueError("x" * 5000), "x" * 253 + "..."),
+        (ConnectionError("x" * 5000), "x" * 253 + "..."),
     ],
 )
 def test_error_texts_are_short_and_without_secrets(spans: Spans, error: BaseException, text: str) -> None:

@@ -145,7 +145,7 @@ def test_call_end_callbacks(caller: CallerRuntime, caplog: pytest.LogCaptureFixt
     with pytest.raises(ValueError, match="in the call"):
         caller.run(call())
     assert seen == ["last registered", "first registered"]
-    assert "division" in caplog.text
+    assert "ZeroDivisionError" in caplog.text
 
     async def next_call() -> None:
         assert caller.call_scope() == {}

@@ -156,7 +156,8 @@ class PortForwarder:
             await writer.wait_closed()
         except (TikvError, OSError, websockets.HTTPXWSException) as error:
             self._working.discard((host, port))
-            logger.warning("port-forward to %s:%s failed: %s", host, port, error)
+            # These errors know nothing of rows, so the log keeps their whole text.
+            logger.warning("port-forward to %s:%s failed: %s", host, port, str(error))
         finally:
             writer.transport.abort()
 

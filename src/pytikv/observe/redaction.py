@@ -79,6 +79,12 @@ def containing(error: E, part: Quoting) -> E:
     return error
 
 
+def free_of_values(error: E) -> E:
+    """Let logs show the text of one error, although others of its class quote values. Return the error."""
+    error._quotes_values = False
+    return error
+
+
 def without_keys(text: str) -> str:
     """Replace the keys in a text by ``?``."""
     return _KEY.sub("?", text)

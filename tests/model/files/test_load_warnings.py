@@ -47,9 +47,9 @@ def test_a_load_whose_source_fails_warns(db, users, caplog):
         yield ROWS[0]
         raise pytikv.InvalidArgument("the rest is unreadable")
 
-    load(db, users, rows())
+    assert str(load(db, users, rows()).error) == "the rest is unreadable"
     [warning] = warnings_of(caplog)
-    assert "has stopped (rows written: 1, bad rows: 0): the rest is unreadable" in warning
+    assert "has stopped (rows written: 1, bad rows: 0): InvalidArgument" in warning
 
 
 def test_a_batch_of_records_warns_once(db, users, caplog):

@@ -47,6 +47,7 @@ from pytikv.model.catalog.rules import RecordChecks, Rules
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
+from pytikv.observe.redaction import free_of_values
 from pytikv.settings.strictness import Hazard, report
 
 if TYPE_CHECKING:
@@ -304,9 +305,10 @@ class Catalog:
         advice = f"table.build_index(db, {index!r}) or pytikv table build-index"
         if status is _UNMIGRATED:
             advice = "pytikv table apply"  # `migrate` would also delete the fields that the class lacks
-        return SchemaError(
+        error = SchemaError(
             f"index {index!r} of table {self._schema.name!r} is {state}, because {status.reason}. Run {advice}"
         )
+        return free_of_values(error)
 
     async def doubt(self, txn: Reader, index: str) -> None:
         """Report an entry that does not match its row. Raises SchemaError if an upgrade may be the reason."""

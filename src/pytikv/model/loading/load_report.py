@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import logging
+import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -16,7 +17,7 @@ from pytikv.observe.redaction import Quoting, quote_error, quoting
 from pytikv.settings import strictness
 
 logger: Final = logging.getLogger("pytikv.load")
-_SEE_REPORT: Final = "`errors` of its report has the reason"
+_FIELD: Final = re.compile(r"field '\w+'(?= of table )")
 
 
 class Refused(NamedTuple):
@@ -140,9 +141,16 @@ def _shortfall(table: str, report: LoadReport) -> Quoting:
         reason = quote_error(report.error)
     elif report.is_complete:
         event = f"has skipped bad rows ({counts}), the first in line {report.errors[0].line}"
-        reason = quoting(report.errors[0].reason, _SEE_REPORT)
+        reason = _reason(report.errors[0])
     else:
         event = f"has stopped at a bad row ({counts}), in line {report.errors[-1].line}"
-        reason = quoting(report.errors[-1].reason, _SEE_REPORT)
+        reason = _reason(report.errors[-1])
     head = f"the load into table {table!r} {event}"
     return quoting(f"{head}: {reason}", f"{head}: {reason.redacted}")
+
+
+def _reason(row: Refused) -> Quoting:
+    """Return why a row was refused. The reason may quote a cell, so a log gets only the field."""
+    field = _FIELD.search(row.reason)
+    subject = field[0] if field else "the row"
+    return quoting(row.reason, f"{subject} is refused; see `errors` of the load's report")

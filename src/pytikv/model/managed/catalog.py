@@ -25,6 +25,7 @@ from pytikv.model.schemas.fit import Fit
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.stored_form import digest_of
 from pytikv.model.storage.layout import Layout
+from pytikv.observe.redaction import free_of_values
 
 
 class BoundDeclaration(Declaration):
@@ -152,10 +153,11 @@ class BoundCatalog(Catalog):
 
     def _not_ready(self, row: CatalogRow, index: str, status: IndexStatus) -> SchemaError:
         state = self.declaration.state(row, index)
-        return SchemaError(
+        error = SchemaError(
             f"index {index!r} of table {self._schema.name!r} is {state}, because {status.reason}. "
             "Run pytikv schema apply"
         )
+        return free_of_values(error)
 
     async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
         return False

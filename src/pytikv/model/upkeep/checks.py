@@ -50,6 +50,7 @@ from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, 
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.orphans import orphans_among
 from pytikv.model.upkeep.table_job import TableJob
+from pytikv.observe.redaction import containing, free_of_values, quoting
 from pytikv.settings import strictness
 
 KEPT_PROBLEMS: Final = 100
@@ -149,10 +150,12 @@ def record_with_stored_key(rows: Rows[Any], row: StoredRow) -> Any:
     record = rows.stored.record(row.row_key, row.values)
     key = rows.layout.key_of(record)
     if rows.layout.encoded_key(key) != row.encoded_key and not rows.layout.is_former_key(row.key, key):
-        raise rows.records.error(
-            f"has a row that {rows.records.cls.__name__} reads with the key {shown(given_key(key))}, so a put would "
+        other_key = quoting(f"the key {shown(given_key(key))}", "another key")
+        error = rows.records.error(
+            f"has a row that {rows.records.cls.__name__} reads with {other_key}, so a put would "
             "add a second row: take the validator off the key, and normalize new keys before you make their records"
         )
+        raise free_of_values(containing(error, other_key))
     return record
 
 

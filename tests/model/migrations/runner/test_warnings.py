@@ -37,7 +37,7 @@ def test_a_validator_that_changes_indexed_values(folder, db, said, last, monkeyp
     Lowering = model("User", id=int, email=Lowered)
     new, old = Table("user", Lowering, key="id", unique=["email"]), users()
     for command in (folder.apply, folder.finish):
-        assert f"miss the row {last}" in said(command, db)
+        assert "miss a row" in said(command, db)
 
     folder.write(2, 'Backfill("user", lower)', 'Backfill("user", lower)', LOWER)
     assert said(folder.apply, db) == said(folder.make, [users(unique=["email"])], "nothing") == ""
@@ -74,7 +74,7 @@ def test_a_validator_that_changes_the_key(folder, db, said, options):
     old = Table("user", model("User", name=str, age=(int, 0)), key="name", **options)
     created(folder, db, old, {"name": "Ann"}, {"name": "bob"})
     new = Table("user", model("User", name=Lowered, age=(int, 0)), key="name", **options)
-    assert "with the key 'ann'" in said(folder.apply, db)
+    assert "reads with another key" in said(folder.apply, db)
     assert [(one.row, "off the key" in one.reason) for one in new.check(db).problems] == [("Ann", True)]
     with pytest.raises(RowError, match=r"name.* from 'Ann' to 'ann'"):
         new.update(db, "Ann", age=1)
@@ -87,7 +87,7 @@ def test_a_validator_that_changes_the_key(folder, db, said, options):
 @pytest.mark.parametrize("validator", [int, lambda text: {}[text]])
 def test_a_validator_that_rejects_a_stored_row(shop, db, said, validator):
     _new = Table("user", model("User", id=int, email=Annotated[str, pydantic.AfterValidator(validator)]), key="id")
-    assert "the row with the key 0" in said(shop.apply, db)
+    assert "User does not fit a stored row of table 'user'" in said(shop.apply, db)
 
 
 @pytest.mark.parametrize("fields", [{}, {"until": datetime.datetime | None}])
@@ -98,7 +98,7 @@ def test_validators_are_not_tried_on_expired_rows(folder, db, said, fields):
     _new = Table("login", model("Login", id=int, name=Lowered, **fields), key="id", index=["name"])
     assert said(folder.apply, db) == ""
     old.put(db, Login(id=2, name="Bob", until=None))
-    assert "miss the row 2" in said(folder.apply, db)
+    assert "miss a row" in said(folder.apply, db)
 
 
 @pytest.mark.long(after=1, on_tikv=True)

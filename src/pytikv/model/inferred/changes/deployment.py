@@ -25,6 +25,7 @@ from pytikv.model.inferred.catalog.descriptions import note_repair, save_descrip
 from pytikv.model.inferred.changes.accepting import accept_steps
 from pytikv.model.inferred.changes.migrating import RowMigration
 from pytikv.model.inferred.changes.planning import Plan, Step, plan_of
+from pytikv.model.inferred.changes.samples import without_examples
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.job_ledgers import fence_of
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
@@ -191,11 +192,10 @@ async def _carry_out(
 ) -> list[Step]:
     # A restore may have begun while earlier tables were changed.
     await fence_of(db, table.schema.place)
-    for difference, step in planned.warnings.items():
+    for step in planned.warnings.values():
         if not step.is_accepted:
-            # The step's reason may quote rows.
-            kind = difference.change.name.lower().replace("_", " ")
-            logger.warning("applying a change that plan reports: %s", dataclasses.replace(step, reason=kind))
+            redacted = dataclasses.replace(step, reason=without_examples(step.reason))
+            logger.warning("applying a change that plan reports: %s", redacted)
     if planned.ambiguity:
         logger.warning("applying table %r as its next release. %s", table.name, planned.ambiguity)
     # This makes the indexes of an empty table ready, before an older release writes the first row.

@@ -18,6 +18,7 @@ from pytikv.model.table import Table
 
 _PAGE: Final = 1024
 _MAX_PARTS: Final = 64
+_BEFORE_EXAMPLE: Final = ", for example: "
 
 
 class Sample:
@@ -81,9 +82,14 @@ class Tally:
     def found(self, rows: int) -> list[tuple[str, str]]:
         """Return the names of fields and indexes, each with what is wrong in a sample of this many rows."""
         return [
-            (name, f"{count:,} of {rows:,} rows read {fault}, for example: {self._examples[name, fault]}")
+            (name, f"{count:,} of {rows:,} rows read {fault}{_BEFORE_EXAMPLE}{self._examples[name, fault]}")
             for (name, fault), count in self._counts.items()
         ]
+
+
+def without_examples(reason: str) -> str:
+    """Return the reason of a step up to the first row that a `Tally` quotes in it."""
+    return reason.partition(_BEFORE_EXAMPLE)[0]
 
 
 def shown_key(parts: tuple[Any, ...]) -> str:

@@ -139,7 +139,7 @@ def _misreading(rows: Rows[Any], row: StoredRow) -> str:
     except Exception as error:  # a validator may raise anything
         pass_interrupt()
         cls = rows.records.cls.__name__
-        return f"table {rows.schema.name!r} has a stored row that cannot be read as {cls}: {redacted_error(error)}"
+        return f"{cls} does not fit a stored row of table {rows.schema.name!r}: {redacted_error(error)}"
     return next((_missed(rows, entry.index_name) for entry in wanted if entry.key not in stored), "")
 
 
