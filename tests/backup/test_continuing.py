@@ -185,7 +185,7 @@ def stop(report):
     if report.pairs >= 150:
         raise KeyboardInterrupt
 
-assert "f4ee9b90.zip" in pytikv.__file__
+assert "pytikv-f4ee9b90" in pytikv.__file__
 parts.PART_BYTES, parts.BLOCK_PAIRS = 600, 16
 source, copied, restored, whole, half = sys.argv[1:]
 backup(source, whole)

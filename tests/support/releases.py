@@ -1,9 +1,11 @@
 """The releases of pytikv, and their files, which come from the repository's history."""
 
+import contextlib
 import io
 import os
 import re
 import subprocess
+import tempfile
 import zipfile
 
 import pytest
@@ -23,13 +25,27 @@ def _zipped(tree, *paths):
     return done.stdout
 
 
+def _source_of(commit):
+    """Return a folder with the source of a commit. All tests share it, so Python compiles each module only once."""
+    source = ROOT / ".cache" / "releases" / commit
+    if not source.exists():
+        source.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=source.parent) as draft:
+            zipfile.ZipFile(io.BytesIO(_zipped(commit, "src"))).extractall(draft)
+            # Another worker may have been first.
+            with contextlib.suppress(OSError):
+                os.rename(f"{draft}/src", source)
+    assert (source / "pytikv" / "__init__.py").exists()
+    return source
+
+
 def environment_of(commit, folder):
-    """Return the environment of a process that imports the pytikv of a commit. Its source goes into `folder`."""
-    archive = folder / f"pytikv-{commit}.zip"
-    if not archive.exists():
-        archive.write_bytes(_zipped(f"{commit}:src"))
+    """Return the environment of a process that imports the pytikv of a commit, through a link in `folder`."""
+    link = folder / f"pytikv-{commit}"
+    if not link.exists():
+        link.symlink_to(_source_of(commit))
     # The rest of the path may have the stand-ins of `missing_packages`.
-    paths = filter(None, [str(archive), os.environ.get("PYTHONPATH")])
+    paths = filter(None, [str(link), os.environ.get("PYTHONPATH")])
     return os.environ | {"PYTHONPATH": os.pathsep.join(paths)}
 
 

@@ -101,7 +101,7 @@ class Item:
 def stopping(is_enough):
     return lambda report: 1 / (not is_enough(report))
 
-assert ".zip" in pytikv.__file__
+assert "pytikv-f4ee9b90" in pytikv.__file__
 items = Table("worked_item", Item, key="id", unique=["name"])
 with pytikv.TransactionClient.connect(sys.argv[1]) as db:
     for target, format in [("out/", "parquet"), ("out.jsonl.gz", None)]:
