@@ -17,16 +17,16 @@ from tests.application.truth.database import Database, empty, time_at
 from tests.application.truth.query import Query
 from tests.application.truth.replay import Disagreement, _difference, _expected
 from tests.application.truth.schema import Index, Table
-from tests.application.workload import earlier, lone_calls, reads, writes
+from tests.application.workload import earlier, lone_calls, probes, reads, writes
+from tests.application.workload.aiming import fruitful_read
 from tests.application.workload.close_values import EXPIRY_STEP_S, CloseDraw
 
 _READS = {
-    reads.draw_read: 30,
-    lone_calls.every_page: 2,
+    reads.draw_read: 16,
+    lone_calls.every_page: 2.5,
     lone_calls.in_order_of_index: 0.7,
     earlier.by_named_index: 1.2,
     earlier.in_given_order: 1.2,
-    lone_calls.nearby_values: 1,
 }
 _LAST_WAIT_S = 5 * EXPIRY_STEP_S
 _SHOWN_CHARS = 100
@@ -66,7 +66,8 @@ class Session:
     async def work(self) -> None:
         """Do one drawn piece of work, and then compare the tables that it has changed."""
         kinds = {
-            self.single_read: 85,
+            self.single_read: 75,
+            self.probe: 25,
             self.similar_reads: 10,
             self.arrow_read: 1,
             self.single_write: 7,
@@ -153,6 +154,9 @@ class Session:
     def _read(self, table: Table) -> Call:
         return self._draw.kind(_READS)(self._draw, table)
 
+    def _fruitful_read(self, table: Table) -> Call:
+        return fruitful_read(self._draw, table, self._truth) if self._draw.chance(0.4) else self._read(table)
+
     def _write(self, table: Table) -> Call:
         if self._draw.chance(0.07):
             return lone_calls.exchange_values(self._draw, table, self._truth)
@@ -162,7 +166,12 @@ class Session:
     # --- pieces of work -----------------------------------------------------------------------------------------------
 
     async def single_read(self, table: Table) -> None:
-        await self._compare(self._read(table), self._db)
+        await self._compare(self._fruitful_read(table), self._db)
+
+    async def probe(self, table: Table) -> None:
+        [kind] = self._draw.choices(list(probes.PROBES), list(probes.PROBES.values()))
+        for call in kind(self._draw, table, self._truth.rows(table)):
+            await self._compare(call, self._db)
 
     async def similar_reads(self, table: Table) -> None:
         """Repeat the same choices with the values of other rows. A table caches its plans by the form of a query."""
@@ -170,7 +179,7 @@ class Session:
         for row in self._draw.some(self._truth.rows(table), 3, 3):
             self._draw.seed(seed)
             self._draw.targets[table.name] = row
-            await self.single_read(table)
+            await self._compare(self._read(table), self._db)
 
     async def arrow_read(self, table: Table) -> None:
         await self._compare(lone_calls.as_arrow(self._draw, table), self._db)
@@ -227,7 +236,7 @@ class Session:
             for _ in range(draw.randint(1, 3)):
                 await self._write_within(txn, table if draw.chance(0.8) else draw.table())
                 for _ in range(draw.randint(0, 5)):
-                    await self._compare(self._read(table), txn)
+                    await self._compare(self._fruitful_read(table), txn)
 
     @contextlib.asynccontextmanager
     async def _transaction(self, **options: Any) -> AsyncIterator[AsyncTransaction]:
@@ -252,7 +261,7 @@ class Session:
         self._note("savepoint")
         with txn.savepoint() as savepoint:
             await self._compare(call, txn)
-            await self._compare(self._read(table), txn)
+            await self._compare(self._fruitful_read(table), txn)
             savepoint.rollback()
         self._note("rollback to savepoint")
         self._truth.stored = before

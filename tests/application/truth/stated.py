@@ -6,6 +6,8 @@ import dataclasses
 import operator
 from typing import Any, NamedTuple
 
+from msgspec import UNSET
+
 from tests.application.truth.schema import Row, value_of
 
 COMPARISONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
@@ -19,15 +21,23 @@ _METHODS = {
 _OPERATORS = SIGNS | _METHODS
 
 
+def _without_unset(row: Row) -> Row:
+    return row | {"hint": None} if row.get("hint") is UNSET else row
+
+
 class Stated:
-    """Calling it with a row gives its result in a query or an index. `str` gives its source."""
+    """Calling it with a row gives its result in an index. `str` gives its source."""
 
     def __call__(self, row: Row) -> bool:
+        return self.result(_without_unset(row), in_check=False)
+
+    def selects(self, row: Row) -> bool:
+        """Return its result in a query, which tells UNSET from None."""
         return self.result(row, in_check=False)
 
     def passes(self, row: Row) -> bool:
         """Tell whether a row passes this as a check."""
-        return self.result(row, in_check=True) is not False
+        return self.result(_without_unset(row), in_check=True) is not False
 
     def result(self, row: Row, *, in_check: bool) -> bool | None:
         """In a check, None stands for SQL's *unknown*."""
@@ -57,7 +67,7 @@ class Leaf(Stated):
     def result(self, row: Row, *, in_check: bool) -> bool | None:
         left = value_of(row, self.field)
         right = value_of(row, self.operand.name) if isinstance(self.operand, Field) else self.operand
-        if left is None or right is None:
+        if left is None or left is UNSET or right is None:
             if in_check and not self._is_never_unknown():
                 return None
             if self.sign not in ("==", "!=", "in_"):

@@ -126,7 +126,7 @@ class Conditions:
         stated = INDEX_CONDITIONS[index.where]
         if isinstance(stated, Stated):
             stated = resembling(self.draw, self.table, stated) if self.draw.chance(0.75) else stated
-            return RowFunction.of(str(stated), stated)
+            return RowFunction.of(str(stated), stated.selects)
         if self.draw.chance(0.3):
             return self.on(self.draw.choice(re.findall(r"c\.(\w+(?:\.lower\(\))?)", index.where)))
         return RowFunction.of(index.where, stated)

@@ -9,9 +9,8 @@ from collections.abc import Callable
 
 from tests.application.truth.answers import AnyOrder, Call, Refused
 from tests.application.truth.database import Database
-from tests.application.truth.query import PERMISSIONS, Query, RowFunction
+from tests.application.truth.query import Query
 from tests.application.truth.schema import Index, Row, Table
-from tests.application.truth.stated import Leaf
 from tests.application.workload import queries, reads, writes
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw, fields_of
@@ -29,7 +28,11 @@ def whole_index(table: Table, index: Index) -> Call:
 
 def every_page(draw: Draw, table: Table) -> Call:
     query = reads.paged_query(draw, table).but(limit=None, form=queries.draw_form(draw, table))
-    source = f"every_page({query}.limit({draw.choice([1, 2, 3, 5])}).page, txn)"
+    return every_page_of(query, draw.choice([1, 2, 3, 5]))
+
+
+def every_page_of(query: Query, size: int) -> Call:
+    source = f"every_page({query}.limit({size}).page, txn)"
     return Call(source, lambda db: query.formed(db, query.rows(db)), lacks=query.lacks)
 
 
@@ -38,16 +41,6 @@ def in_order_of_index(draw: Draw, table: Table) -> Call:
     query = queries.named_index(draw, Conditions(draw, table)).but(order=(), form=queries.draw_projection(draw, table))
     source = f"every_page({query}.limit({draw.choice([1, 2, 5])}).page, txn)"
     return Call(source, query.answer_by_index)
-
-
-def nearby_values(draw: Draw, table: Table) -> Call:
-    """When such a query is repeated, it may read several of its values with one scan."""
-    first = [index.fields[0] for index in table.indexes if not (index.covering or index.where or index.is_partial)]
-    field = draw.choice([one for one in first if one in ("tenant", "parent", "owner", "size")] or ["id"])
-    listed = Leaf(field, "in_", list(draw.some(range(-1, 9), 3, 8)))
-    query = Query(table, (RowFunction.of(str(listed), listed),), draw.some([field], 0, 1), lacks=PERMISSIONS)
-    call = reads.all_of(query.but(form=queries.draw_projection(draw, table)))
-    return dataclasses.replace(call, then=lambda _: call)
 
 
 def as_arrow(draw: Draw, table: Table) -> Call:

@@ -13,7 +13,7 @@ from tests.application.workload.draw import SORTABLE, Draw, fields_of
 def draw_query(draw: Draw, table: Table) -> Query:
     conditions = Conditions(draw, table)
     kinds = {_any_conditions: 4, along_a_path: 4, _several_paths: 4, named_index: 1, _repetition: 1}
-    kinds |= {_along_two_paths: 1.5, union: 2.5, _along_a_partial_index: 3}
+    kinds |= {_along_two_paths: 1, _along_similar_paths: 1, union: 2.5, _along_a_partial_index: 3}
     query = draw.last_queries[table.name] = draw.kind(kinds)(draw, conditions)
     if draw.chance(0.08):
         last = draw.choice([conditions.function, conditions.guarded_property])()
@@ -114,8 +114,26 @@ def _along_two_paths(draw: Draw, conditions: Conditions) -> Query:
     return Query(table, (either,), _either_direction(draw, table, order))
 
 
+def _along_similar_paths(draw: Draw, conditions: Conditions) -> Query:
+    """Join searches of the paths that have one field. Each fixes the fields before it, and the order begins with it."""
+    table = conditions.table
+    paths = [table.key, *(index.parts for index in table.indexes if not (index.where or index.is_partial))]
+    later = [field for path in paths for field in names_in(path[1:])]
+    if not (shared := [field for field in later if later.count(field) > 1]):
+        return _along_two_paths(draw, conditions)
+    field, terms, fixed = draw.choice(shared), [], []
+    for path in draw.some([path for path in paths if field in names_in(path[1:])], 2, 3):
+        at = names_in(path).index(field)
+        searches = [conditions.equal, conditions.equal, conditions.in_list]
+        terms.append(joined("&", [draw.choice(searches)(name) for name in names_in(path[:at])]))
+        order, fixed = list(path[at:]), [*fixed, *names_in(path[:at])]
+    if draw.chance(0.4) and (other := draw.choice(fixed)) not in names_in(order):
+        order.insert(draw.randint(0, len(order)), other)
+    return Query(table, (joined("|", terms),), _either_direction(draw, table, order))
+
+
 def ordered_union(draw: Draw, table: Table) -> Query:
-    return _along_two_paths(draw, Conditions(draw, table))
+    return draw.choice([_along_two_paths, _along_similar_paths])(draw, Conditions(draw, table))
 
 
 def first_of_union(draw: Draw, table: Table) -> Query:

@@ -54,7 +54,12 @@ def _indexes(draw: Draw, table: Table, stated: list[str]) -> Iterator[Index]:
     for number, field in enumerate(table.extra_fields):
         others = draw.some([other for other in fields if other != field], 0, 2)
         yield _index(draw, table, f"typed{number}", list(draw.some([field, *others], 3, 3)))
-    for number in range(draw.choice([0, 2, 3])):
+    # Each of these can give a term of a union in the same order.
+    order, *firsts = draw.sample([field for field in fields if field != "id"], draw.choice([1, 3, 3]))
+    for first in firsts:
+        index = _index(draw, table, f"sorted_{first}", [first, order])
+        yield dataclasses.replace(index, is_unique=True) if first == firsts[0] and draw.chance(0.3) else index
+    for number in range(draw.choice([0, 3, 4])):
         condition = draw_stated(draw, table, stated)
         INDEX_CONDITIONS[str(condition)] = condition
         index = _index(draw, table, f"partial{number}", list(draw.some(fields, 1, 2)))

@@ -16,17 +16,19 @@ _OTHER_BOUND = {"<": "<=", "<=": "<", ">": ">=", ">=": ">"}
 
 def draw_stated(draw: Draw, table: Table, fields: Sequence[str], depth: int = 0) -> Stated:
     if depth == 2 or draw.chance(0.6):
-        return _leaf(draw, table, draw.choice(fields))
+        return draw_leaf(draw, table, draw.choice(fields))
     if draw.chance(0.25):
         return Negated(draw_stated(draw, table, fields, depth + 1))
     fields = draw.some(fields, 1, 3)
     return Joined(draw.choice("&|"), tuple(draw_stated(draw, table, fields, depth + 1) for _ in range(2)))
 
 
-def _leaf(draw: Draw, table: Table, field: str) -> Leaf:
+def draw_leaf(draw: Draw, table: Table, field: str) -> Leaf:
     if field == "tags":
         return Leaf(field, "contains", draw.value(table, "tag"))
-    if field in _NUMBERS and draw.chance(0.15):
+    if field == "hint":
+        return Leaf(field, draw.choice(["==", "!="]), draw.choice([None, None, 1]))
+    if field in _NUMBERS and draw.chance(0.2):
         return Leaf(field, draw.choice(list(SIGNS)), Field(draw.choice([one for one in _NUMBERS if one != field])))
     if field in TEXTS and draw.chance(0.4):
         method = draw.choice(["startswith", "startswith", "endswith", "contains"])
@@ -45,6 +47,21 @@ def part_of_text(draw: Draw, text: str | bytes, method: str) -> str | bytes:
     return text[-draw.randint(1, 4) :][: draw.choice([None, None, 2])]
 
 
+def with_each_sign(draw: Draw, stated: Stated) -> list[Stated]:
+    """Return a condition with each other sign in one of its comparisons."""
+    match stated:
+        case Joined(sign, parts):
+            changed, *others = draw.sample(parts, len(parts))
+            return [Joined(sign, (one, *others)) for one in with_each_sign(draw, changed)]
+        case Negated(inner):
+            return list(map(Negated, with_each_sign(draw, inner)))
+        case Leaf(field, _, Field(other)):
+            return [Leaf(other, sign, Field(field)) for sign in SIGNS]
+        case Leaf(field, own, operand) if own in SIGNS and operand is not None:
+            return [Leaf(field, sign, operand) for sign in SIGNS if sign != own]
+    return [stated]
+
+
 def resembling(draw: Draw, table: Table, stated: Stated) -> Stated:
     """Return a condition with a small change, after which it may or may not imply the original."""
     match stated:
@@ -56,7 +73,7 @@ def resembling(draw: Draw, table: Table, stated: Stated) -> Stated:
             return Negated(changed) if draw.chance(0.7) else changed
     changed = _resembling_leaf(draw, table, stated)
     if draw.chance(0.2):
-        return Joined(draw.choice("&||"), (changed, _leaf(draw, table, draw.choice([stated.field, "size"]))))
+        return Joined(draw.choice("&||"), (changed, draw_leaf(draw, table, draw.choice([stated.field, "size"]))))
     return Negated(changed) if draw.chance(0.15) else changed
 
 
@@ -67,8 +84,8 @@ def _resembling_leaf(draw: Draw, table: Table, leaf: Leaf) -> Leaf:
         return Leaf(left, draw.choice(list(SIGNS)), Field(right))
     if sign == "in_":
         sign, operand = "==", draw.choice(operand)
-    if operand is None or field == "tags" or draw.chance(0.15):
-        return _leaf(draw, table, field)
+    if operand is None or field in ("tags", "hint") or draw.chance(0.15):
+        return draw_leaf(draw, table, field)
     if sign not in SIGNS:
         return Leaf(field, sign, draw.choice([operand[:-1], operand[1:], draw.present(table, field)]))
     if field in _NUMBERS and draw.chance(0.1):

@@ -104,11 +104,11 @@ def count(draw: Draw, table: Table) -> Call:
 
 
 def count_by(draw: Draw, table: Table) -> Call:
-    query, field = (
-        draw_query(draw, table),
-        draw_fields(draw, table, [*sortable(table), "weight", "tags"])[0],
-    )
+    field, *_ = draw_fields(draw, table, [*sortable(table), "weight", "tags"])
+    return counts_by(draw_query(draw, table), field)
 
+
+def counts_by(query: Query, field: str) -> Call:
     def expect(db):
         found = [value_of(row, field) for row in query.rows(db)]
         if field == "tags":

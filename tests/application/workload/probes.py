@@ -1,0 +1,105 @@
+"""Draws series of plain queries around one decision of the planner.
+
+In a free query, further conditions, a limit or an ending such as `exists` mostly hide a single wrong row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tests.application.truth.answers import Call
+from tests.application.truth.query import PERMISSIONS, Query, RowFunction
+from tests.application.truth.schema import INDEX_CONDITIONS, Row, Table, names_in, value_of
+from tests.application.truth.stated import Joined, Leaf, Negated, Stated
+from tests.application.workload import queries, reads, totals
+from tests.application.workload.draw import Draw, fields_of
+from tests.application.workload.lone_calls import every_page_of
+from tests.application.workload.stated import draw_leaf, resembling, with_each_sign
+
+_IDS = queries.values("id")
+
+
+def _query(table: Table, *conditions: Stated) -> Query:
+    return Query(table, tuple(RowFunction.of(str(one), one.selects) for one in conditions), form=_IDS)
+
+
+def _sorted_path(draw: Draw, table: Table) -> tuple[str, ...]:
+    whole = [index.parts for index in table.indexes if not (index.where or index.is_partial)]
+    return draw.choice([table.key, *(path for path in whole if set(names_in(path)) <= set(queries.sortable(table)))])
+
+
+def around_a_partial_index(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
+    """Prefer conditions that select a few rows which the index lacks, or leave out a few that it has."""
+    for index in draw.some([one for one in table.indexes if isinstance(INDEX_CONDITIONS.get(one.where), Stated)], 2, 2):
+        stated, first = INDEX_CONDITIONS[index.where], index.fields[0]
+        similar = [*with_each_sign(draw, stated), *(resembling(draw, table, stated) for _ in range(3))]
+        draw.shuffle(similar)
+        similar.sort(key=lambda one: sum(one.selects(row) != stated(row) for row in rows) or len(rows))
+        # With a search of its first field, the index is a good path.
+        search = Leaf(first, "in_", list(dict.fromkeys(row[first] for row in rows)))
+        for one in [similar[0], draw.choice(similar[1:])]:
+            query = _query(table, one, search) if draw.chance(0.5) else _query(table, one)
+            yield reads.all_of(query.but(using=index) if draw.chance(0.2) else query)
+
+
+def ranges_of_a_path(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
+    """Search one field with ranges that overlap, touch or contain each other."""
+    path = _sorted_path(draw, table)[: draw.choice([1, 1, 2])]
+    *fixed, field = names_in(path)
+    index = next((one for one in table.indexes if one.parts[: len(path)] == path and not one.is_new), None)
+    for row in draw.some(rows, 3, 3):
+        leaves = [draw_leaf(draw, table, field) for _ in range(draw.randint(1, 3))]
+        ranges = Joined(draw.choice("&||"), tuple(Negated(one) if draw.chance(0.2) else one for one in leaves))
+        query = _query(table, *(Leaf(name, "==", value_of(row, name)) for name in fixed), ranges)
+        yield reads.all_of(query.but(using=index, order=draw.directed(draw.some([field], 0, 1))))
+
+
+def pages_of_a_union(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
+    """Each row becomes a cursor, in both directions."""
+    query = queries.ordered_union(draw, table).but(form=_IDS, lacks=draw.choice([(), PERMISSIONS]))
+    yield every_page_of(query, 1)
+    yield every_page_of(query.but(order=queries.reversed_order(query.order)), 1)
+
+
+def rows_that_change_their_range(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
+    """The last row of each page gets another value of the query's list."""
+    path = _sorted_path(draw, table)
+    field = names_in(path)[0]
+    if field in table.key_fields or field not in fields_of(table):
+        return
+    listed = [row[field] for row in draw.some(rows, 4, 4)]
+
+    def move(last: Row, following: Call) -> Call:
+        key, changes = table.key_of(last), {field: draw.choice(listed)}
+        source = f"{table.name}.update(txn, {reads.given(key)}, **{changes})"
+        return Call(
+            source, lambda db: db.update(table, [db.get(table, key)], lambda _: changes)[0], lambda _: following
+        )
+
+    order = draw.choice([path[1:], queries.reversed_order(path[1:])])
+    query = Query(table, _query(table, Leaf(field, "in_", listed)).conditions, order, limit=1, lacks=PERMISSIONS)
+    yield reads.page(query, 3, between=move)
+
+
+def nearby_values(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
+    """After a first query has found few entries, the next ones read several values with one scan."""
+    suitable = [one for one in table.indexes if one.fields[0] in ("tenant", "parent", "owner", "size")]
+    for index in draw.some([one for one in suitable if not (one.covering or one.is_new)], 1, 1):
+        for values in [[90, 91], *(draw.some(range(-1, 6), 2, 5) for _ in range(2))]:
+            yield reads.all_of(_query(table, Leaf(index.fields[0], "in_", list(values))).but(using=index))
+
+
+def totals_of_an_index(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
+    """Without conditions, any index that has the field may answer, but only if it has each row once."""
+    for index in draw.some(table.indexes, 2, 2):
+        yield totals.counts_by(Query(table), draw.choice(index.fields))
+
+
+PROBES = {
+    around_a_partial_index: 6,
+    ranges_of_a_path: 4,
+    pages_of_a_union: 2.5,
+    rows_that_change_their_range: 1.2,
+    nearby_values: 1,
+    totals_of_an_index: 1,
+}
