@@ -58,8 +58,8 @@ class TwoReleases(RuleBasedStateMachine):
             reject()
         for record in first_rows(old):
             self.write(old, record)
-        # `plan` does not try validators on rows that wait for an upgrade, so it can miss this pair of changes.
-        if "lowers" in change.after and self.needs_upgrade(new, 0):
+        # `plan` misses a validator that changes the field of a new index if the rows wait for an upgrade.
+        if change.after.get("lowers") == "tag" and self.needs_upgrade(new, 0):
             reject()
         if any(step.action == "unsafe" for step in plan(self.db, [new])):
             self.tables = (old, old)
