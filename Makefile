@@ -33,6 +33,9 @@ PROTOBUF_TESTS := $(addprefix tests/client/,test_every_write.py test_iterables.p
 # Modules are compiled at their first import, not when they are installed, so Python must keep the result.
 unexport PYTHONDONTWRITEBYTECODE
 
+# Go's compiler spends a tenth of its time on garbage collection.
+peers kube interop: export GOGC ?= 400
+
 ifeq ($(shell command -v uv),)
 CREATE  := $(PYTHON) -m venv --clear $(VENV)
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --use-pep517
@@ -51,7 +54,7 @@ endef
 # Two installers must not write to one environment at once.
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help tools kube demo test test-long test-tikv last-release release-tests newest pure-protobuf coverage lint type sim mutate bench interop docs check generate proto lock clean
+.PHONY: help tools peers kube demo test test-long test-tikv last-release release-tests newest pure-protobuf coverage lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -78,6 +81,9 @@ tools: ## Install Prometheus, valgrind, Chromium, protoc and uWSGI from Debian, 
 	  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing >/dev/null; \
 	else echo "not installed:$$missing; tests and benchmarks that need them are skipped"; fi
 
+peers: $(HAS)-interop ## Install the other Python clients and compile client-go, which some long tests need
+	$(BIN)/python interop/run.py --only tikv-python client-go --modes
+
 kube: $(HAS)-base ## Install a Kubernetes API server and TiDB Operator's CRDs, which tests/k8s needs
 	$(BIN)/python tools/kube.py
 
@@ -95,7 +101,7 @@ test-tikv: $(HAS)-test ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, o
 	  "and pass BINARIES=~/.tiup, or pass a folder with pd-server and tikv-server." >&2; exit 2; }
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal --pytikv-binaries="$(BINARIES)" $(ARGS)
 
-last-release: $(HAS)-test ## Run the documented examples of the last release with this source
+last-release: $(HAS)-test ## Run the examples of the last release that the docs no longer have, with this source
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal tests/project/docs/released_examples.py $(ARGS)
 
 release-tests: $(HAS)-test ## Run the quick tests of a release with this source (RELEASE=0.3.0, ARGS=--last-failed)

@@ -16,7 +16,9 @@ HERE = Path(__file__).resolve().parent
 BIN = HERE / "bin"
 GO_FLAGS = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
 """No optimization and no debug information: these programs take minutes to build and seconds to run."""
-_BUILD_SECONDS = 1200
+_JAVA_FLAGS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+"""Java's optimizing compiler and parallel collector cost more than they save in a run of seconds."""
+_BUILD_SECONDS = 2400
 
 
 class Skipped(Exception):
@@ -49,10 +51,9 @@ def tool(name: str) -> str:
 
 
 def run_build(command: Sequence[str], directory: Path, **environment: str) -> None:
-    """Run a build with low priority. Raises RuntimeError with the end of its output."""
-    nice = ["nice"] if shutil.which("nice") else []
+    """Run a build. Raises RuntimeError with the end of its output."""
     done = subprocess.run(
-        [*nice, *command],
+        command,
         cwd=directory,
         env={**os.environ, **environment},
         capture_output=True,
@@ -89,7 +90,8 @@ def _rust() -> list[str]:
 def _java() -> list[str]:
     java, target = tool("java"), HERE / "java" / "target"
     run_build([tool("mvn"), "--quiet", "--batch-mode", "compile"], HERE / "java")
-    return [java, "-cp", f"{target / 'classes'}{os.pathsep}{target / 'lib' / '*'}", "dev.pytikv.interop.Main"]
+    classes = f"{target / 'classes'}{os.pathsep}{target / 'lib' / '*'}"
+    return [java, *_JAVA_FLAGS, "-cp", classes, "dev.pytikv.interop.Main"]
 
 
 def _python(script: str, module: str) -> Callable[[], list[str]]:

@@ -42,7 +42,7 @@ _PROGRAM_SECONDS = 60
 def serve(mode: str) -> Iterator[str]:
     """Run `pytikv serve` in memory. Yields PD's address."""
     command = [sys.executable, "-m", "pytikv", "serve", "--api-version", MODES[mode]]
-    command += ["--pd-addr", "127.0.0.1:0", "--addr", "127.0.0.1:0"]
+    command += ["--pd-addr", "127.0.0.1:0", "--addr", "127.0.0.1:0", "--status-addr", "127.0.0.1:0"]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=ROOT)
     try:
         assert process.stdout is not None
@@ -178,7 +178,9 @@ def main() -> int:
     """Build and run the selected programs, and print the results."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", nargs="*", metavar="WORD", help="only peers whose name contains this word")
-    parser.add_argument("--modes", nargs="*", choices=[*MODES, CLUSTER], default=[*MODES, CLUSTER])
+    parser.add_argument(
+        "--modes", nargs="*", choices=[*MODES, CLUSTER], default=[*MODES, CLUSTER], help="none: only build"
+    )
     parser.add_argument("--require", action="store_true", help="a peer that cannot run is a failure")
     arguments = parser.parse_args()
     wanted = [p for p in PEERS if not arguments.only or any(word in p.name for word in arguments.only)]
@@ -217,7 +219,8 @@ def main() -> int:
         with serve("v1") as address:
             print("OpenTelemetry collector ...", flush=True)
             results.append(collector.traces(address))
-    show(results)
+    if results:
+        show(results)
     failed = any(r.failures for r in results)
     return 1 if failed or (arguments.require and any(r.skipped for r in results)) else 0
 

@@ -1,6 +1,6 @@
 // An OpenTelemetry collector, built from its published modules. It receives spans over OTLP and writes them to a file.
 //
-// tests/interop and interop/run.py start it with `--config FILE`, like any other collector.
+// interop/collector.py starts it with `--config FILE`, like any other collector.
 package main
 
 import (

@@ -1,7 +1,7 @@
 """The other Python clients with our server, and together with pytikv in one process.
 
-`make interop` and `make bench` install them in a separate environment, .cache/peers. Without it, these tests are
-skipped. `make interop` runs all clients, including those in other languages.
+`make peers` installs them in a separate environment, .cache/peers. Without it, these tests are skipped.
+`make interop` runs all clients, including those in other languages.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ pytestmark = [
     pytest.mark.peers,
     pytest.mark.skipif(
         not (PEERS / ".installed").exists(),
-        reason="tikv-python and tikv-client are not installed: `python interop/peers.py` does it",
+        reason="tikv-python and tikv-client are not installed: `make peers` does it",
     ),
 ]
 

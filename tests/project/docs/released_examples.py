@@ -1,11 +1,13 @@
 """The examples in the README and the docs of the last release run with this source, and print what they did then.
 
-`make last-release` runs this file. Its name keeps it out of the other targets.
+`make last-release` runs this file. Its name keeps it out of the other targets. It skips a page whose examples are
+still the same, because `test_examples.py` runs those.
 """
 
 import pytest
 
-from tests.project.docs.examples import check_console_examples, check_python_examples, with_python
+from tests.project.docs.examples import blocks, check_console_examples, check_python_examples, with_python
+from tests.support.paths import ROOT
 from tests.support.releases import RELEASES, files_of
 from tests.support.serving import Serving
 
@@ -16,6 +18,18 @@ PAGES = [page for page in files_of(COMMIT, "README.md", "docs") if page.name.end
 
 CHANGED_OUTPUT = set()
 """Pairs of a version and a page that prints something else now, such as a reworded error. It must still run."""
+
+
+def examples_of(page):
+    found = blocks(page, "python") + blocks(page, "console")
+    return [(block.language, block.title, block.text, block.output) for block in found]
+
+
+@pytest.fixture(autouse=True)
+def only_changed_pages(page):
+    current = ROOT / page.at
+    if current.exists() and examples_of(current) == examples_of(page):
+        pytest.skip("the docs still have these examples, and `make test-long` runs them")
 
 
 @pytest.mark.parametrize("page", with_python(PAGES, "python"), ids=lambda page: page.at)
