@@ -1,10 +1,10 @@
 """`make sim`: the simulations of `pytikv.tools.simulation`, and those of applications, which are not in the wheel."""
 
 from pytikv.tools.simulation import simulate
+from tests.application import runs
 from tests.application.query_runs import run_queries
-from tests.application.runs import run_app, run_migrations
 
-KINDS = simulate.KINDS | {"app": run_app, "migrations": run_migrations, "queries": run_queries}
+KINDS = simulate.KINDS | runs.KINDS | {"queries": run_queries}
 RATES = ["queries compared"]
 
 if __name__ == "__main__":

@@ -24,15 +24,14 @@ from tests.application.truth.replay import Event, Replay
 from tests.application.truth.schema import Table
 from tests.application.witness import Witness
 from tests.application.workload.changes import draw_releases
-from tests.application.workload.draw import Draw
-from tests.application.workload.jobs import Job, index_builds
+from tests.application.workload.draw import Draw, fields_of
+from tests.application.workload.focus import APPLICATION, Focus
+from tests.application.workload.jobs import can_be_truncated, repair, upgrades
+from tests.application.workload.queries import only
 from tests.application.workload.reads import all_of
 from tests.application.workload.releases import Releases, View
 from tests.application.workload.tables import declaration, draw_schema, has_releases, is_managed
 from tests.application.workload.writes import first_rows
-
-_PIECES_OF_WORK = 60
-_RELEASES = (3, 4, 4, 5)
 
 
 @contextlib.contextmanager
@@ -50,33 +49,35 @@ def _without_advice() -> Iterator[None]:
         yield
 
 
-def _can_be_truncated(table: Table) -> bool:
-    """Tell whether the rules surely let the rows of a tree refer to no row, or else to themselves."""
-    return "c.owner != c.size" not in table.checks or all(index.where != "c.owner == None" for index in table.unique)
+def _draw_class(draw: Draw) -> str:
+    if draw.has("UNSET", 0):
+        return "UnsetRow"
+    return draw.choice(NESTED_CLASSES if draw.has("nested records", 0.3) else (*RECORD_CLASSES, "ModelRow"))
 
 
 class Application:
     def __init__(
-        self, seed: int, prefix: bytes, expected_errors: tuple[type[Exception], ...], *, with_releases: bool = True
+        self, seed: int, prefix: bytes, expected_errors: tuple[type[Exception], ...], focus: Focus = APPLICATION
     ) -> None:
-        draw = Draw(seed, "application")
+        draw = Draw(seed, "application", focus)
+        self.focus = focus
         self.seed = seed
         self.schema = draw.schema = draw_schema(draw)
-        self.clients = draw.choice([1, 2, 2, 3, 5])
+        self.clients = draw.choice(focus.clients)
         self.limits = limits.draw_limits(seed)
         self.counts: collections.Counter[str] = collections.Counter()
         self.history: list[Event] = []
         self._prefix = prefix
         self.expected_errors = expected_errors
-        self._record_class = draw.choice(NESTED_CLASSES if draw.has("nested records", 0.3) else RECORD_CLASSES)
-        self._builds = index_builds(draw)
+        self._record_class = _draw_class(draw)
+        self._upgrades = upgrades(draw)
         self._is_managed = is_managed(draw)
-        self._work_left = _PIECES_OF_WORK
+        self._work_left = focus.pieces_of_work
         self.releases = Releases()
         self.log: list[str] = []
         """What the operator has done."""
-        if with_releases and has_releases(draw):
-            self.releases = draw_releases(draw, draw.choice(_RELEASES))
+        if has_releases(draw):
+            self.releases = draw_releases(draw, draw.choice(focus.releases))
             self.limits |= limits.draw_lease(seed)
 
     def __str__(self) -> str:
@@ -93,16 +94,19 @@ class Application:
         """Set the limits and declare the tables. Clients work only inside this block."""
         with limits.applied(self.limits), tempfile.TemporaryDirectory() as folder:
             self._folder = Path(folder)
-            self.repository = Repository(self.releases, self._folder, self._prefix)
+            self.repository = Repository(
+                self.releases, self._folder, self._prefix, has_unset=self._record_class == "UnsetRow"
+            )
             self._program = self._old_program = Program(self._declarations(with_new_indexes=False), self._prefix)
-            if self._builds:
+            if self._upgrades:
                 self._program = Program(self._declarations(with_new_indexes=True), self._prefix)
             self.witness = Witness(self.schema, [self._program.names[name] for name in self.schema.tables])
             with self.witness.installed(), _as_separate_processes(), _without_advice():
                 yield
 
     def client(self, name: str, db: AsyncTransactionClient, rt: Runtime, view: View | None = None) -> Client:
-        draw = Draw(self.seed, name)
+        draw = Draw(self.seed, name, self.focus)
+        draw.guess = self.witness.guess
         draw.schema, draw.limits = self.schema, self.limits
         draw.now = lambda: time_at(self.witness.latest_ts)
         programs = self._program, self._old_program
@@ -112,8 +116,9 @@ class Application:
 
     def borders(self) -> list[bytes]:
         """Return keys between and inside the rows and the indexes of each table."""
-        parts = [(0,), (0, 1), (0, 4), (1,), (2, "i0", 2), (2, "i1"), (2, "u0"), (3,), (6,)]
-        return [self._prefix + encode((name, *part)) for name in self.schema.tables for part in parts]
+        parts = [(0,), (0, 1), (0, 4), (1,), (2,), ("i0", 2), ("i1",), ("u0",), (3,), (6,)]
+        of_tables = [encode((name, *part)) for name in self.schema.tables for part in parts]
+        return [self._prefix + key for key in (*of_tables, b"pair 2", b"pair 3\0")]
 
     async def fill(self, client: Client, *, may_split: bool = True) -> None:
         """Write the first rows with the release that lacks the new indexes, and split some regions."""
@@ -128,8 +133,9 @@ class Application:
             await old_client.single(call)
         if is_adopted:
             await self._first_migration().apply(client.db, stopped=True)
+        self._first_pairs = await self._pairs(client)
         if may_split and client.draw.has("regions", 0.6):
-            await client.db.split(client.draw.some(self.borders(), 1, 6))
+            await client.db.split(client.draw.some(self.borders(), 1, 4) + client.draw.some([*self._first_pairs], 0, 8))
 
     def _first_migration(self) -> Migrations:
         if self.releases:
@@ -140,12 +146,14 @@ class Application:
 
     async def work(self, client: Client) -> None:
         """Take pieces of work until none is left."""
+        client.is_alone = self.clients == 1 and self.expected_errors == CONFLICTS
         while self._work_left > 0:
             self._work_left -= 1
-            if self._builds and client.draw.chance(0.06):
+            if self._upgrades and client.draw.chance(4 / self.focus.pieces_of_work):
+                await client.job_beside_writes(job := self._upgrades.pop(), waits_for_leases=True)
                 with client.surviving():
-                    await client.job(self._builds.pop())
-            await client.work(is_alone=self.clients == 1 and self.expected_errors == CONFLICTS)
+                    await client.audit(job.table)
+            await client.work()
             # A build waits for seconds, and should meet writers afterwards.
             await client.rt.sleep(client.draw.expovariate(5 if self._program is not self._old_program else 100))
 
@@ -153,20 +161,49 @@ class Application:
         await client.resolve_locks()
         if self.releases:
             client = self.client(client.name, client.db, client.rt, self.releases.whole_view(-1))
-        for table in self.schema.tables.values():
-            await client.single(all_of(Query(table)))
-            await client.job(Job(table, f"check({table.name}, txn)"))
+        for table in client.draw.schema.tables.values():
+            await client.audit(table)
+            # `check` computes the entries as a write does, so it would share a fault of that code.
+            for index in (index for index in table.indexes if not index.is_new):
+                held = tuple(one for one in fields_of(table) if one in table.key_fields + index.fields + index.covering)
+                await client.single(all_of(Query(table, order=table.key, using=index, form=only(held))))
+
+    async def damage_and_repair(self, client: Client) -> None:
+        """Take some index entries back to the time of the first rows. A repair must undo exactly that."""
+        draw, table = client.draw, client.draw.table()
+        if self.releases or not draw.has("repairs", 0.3) or table.options.keys() & {"keys", "expires"}:
+            return
+        right, first = self._entries(table, await self._pairs(client)), self._entries(table, self._first_pairs)
+        async with client.db.begin() as txn:
+            for key in draw.some(sorted(right | first), 1, 6):
+                await (txn.put(key, first[key]) if key in first else txn.delete(key))
+        job = repair(draw, table)
+        await client.job(job)
+        assert self._entries(table, await self._pairs(client)) == right, f"after {job.source}"
+        self.counts["repairs"] += 1
+
+    async def _pairs(self, client: Client) -> dict[bytes, bytes]:
+        return {key: value async for key, value in client.db.snapshot().scan_prefix(self._prefix)}
+
+    def _entries(self, table: Table, pairs: dict[bytes, bytes]) -> dict[bytes, bytes]:
+        heads = tuple(self._prefix + encode((table.name, one.name)) for one in table.indexes if not one.is_new)
+        return {key: value for key, value in pairs.items() if key.startswith(heads)}
 
     async def truncate_everything(self, client: Client) -> None:
         """Empty the tables, children first. Nothing of a table may remain, and its parents must not change."""
         if self.releases or not client.draw.has("truncation"):
             return
         left = list(self.schema.tables.values())
-        while left and _can_be_truncated(left[-1]):
+        while left and can_be_truncated(left[-1]):
             table = left.pop()
             expected = [*await self._rows_of(left, client), []]
             await self._program.run(f"{table.name}.truncate(txn, batch={client.draw.choice([1, 3, 256])})", client.db)
             assert await self._rows_of([*left, table], client) == expected, f"after the truncation of {table.name}"
+            # No read and no check would show the values of groups that are left.
+            groups = self._prefix + encode((table.name, 1))
+            assert not any(
+                b"note" in value for key, value in (await self._pairs(client)).items() if key.startswith(groups)
+            )
             await self._program.run(f"check({table.name}, txn)", client.db)
             self.counts["truncations"] += 1
 

@@ -17,26 +17,28 @@ from pytikv.rt.tasks import Cancelled
 from tests.application.program import ProblemsFound, Program
 from tests.application.truth.answers import UNKNOWN, Call, Refusal
 from tests.application.truth.database import Database
+from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, Rules, rules_of
 from tests.application.truth.schema import Table
 from tests.application.witness import Activity, Witness
-from tests.application.workload.aiming import fruitful_read, read_and_rival, write_against
+from tests.application.workload.aiming import fruitful_read
 from tests.application.workload.draw import Draw
-from tests.application.workload.jobs import Job, draw_job
-from tests.application.workload.pairs import scan_pairs, write_pairs
-from tests.application.workload.reads import draw_read, overlapping_reads, without_class
-from tests.application.workload.writes import delete, draw_write, draw_write_in_transaction, put, update
+from tests.application.workload.jobs import Job, can_old_release_write, draw_job
+from tests.application.workload.pairs import change_pairs, read_pairs
+from tests.application.workload.reads import all_of, draw_read, overlapping_reads, without_class
+from tests.application.workload.rivals import rival_of
+from tests.application.workload.writes import (
+    delete,
+    draw_write,
+    draw_write_by_key,
+    draw_write_in_transaction,
+    new_rows,
+    put,
+    update,
+)
 
 CONFLICTS = (errors.WriteConflict, errors.Deadlock, errors.KeyLocked, errors.LockTimeout, errors.TransactionAborted)
 """The errors that other clients can cause."""
-OUTAGES = (
-    errors.ConnectionFailed,
-    errors.DeadlineExceeded,
-    errors.RegionUnavailable,
-    errors.CommitUndetermined,
-    errors.SnapshotTooOld,
-)
-"""The errors that only faults can cause."""
 _REFUSALS = (RowError, RowExists, UniqueViolation)
 
 _SAVEPOINT = Call("savepoint", Database.begin_savepoint)
@@ -72,9 +74,11 @@ class Client:
     counts: collections.Counter[str]
     rules: Rules | None = None
     """The rules during the present piece of work, if migrations change them."""
+    is_alone: bool = False
+    """Whether there are no other clients and no faults."""
 
-    async def work(self, *, is_alone: bool) -> None:
-        """Do one drawn piece of work. `is_alone`: nothing else can write meanwhile."""
+    async def work(self) -> None:
+        """Do one drawn piece of work."""
         kinds = {
             self.overtaken_transaction: 10,
             self.crossed_transactions: 3,
@@ -83,9 +87,12 @@ class Client:
             self.snapshot: 2,
             self.single_read: 3,
             self.single_write: 3,
+            self.overtaken_write: 1,
+            self.racing_writes: 0.5,
+            self.audit: 0.5,
             self.any_job: 0.7,
         }
-        if is_alone and not any("expires" in table.options for table in self.draw.schema.tables.values()):
+        if self.is_alone and not any("expires" in table.options for table in self.draw.schema.tables.values()):
             kinds[self.lone_transaction] = 12
         if self.draw.has("GroupCommit", 0.4):
             kinds[self.grouped_calls] = 3
@@ -99,7 +106,15 @@ class Client:
             if self.rules.ending():
                 kinds[self.delete_of_parent] = 12
         with self.surviving():
+            await self._refill()
             await self.draw.kind(kinds)(self.draw.table())
+
+    async def _refill(self) -> None:
+        """Deletes would soon leave small tables empty."""
+        for table in self.draw.schema.tables.values():
+            db = self.witness.guess()
+            if len(db.stored[table.name]) < table.ids / 3 and self.draw.chance(0.5):
+                await self.single(new_rows(self.draw, db, table))
 
     @contextlib.contextmanager
     def surviving(self) -> Iterator[None]:
@@ -173,6 +188,22 @@ class Client:
     async def single_write(self, table: Table) -> None:
         await self.single(draw_write(self.draw, table))
 
+    async def racing_writes(self, table: Table) -> None:
+        write = draw_write(self.draw, table)
+        await self._at_once(self.single(write), self.single(rival_of([write], self.draw, table)))
+
+    async def _at_once(self, *pieces: Awaitable[object]) -> None:
+        async def survive(piece: Awaitable[object]) -> None:
+            with self.surviving():
+                await piece
+
+        await self.rt.gather(*map(survive, pieces))
+
+    async def audit(self, table: Table) -> None:
+        """Look at all rows and entries, before a later write replaces a wrong one."""
+        await self.single(all_of(Query(table)))
+        await self.job(Job(table, f"check({table.name}, txn)"))
+
     async def short_write(self, table: Table) -> None:
         await self.single(self.draw.choice([put, put, update])(self.draw, table))
 
@@ -200,21 +231,52 @@ class Client:
             await self.rt.sleep(self.draw.uniform(0, 3 * leases.LEASE_S))
         await self._steps(activity, self._draw_reads(table, 4), snapshot)
 
+    # --- jobs ---------------------------------------------------------------------------------------------------------
+
     async def any_job(self, table: Table) -> None:
-        await self.job(draw_job(self.draw, table))
+        has_writer = self.draw.chance(0.5)
+        job = draw_job(self.draw, table, is_alone=self.is_alone and not has_writer)
+        await (self.job_beside_writes(job) if has_writer else self.job(job))
+        await self.single(all_of(Query(table)))
+
+    async def job_beside_writes(self, job: Job, *, waits_for_leases: bool = False) -> None:
+        draw = self.draw
+        # A release that lacks a new index must maintain it, which it can unless that needs the program's code.
+        is_old = waits_for_leases and draw.chance(0.5) and can_old_release_write(draw.schema)
+        writer = dataclasses.replace(self, program=self.old_program) if is_old else self
+
+        async def write() -> None:
+            pause_s = draw.choice([0.005, 0.02, 0.05])
+            if waits_for_leases:
+                await self.rt.sleep(draw.choice([0, 0.95, 1]) * leases.LEASE_S)
+            for _ in range(8):
+                await self.rt.sleep(draw.uniform(0, pause_s))
+                if job in self.witness.running_jobs:
+                    await writer.single(draw_write_by_key(draw, job.table if draw.chance(0.7) else draw.table()))
+
+        await self._at_once(self.job(job), write())
 
     async def job(self, job: Job) -> None:
+        running = self.witness.running_jobs
+        # The truth could not tell at which row a truncation ends another job.
+        while running and any(one.ends_other_jobs for one in (job, *running)):
+            await self.rt.sleep(0.05)
         activity = self.witness.begin(f"{self.name}: {job.source}", self.rules, job)
+        running.append(job)
         try:
             with self.witness.following(activity):
                 await self.program.run(job.source, self.db)
         except Exception as error:
+            self.witness.note_commits(activity)
             if not self._may_end(job, error):
                 error.add_note(activity.event.title)
                 raise
+            self.counts["refused jobs"] += 1
         else:
             self.counts["jobs"] += 1
             self.witness.succeed(activity)
+        finally:
+            running.remove(job)
 
     def _may_end(self, job: Job, error: Exception) -> bool:
         if isinstance(error, ProblemsFound):
@@ -222,10 +284,12 @@ class Client:
         return type(error).__name__ in (*job.refusals, *self._errors_of_other_rules(job))
 
     def _errors_of_other_rules(self, job: Job) -> Iterator[str]:
-        """Yield what may end a job because of rules that are being added, or of references that only others declare."""
+        """Yield what may end a job because of rules that are being added, or of those that only others declare."""
         if self.rules is None:
             return
-        yield from (rule.error for rule in self.rules.uncertain() if not isinstance(rule, Excluded))
+        own = set(rules_of(self.draw.schema)) - set(self.rules.uncertain())
+        others = self.rules.is_certain.keys() - own if job.changes_rows_once else self.rules.uncertain()
+        yield from (rule.error for rule in others if not isinstance(rule, Excluded))
         references = {*self.rules.references(), *self.rules.ending()}
         if "delete_in_steps" in job.source and not references <= set(rules_of(self.draw.schema)):
             yield from ("ReferenceViolation", "InvalidArgument")
@@ -234,30 +298,39 @@ class Client:
 
     async def overtaken_transaction(self, table: Table) -> None:
         """Let a write commit between the reads and the commit of a transaction. Only its check can notice that."""
-        draw = self.draw
+        draw, subject = self.draw, self._table_or_pairs(table)
 
         async def body(activity: Activity, txn: AsyncTransaction) -> None:
             # The other write would wait for the locks of a pessimistic transaction.
-            if not txn.is_pessimistic and draw.chance(0.3):
-                await self._steps(activity, self._draw_steps(table, 2), txn)
-            reads = self._draw_reads(table, draw.choice([1, 1, 1, 2]))
+            await self._steps(activity, self._draw_opening(subject, may_write=not txn.is_pessimistic), txn)
+            rival = rival_of([call for call, _ in activity.event.steps], draw, subject)
+            await (self.single(rival) if subject else self._retried([rival]))
             if draw.chance(0.4):
-                reads = overlapping_reads(draw, table)
-            await self._steps(activity, reads, txn)
-            if draw.chance(0.8):
-                await self.single(write_against(reads, draw, self.witness.guess()))
-            else:
-                await self.single_write(draw.table())
-            if draw.chance(0.3):
-                await self._steps(activity, self._draw_steps(table, 2), txn)
+                await self._steps(activity, draw.choice([[rival], self._draw_steps(subject, 2)]), txn)
             if draw.chance(0.9):
                 await txn.put(self.program.names["prefix"] + b"report %d" % txn.start_ts, b"done")
 
         await self._transact(body)
 
+    async def overtaken_write(self, table: Table) -> None:
+        """Without the check of a serializable commit, only locks and guards keep the rules of tables."""
+        write = draw_write_by_key(self.draw, table)
+
+        async def body(activity: Activity, txn: AsyncTransaction) -> None:
+            rival = rival_of([write], self.draw, table)
+            if txn.is_pessimistic:
+                await self.single(rival)
+            await self._steps(activity, [write], txn)
+            if not txn.is_pessimistic:
+                await self.single(rival)
+
+        await self._transact(body, isolation="SI")
+
     async def crossed_transactions(self, table: Table) -> None:
-        """Commit two transactions at once, each of which writes what the other has read. Their checks meet locks."""
-        reads, writes = zip(*(read_and_rival(self.draw, table, self.witness.guess()) for _ in range(2)), strict=True)
+        """Commit transactions at once, each of which writes what the next has read. Their checks meet locks."""
+        subject = self._table_or_pairs(table)
+        reads = self._draw_reads(subject, self.draw.choice([2, 2, 3]))
+        writes = [rival_of([read], self.draw, subject) for read in reads[1:] + reads[:1]]
         ready = []
 
         async def body(steps: list[Call], activity: Activity, txn: AsyncTransaction) -> None:
@@ -265,14 +338,11 @@ class Client:
             ready.append(txn)
             # The wait has an end, because the other one may have failed or may need a lock of this one.
             for _ in range(100):
-                if len(ready) < 2:
+                if len(ready) < len(reads):
                     await self.rt.sleep(0.003)
 
-        async def one(*steps: Call) -> None:
-            with self.surviving():
-                await self._transact(functools.partial(body, list(steps)))
-
-        await self.rt.gather(*map(one, reads, reversed(writes)))
+        bodies = [functools.partial(body, list(steps)) for steps in zip(reads, writes, strict=True)]
+        await self._at_once(*map(self._transact, bodies))
 
     async def explicit_transaction(self, table: Table) -> None:
         async def body(activity: Activity, txn: AsyncTransaction) -> None:
@@ -313,7 +383,10 @@ class Client:
             pass
 
     async def retried_transaction(self, table: Table) -> None:
-        options, steps = self._draw_options(), self._draw_steps(table, 3)
+        await self._retried(self._draw_steps(table, 3))
+
+    async def _retried(self, steps: list[Call | _Savepoint]) -> None:
+        options = self._draw_options()
         attempts: list[Activity] = []
 
         async def attempt(txn: AsyncTransaction) -> None:
@@ -408,18 +481,39 @@ class Client:
             options |= {"pessimistic": True, "fair_locking": draw.chance(0.3)}
         return options
 
-    def _draw_reads(self, table: Table, count: int) -> list[Call]:
+    def _table_or_pairs(self, table: Table) -> Table | None:
+        """None stands for the plain keys."""
+        return None if self.draw.has("plain keys") and self.draw.chance(0.5) else table
+
+    def _draw_reads(self, table: Table | None, count: int) -> list[Call]:
+        if table is None:
+            return [read_pairs(self.draw) for _ in range(count)]
         return [fruitful_read(self.draw, table, self.witness.guess()) for _ in range(count)]
 
-    def _draw_steps(self, table: Table, most: int) -> list[Call | _Savepoint]:
+    def _draw_opening(self, table: Table | None, *, may_write: bool) -> list[Call | _Savepoint]:
+        """Draw the calls before a rival's write. Reads count also if their savepoint is rolled back."""
+        draw = self.draw
+        if table and draw.chance(0.2):
+            steps = [*overlapping_reads(draw, table)]
+        else:
+            steps = [*self._draw_reads(table, draw.choice([1, 1, 1, 2] if table else [1, 2, 3, 4]))]
+        if may_write and draw.chance(0.5):
+            steps += self._draw_steps(table, 3)
+            steps = draw.sample(steps, draw.randint(1, len(steps)))
+        if draw.has("savepoints") and draw.chance(0.2):
+            count = draw.randint(1, len(steps))
+            steps[:count] = [_Savepoint(steps[:count], is_undone=True)]
+        return steps
+
+    def _draw_steps(self, table: Table | None, most: int) -> list[Call | _Savepoint]:
         draw, steps = self.draw, []
         for _ in range(draw.randint(1, most)):
             if draw.has("savepoints") and draw.chance(0.15):
                 steps.append(_Savepoint(self._draw_steps(table, 3), is_undone=draw.chance(0.7)))
-            elif draw.has("plain keys") and draw.chance(0.25):
-                steps += [draw.choice([scan_pairs, write_pairs])(draw) for _ in range(2)]
+            elif table is None or (draw.has("plain keys") and draw.chance(0.25)):
+                steps += [draw.choice([read_pairs, change_pairs])(draw) for _ in range(draw.randint(1, 2))]
             else:
-                kind = draw.choice([draw_read, draw_write_in_transaction])
+                kind = draw.kind({draw_write_in_transaction: 1, draw_read: 1})
                 steps.append(kind(draw, table if draw.chance(0.7) else draw.table()))
         return steps
 

@@ -224,7 +224,7 @@ class Operator:
 
     def _command(self, name: str, release: int, **options: Any) -> Command:
         witness, method = self._app.witness, getattr(self._app.repository.migrations(release), name)
-        options |= {"batch": self._draw.choice([3, 8, 256]), "jobs": self._draw.choice([1, 1, 3])}
+        options |= {"batch": self._draw.choice([1, 2, 3, 8, 256]), "jobs": self._draw.choice([1, 1, 3])}
         job = other_steps(f"{name}(**{options}) of release {release}", self._app.schema)
 
         async def command(db: AsyncTransactionClient, **more: Any) -> None:

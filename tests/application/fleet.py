@@ -13,8 +13,10 @@ from pytikv.model import SchemaError
 from pytikv.model.catalog import leases
 from tests.application.application import Application
 from tests.application.client import Client, Runtime
+from tests.application.interruptions import finishes
 from tests.application.truth.rules import Rules, rules_of
 from tests.application.workload.draw import Draw
+from tests.application.workload.jobs import draw_stop
 from tests.application.workload.releases import View
 
 Command = Callable[..., Awaitable[Any]]
@@ -38,7 +40,7 @@ class Fleet:
         """The values of fields that programs no longer write, because a newer class could not read them."""
         self.rules = app.releases.rules([0])
         self._open: list[Rules] = []
-        self._draw = Draw(app.seed, "fleet")
+        self._draw = Draw(app.seed, "fleet", app.focus)
         self._started = 0
 
     def change_rules(self, rules: Rules) -> None:
@@ -61,7 +63,7 @@ class Fleet:
     async def _work(self, client: Client, view: View) -> None:
         with self._following_rules(view) as client.rules:
             try:
-                await client.work(is_alone=False)
+                await client.work()
             except SchemaError:
                 if view not in self.outdated:
                     raise
@@ -189,8 +191,11 @@ class ConcurrentFleet(Fleet):
     async def _command(
         self, command: Command, name: str, refusals: dict[str, SchemaError], db: AsyncTransactionClient, rt: Runtime
     ) -> None:
+        stops = [draw_stop(self._draw, "row") for _ in range(self._draw.choice([0, 1, 2, 3]))]
         while True:
             try:
+                while stops and not await finishes(db, functools.partial(command, db), stops.pop()):
+                    self.app.counts["interrupted commands"] += 1
                 await command(db)
             except SchemaError as error:
                 refusals[name] = error

@@ -1,12 +1,19 @@
-"""Nested records in place of the dict in the field `meta`. The workload and the truth know only the dict."""
+"""Nested records, of which the workload and the truth know nothing.
+
+Some classes have a record in place of the dict in the field `meta`. Some releases have further fields in the record
+`detail`, which are fields like `detail.x1` to the truth.
+"""
 
 from __future__ import annotations
 
 import dataclasses
 import re
+from collections.abc import Callable
 from typing import Any, Final
 
 import msgspec
+
+from tests.application.workload.draw import NESTED
 
 _ITEMS = {"meta.level": "meta['level']", "meta.floor": 'meta["floor"]'}
 _MEMBERS = ("level", "floor")
@@ -56,3 +63,20 @@ def without_record(value: Any) -> Any:
     if isinstance(value, dict) and value.keys() <= {*_MEMBERS, _TAG}:
         return {name: value[name] for name in _MEMBERS if value.get(name) is not None}
     return value
+
+
+def _members(fields: dict[str, Any]) -> dict[str, Any]:
+    return {name.removeprefix(NESTED): value for name, value in fields.items() if name.startswith(NESTED)}
+
+
+def record(cls: type, fields: dict[str, Any]) -> Any:
+    return cls(**_members(fields))
+
+
+def on_flat_row(row: dict[str, Any], function: Callable[..., dict[str, Any] | None]) -> dict[str, Any] | None:
+    """Call the function of a backfill, and return its changes with a whole `detail`."""
+    changes = function(row | {NESTED + name: value for name, value in row.get("detail", {}).items()})
+    if not changes or not (members := _members(changes)):
+        return changes
+    others = {name: value for name, value in changes.items() if not name.startswith(NESTED)}
+    return others | {"detail": row["detail"] | members}

@@ -8,15 +8,21 @@ import datetime
 import enum
 import math
 import sys
+import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from decimal import Decimal
+from functools import partial
+from operator import attrgetter
 from typing import Any
 
 import msgspec
+import pydantic
+import pydantic_core
 
 from pytikv import model
 from pytikv.model import bulk
 from tests.application import nested
+from tests.application.interruptions import Stop, continued, or_failure, restarted_with_once
 from tests.application.truth.answers import Record
 from tests.application.workload.draw import FIELDS
 from tests.application.workload.releases import with_names
@@ -60,7 +66,9 @@ class PlainRow(Properties):
     note: str
     meta: dict[str, int]
     until: datetime.datetime | None
+    modified: datetime.datetime | None
     revision: int
+    hint: int | None
 
 
 @dataclasses.dataclass
@@ -68,7 +76,7 @@ class ValidatedRow(PlainRow):
     """No index alone can answer for a class with a validator."""
 
     def __post_init__(self) -> None:
-        if self.id < 0:
+        if (self.id or 0) < 0:
             raise ValueError("an id cannot be negative")
 
 
@@ -87,6 +95,14 @@ class UnionRow(StructRow):
     make_meta = staticmethod(nested.member_of_union)
 
 
+class UnsetRow(StructRow):
+    hint: int | msgspec.UnsetType | None = msgspec.UNSET
+
+
+class ModelRow(pydantic.BaseModel, Properties):
+    __annotations__ = PlainRow.__annotations__ | {"id": "int | None"}
+
+
 RECORD_CLASSES = ("PlainRow", "PlainRow", "StructRow", "ValidatedRow")
 NESTED_CLASSES = ("NestedRow", "UnionRow")
 
@@ -95,8 +111,9 @@ def is_open(row: PlainRow) -> bool:
     return row.status == "open"
 
 
-def raise_price(row: PlainRow) -> dict[str, Any]:
-    return {"price": row.price + 1}
+async def migrate(table: model.Table[Any], db: Any, **options: Any) -> None:
+    await table.migrate(db, **options)
+    assert not await table.needs_migration(db)
 
 
 async def take(rows: AsyncIterator[Any], most: int | None) -> list[Any]:
@@ -108,8 +125,17 @@ async def take(rows: AsyncIterator[Any], most: int | None) -> list[Any]:
     return taken
 
 
-async def take_values(pairs: AsyncIterator[tuple[bytes, bytes]], most: int | None) -> list[bytes]:
-    return [value for _, value in await take(pairs, most)]
+async def without(prefix: bytes, read: Awaitable[Any]) -> Any:
+    """Remove the prefix from the keys in a list or a dict of pairs."""
+    found = await read
+    pairs = found.items() if isinstance(found, dict) else found
+    return type(found)((key.removeprefix(prefix), value) for key, value in pairs)
+
+
+async def move(txn: Any, old: bytes, new: bytes) -> None:
+    if value := await txn.get(old):
+        await txn.delete(old)
+        await txn.put(new, value)
 
 
 async def write_in_loop(rows: AsyncIterator[Any], write: Callable[[], Awaitable[Any]]) -> tuple[list[Any], Any]:
@@ -128,15 +154,20 @@ async def explain(query: Any, txn: Any) -> list[str]:
     return [str(query.explain()), str(await query.explain(txn))]
 
 
-async def call_twice(job: Callable[..., Awaitable[Any]], *arguments: Any, **options: Any) -> None:
-    await job(*arguments, **options)
-    assert (await job(*arguments, **options)).was_finished
-
-
-async def write_batch(db: Any, table: model.Table[Any], rows: list[Any], **options: Any) -> None:
+async def write_batch(db: Any, table: model.Table[Any], items: list[Any], **options: Any) -> None:
+    """Put the records, and delete the keys."""
     async with db.batch(**options) as batch:
-        for row in rows:
-            await batch.put(table, row)
+        for item in items:
+            await (batch.delete if isinstance(item, int | tuple) else batch.put)(table, item)
+
+
+async def load(db: Any, table: model.Table[Any], rows: list[Any], stop: Stop | None, **options: Any) -> None:
+    work = partial(bulk.load, db, table, rows, **options)
+    if stop is None:
+        await work()
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        await continued(db, work, (stop, {"checkpoint": f"{folder}/checkpoint"}))
 
 
 class ProblemsFound(AssertionError):
@@ -162,7 +193,8 @@ class Program:
         self._field_names = field_names or {}
         self._ids = {name: id_ for id_, name in ({id_: id_ for id_ in FIELDS} | self._field_names).items()}
         self.names = globals() | {name: getattr(model, name) for name in model.__all__}
-        self.names |= {"bulk": bulk, "prefix": prefix, "nan": math.nan, "inf": math.inf}
+        self.names |= {"prefix": prefix, "nan": math.nan, "inf": math.inf, "UNSET": msgspec.UNSET}
+        self.names |= {"or_failure": or_failure, "restarted_with_once": restarted_with_once}
         self._is_nested = any(f"Row = {name}" in declarations for name in NESTED_CLASSES)
         # Without the future import of this module, the hints of a declared class are evaluated here.
         exec(compile(self._own(declarations), "<string>", "exec", dont_inherit=True), self.names)
@@ -185,13 +217,16 @@ class Program:
         if self._is_nested:
             value = nested.without_record(value)
         if isinstance(value, self.names["Row"]):
-            return Record({id_: self._plain(getattr(value, name)) for name, id_ in self._ids.items()})
+            return Record({id_: self._plain(attrgetter(name)(value)) for name, id_ in self._ids.items()})
         if isinstance(value, dict):
             return {self._plain_key(key): self._plain(item) for key, item in value.items()}
         if isinstance(value, list):
             return list(map(self._plain, value))
         if isinstance(value, tuple):
             return tuple(map(self._plain, value))
+        # pydantic has its own class of time zones, which drawn source could not name.
+        if isinstance(value, datetime.datetime) and isinstance(value.tzinfo, pydantic_core.TzInfo):
+            return value.astimezone(datetime.UTC)
         # Containers take a NaN as equal only to the same object.
         return value if value == value else math.nan
 

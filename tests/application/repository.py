@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from pytikv.model import Migrations
-from tests.application.program import PlainRow, Program, Properties, raise_price
+from tests.application.program import PlainRow, Program, Properties
+from tests.application.workload.draw import NESTED
 from tests.application.workload.releases import NOTHING, SERVICES, Release, Releases, View, with_names
 
 # These use fields, so each program needs them with its own names.
@@ -17,18 +18,26 @@ _SHARED_SOURCE = "\n".join(
         "from typing import Annotated, Literal",
         "from msgspec import Meta",
         inspect.getsource(Properties),
-        inspect.getsource(raise_price),
     ]
 )
+_IMPORTS = """
+from pytikv.model.migrations import Backfill
+from tests.application.interruptions import or_failure
+from tests.application.nested import on_flat_row
+"""
+_FUNCTION = "def {}(row): return or_failure(on_flat_row(row, lambda row: {}))\n"
 
 
 class Repository:
-    def __init__(self, releases: Releases, root: Path, prefix: bytes) -> None:
+    def __init__(self, releases: Releases, root: Path, prefix: bytes, *, has_unset: bool) -> None:
         self.releases = releases
         self.files: list[str] = []
         """The text of each migration that was made so far."""
         self._root = root
         self._prefix = prefix
+        self._common_fields = PlainRow.__annotations__
+        if has_unset:
+            self._common_fields = self._common_fields | {"hint": "int | msgspec.UnsetType | None = UNSET"}
         self._programs: dict[str, Program] = {}
 
     def __str__(self) -> str:
@@ -39,7 +48,7 @@ class Repository:
         return "\n".join(lines)
 
     def program(self, view: View) -> Program:
-        source = _SHARED_SOURCE + view.declarations(PlainRow.__annotations__)
+        source = _SHARED_SOURCE + view.declarations(self._common_fields)
         key = f"{view} {source}"
         if key not in self._programs:
             self._programs[key] = Program(source, self._prefix, view.names)
@@ -69,13 +78,18 @@ class Repository:
 
 def _answers(old: Release, new: Release) -> dict[str, Any]:
     """Return what `make` would ask for."""
-    renames = {name: new.names[id_] for id_, name in old.names.items() if new.names.get(id_, name) != name}
+    renames = {
+        name: new.names[id_].removeprefix(NESTED) for id_, name in old.names.items() if new.names.get(id_, name) != name
+    }
     dropped = {old.names[id_]: field for id_, field in old.fields.items() if id_ not in new.fields}
     added = {new.names[id_]: field for id_, field in new.fields.items() if id_ not in old.fields}
     values = {name: field.safe_value for name, field in dropped.items() if field.is_required}
     values |= {name: field.missing for name, field in added.items() if field.default is NOTHING}
 
     def in_all_tables(by_name: dict[str, Any]) -> dict[str, Any]:
+        # In a union, the record's name is a part of a field's path.
+        if "Outside" in new.detail_type:
+            by_name = {name.replace(NESTED, f"{NESTED}Detail."): value for name, value in by_name.items()}
         return {f"{table}.{name}": value for table in new.tables for name, value in by_name.items()}
 
     return {"renames": in_all_tables(renames), "drops": list(in_all_tables(dropped)), "values": in_all_tables(values)}
@@ -84,7 +98,9 @@ def _answers(old: Release, new: Release) -> dict[str, Any]:
 def _with_backfills(text: str, release: Release) -> str:
     if not release.backfills:
         return text
-    functions = [f"def {one.name}(row): return {with_names(one.changes, release.names)}\n" for one in release.backfills]
-    steps = ", ".join(f"Backfill({one.table!r}, {one.name})" for one in release.backfills)
+    functions = [_FUNCTION.format(one.name, with_names(one.changes, release.names)) for one in release.backfills]
+    steps = ", ".join(
+        f"Backfill({one.table!r}, {one.name}, keep_updated={one.keeps_updated})" for one in release.backfills
+    )
     later = ", *after" if "\nafter" in text else ""
-    return "".join([text, "from pytikv.model.migrations import Backfill\n", *functions, f"after = [{steps}{later}]\n"])
+    return "".join([text, _IMPORTS, *functions, f"after = [{steps}{later}]\n"])

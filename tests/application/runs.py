@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import functools
 import itertools
 import json
 import random
@@ -17,16 +18,21 @@ from typing import Any
 from pytikv import AsyncTransactionClient
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.late_requests import LateRequests
+from pytikv.tools.simulation.nemesis import Action, Nemesis
 from pytikv.tools.simulation.simulated import Outcome, attempt
 from pytikv.tools.simulation.store_records import commit_records
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnRun
+from tests.application import direct
 from tests.application.application import Application
-from tests.application.client import CONFLICTS, OUTAGES
+from tests.application.client import CONFLICTS
 from tests.application.deployments import Operator
 from tests.application.fleet import ConcurrentFleet, Main
+from tests.application.interruptions import OUTAGES
 from tests.application.truth.replay import Disagreement, Event
+from tests.application.workload import focus as focuses
 from tests.application.workload.draw import Draw
+from tests.application.workload.focus import APPLICATION, Focus
 from tests.application.workload.tables import has_releases
 
 PATIENT_S = 120.0
@@ -55,14 +61,22 @@ class AppOutcome(Outcome):
 
 
 def run_app(seed: int) -> AppOutcome:
-    """Run one simulation. Its failure is in the outcome."""
-    run = _RunWithReleases(seed) if has_releases(Draw(seed, "world")) else _AppRun(seed)
+    """Run one simulation with a server and a network. Its failure is in the outcome."""
+    return _outcome(_AppRun(seed, APPLICATION))
+
+
+def run_focused(focus: Focus, seed: int) -> AppOutcome:
+    """Run one short simulation without a network. Its failure is in the outcome."""
+    return _outcome(_DirectRun(seed, focus))
+
+
+def _outcome(run: _AppRun) -> AppOutcome:
     app, world = run.app, run.world
     with app.deployed(), _cpu_limit():
         error = run.play()
     figures = dict(app.counts)
     return AppOutcome(
-        seed, run.options, world.digest, world.now, run.nemesis.faults, error, str(app), app.history, figures
+        run.seed, run.options, world.digest, world.now, run.nemesis.faults, error, str(app), app.history, figures
     )
 
 
@@ -73,6 +87,16 @@ def seed_with_releases(number: int) -> int:
 
 def run_migrations(number: int) -> AppOutcome:
     return run_app(seed_with_releases(number))
+
+
+KINDS = {
+    "app": run_app,
+    "migrations": run_migrations,
+    "writes": functools.partial(run_focused, focuses.WRITES),
+    "conflicts": functools.partial(run_focused, focuses.CONFLICTS),
+    "jobs": functools.partial(run_focused, focuses.JOBS),
+    "deployments": functools.partial(run_focused, focuses.DEPLOYMENTS),
+}
 
 
 @contextlib.contextmanager
@@ -92,16 +116,20 @@ def _cpu_limit() -> Iterator[None]:
 
 
 class _AppRun(TxnRun):
-    def __init__(self, seed: int) -> None:
-        draw = Draw(seed, "world")
+    """With releases, its only first client is the operator, who launches the others."""
+
+    def __init__(self, seed: int, focus: Focus) -> None:
+        draw = Draw(seed, "world", focus)
+        self._mains: dict[str, Main] = {}
         # Faults excuse many errors, so most seeds have none.
         self._has_faults = draw.has("faults", 0.35)
-        self.app = Application(seed, b"app%d/" % seed, CONFLICTS + OUTAGES if self._has_faults else CONFLICTS)
+        self.app = Application(seed, b"app%d/" % seed, CONFLICTS + OUTAGES if self._has_faults else CONFLICTS, focus)
         # With tiny pages a query takes hundreds of round trips, which must fit into its timeout.
         fixed = {"max_delay_seconds": draw.choice([0.002, 0.01]), "disk_seconds": draw.choice([0.001, 0.01])}
         if not self._has_faults:
             fixed |= {"late_share": 0.0}
-        super().__init__(seed, TxnRunOptions.draw(seed, clients=self.app.clients, break_chance=0.0, **fixed))
+        clients = 1 if self.app.releases else self.app.clients
+        super().__init__(seed, TxnRunOptions.draw(seed, clients=clients, break_chance=0.0, **fixed))
 
     def client_options(self) -> dict[str, Any]:
         options = super().client_options()
@@ -134,25 +162,14 @@ class _AppRun(TxnRun):
         await self._work(number, db, rt)
         await attempt(db.close())
 
-    async def _work(self, number: int, db: AsyncTransactionClient, rt: SimRuntime) -> None:
-        await self.app.work(self.app.client(f"client {number}", db, rt))
-
     async def finish(self, here: SimRuntime) -> None:
         async with await self.connect(here, timeout=PATIENT_S) as db:
             last = self.app.client("last", db, here)
             await self.app.read_everything(last)
+            await self.app.damage_and_repair(last)
             await self.app.truncate_everything(last)
         records = commit_records(self.engines(), self.codec.decode_key)
         self.app.judge({start_ts: max(by_key.values()) for start_ts, by_key in records.items()})
-
-
-class _RunWithReleases(_AppRun):
-    """Its only first client is the operator, who launches the others."""
-
-    def __init__(self, seed: int) -> None:
-        super().__init__(seed)
-        self.options = dataclasses.replace(self.options, clients=1)
-        self._mains: dict[str, Main] = {}
 
     def launch(self, name: str, main: Main) -> None:
         self._mains[name] = main
@@ -160,14 +177,46 @@ class _RunWithReleases(_AppRun):
 
     def start_client(self, name: str) -> None:
         # The operator is never killed.
-        if name in self._mains or name not in self.running:
+        if not self.app.releases or name in self._mains or name not in self.running:
             super().start_client(name)
 
     async def _work(self, number: int, db: AsyncTransactionClient, rt: SimRuntime) -> None:
-        if rt.name in self._mains:
+        if not self.app.releases:
+            await self.app.work(self.app.client(f"client {number}", db, rt))
+        elif rt.name in self._mains:
             await self._mains[rt.name](db, rt)
         else:
             await Operator(ConcurrentFleet(self.app, self, rt), db.with_options(timeout=PATIENT_S), rt).deploy_all()
+
+
+class _ClientKiller(Nemesis):
+    def actions(self) -> list[tuple[Action, int]]:
+        return [(self._kill_client, 1)]
+
+    def heal(self) -> None:
+        """A killed client starts again at once."""
+
+
+class _DirectRun(_AppRun):
+    """Its faults are killed clients, and the stalls and lost commits of a `DirectStore`."""
+
+    def play(self) -> BaseException | None:
+        draw, rt = Draw(self.seed, "store", self.app.focus), self.world.process("main")
+        version = "2" if self.options.api_version == "2" else "1"
+        store = direct.DirectStore(draw, rt, self.engines()[0], version, has_faults=self._has_faults)
+        with store.installed():
+            error = super().play()
+        self.app.counts["lost commits"] += store.lost_commits
+        return error
+
+    def make_nemesis(self) -> Nemesis:
+        return _ClientKiller(self)
+
+    def start_servers(self) -> None:
+        pass
+
+    async def connect(self, rt: SimRuntime, **_: Any) -> AsyncTransactionClient:
+        return await AsyncTransactionClient._open(rt, direct.URL, {"strict": True, "timeout": PATIENT_S})
 
 
 class WithoutPauses:
@@ -180,7 +229,8 @@ class WithoutPauses:
 
 async def run_at(url: str, seed: int, **options: Any) -> Application:
     """Run the application of a seed in real time and without faults, under a new prefix. Raises its failure."""
-    app = Application(seed, f"app-{uuid.uuid4().hex}/".encode(), CONFLICTS, with_releases=False)
+    focus = Focus({**APPLICATION.shares, "releases": 0})
+    app = Application(seed, f"app-{uuid.uuid4().hex}/".encode(), CONFLICTS, focus)
 
     async def as_client(name: str, work: Any) -> None:
         async with await AsyncTransactionClient.connect(url, strict=True, timeout=PATIENT_S, **options) as db:

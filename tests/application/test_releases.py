@@ -1,26 +1,29 @@
 """Applications with generated migrations: restores, and proof that the simulation notices faults of managed tables."""
 
 import asyncio
+import itertools
 
 import pytest
 
 from pytikv.model.managed.participants import OmittedFields, Validation
+from pytikv.model.migrations.runner import backfills
 from tests.application.restores import run_with_restores
-from tests.application.runs import run_app, run_migrations, seed_with_releases
+from tests.application.runs import KINDS, run_migrations, seed_with_releases
 from tests.application.truth.replay import Disagreement
 from tests.support.seed_order import starting_at
 
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("number", [28, 57, 228])
+@pytest.mark.parametrize("number", [28])
 def test_releases_agree_with_the_truth(number):
     outcome = run_migrations(number)
     assert outcome.ok, outcome.describe()
 
 
-def test_a_release_that_gives_up_a_cascade_agrees_with_the_truth():
-    outcome = run_app(1218)
+@pytest.mark.parametrize("seed", range(4))
+def test_deployments_agree_with_the_truth(seed):
+    outcome = KINDS["deployments"](seed)
     assert outcome.ok, outcome.describe()
 
 
@@ -33,6 +36,13 @@ def test_an_application_goes_on_after_restores(number, tmp_path):
 @pytest.mark.parametrize("participant", [OmittedFields, Validation])
 def test_some_seed_finds_writes_that_ignore_the_stored_schema(monkeypatch, participant):
     monkeypatch.setattr(participant, "revise", lambda *_: None)
-    outcomes = map(run_migrations, starting_at(228, 250))
+    outcomes = map(KINDS["deployments"], starting_at(0, 250))
     failed = next(outcome for outcome in outcomes if not outcome.ok)
     assert isinstance(failed.error, (Disagreement, AssertionError)), failed.describe()
+
+
+def test_some_seed_finds_an_interrupted_backfill_that_starts_again(monkeypatch):
+    numbers = itertools.count()
+    monkeypatch.setattr(backfills, "_job_name", lambda job: f"job{next(numbers)}")
+    failed = next(outcome for outcome in map(KINDS["deployments"], starting_at(0, 250)) if not outcome.ok)
+    assert "wrongly_changed" in str(failed.error), failed.describe()

@@ -1,6 +1,7 @@
 """The fixed seeds of the simulation, and proof that it notices faults."""
 
 import asyncio
+import dataclasses
 import json
 import re
 from pathlib import Path
@@ -9,21 +10,17 @@ import pytest
 
 from pytikv import AsyncTransaction
 from pytikv.client.txn.serializable import read_log
+from pytikv.model.rows.row_checks import Checks
 from pytikv.tools.simulation import simulate
-from tests.application import application
+from tests.application import runs
 from tests.application.runs import run_app, run_at
 from tests.simulate import KINDS
 from tests.support.seed_order import starting_at
 
-SEED_OF_A_HIDDEN_CONFLICT = 19
-SEED_OF_A_DUPLICATE_BY_SET_NULL = 243538852
-SEED_OF_A_CANCELLED_TRANSACTION = 414859983
-SEED_OF_AN_UNREAD_SUBQUERY = 618948700
-
 
 @pytest.fixture
 def short_runs(monkeypatch):
-    monkeypatch.setattr(application, "_PIECES_OF_WORK", 5)
+    monkeypatch.setattr(runs, "APPLICATION", dataclasses.replace(runs.APPLICATION, pieces_of_work=5))
 
 
 @pytest.mark.usefixtures("short_runs")
@@ -34,11 +31,17 @@ def test_a_short_run_agrees_with_the_truth():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "seed", [*range(21), SEED_OF_A_DUPLICATE_BY_SET_NULL, SEED_OF_A_CANCELLED_TRANSACTION, SEED_OF_AN_UNREAD_SUBQUERY]
-)
+@pytest.mark.parametrize("seed", range(6))
 def test_an_application_agrees_with_the_truth(seed):
     outcome = run_app(seed)
+    assert outcome.ok, outcome.describe()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("kind", ["writes", "conflicts", "jobs"])
+def test_a_focused_seed_agrees_with_the_truth(kind, seed):
+    outcome = KINDS[kind](seed)
     assert outcome.ok, outcome.describe()
 
 
@@ -54,8 +57,9 @@ def test_applications_agree_with_the_truth_in_real_time(new_place, kind):
 
 @pytest.mark.long
 @pytest.mark.usefixtures("short_runs")
-def test_a_seed_repeats_its_run():
-    first, second = run_app(3), run_app(3)
+@pytest.mark.parametrize("kind", ["app", "jobs"])
+def test_a_seed_repeats_its_run(kind):
+    first, second = KINDS[kind](3), KINDS[kind](3)
     assert first.digest == second.digest
     assert list(first.history_lines()) == list(second.history_lines())
 
@@ -68,11 +72,18 @@ def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch)
         page._folded = page.fold(room._folded)
 
     monkeypatch.setattr(read_log._Room, "_fold_oldest", fold_into_the_page)
-    outcomes = map(run_app, starting_at(SEED_OF_A_HIDDEN_CONFLICT, 100))
+    outcomes = map(KINDS["conflicts"], starting_at(0, 500))
     failed = next(outcome for outcome in outcomes if not outcome.ok)
     text = failed.describe()
     assert re.search(r"(?s)^seed \d+.*KEPT_BYTES.* = Table\(.*commit_ts.*found: .*expected: ", text)
     assert text.count("start_ts") <= 5 < len(failed.history)
+
+
+@pytest.mark.long
+def test_some_seed_finds_a_backfill_that_skips_checks_after_its_first_step(monkeypatch):
+    monkeypatch.setattr(Checks, "allows_plain_updates", True)
+    failed = next(outcome for outcome in map(KINDS["jobs"], starting_at(0, 500)) if not outcome.ok)
+    assert re.search(r"(?s)\.backfill.*one step.*expected: Refused\('CheckViolation'", failed.describe())
 
 
 @pytest.mark.long

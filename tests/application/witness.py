@@ -22,7 +22,7 @@ from pytikv.model.migrations.runner.backfills import BackfillJob
 from tests.application.truth.answers import Call
 from tests.application.truth.database import Database, empty
 from tests.application.truth.replay import Disagreement, Event, after
-from tests.application.truth.rules import Rules
+from tests.application.truth.rules import Rules, rules_of
 from tests.application.truth.schema import Key, Schema
 from tests.application.workload.jobs import Job
 from tests.support.table_parts import layout_of
@@ -50,7 +50,9 @@ class Witness:
     def __init__(self, schema: Schema, tables: list[Table[Any]]) -> None:
         self.latest_ts = 0
         """Every call that begins now must see the commits up to this timestamp."""
+        self.running_jobs: list[Job] = []
         self._schema = schema
+        self._rules = Rules(list(rules_of(schema)))
         self._guessed = empty(schema)
         self._layouts = {table.name: layout_of(table) for table in tables}
         self._activities: list[Activity] = []
@@ -105,6 +107,10 @@ class Witness:
 
     def succeed(self, activity: Activity) -> None:
         activity.ended_at = len(self._made)
+        self.note_commits(activity)
+
+    def note_commits(self, activity: Activity) -> None:
+        """Let later calls rely on the commits of an activity that has ended."""
         for txn in activity.transactions:
             self.latest_ts = max(self.latest_ts, txn.commit_ts or txn._start_ts or 0)
         committed = [txn for txn in activity.transactions if txn.commit_ts and _is_of_program(txn)]
@@ -114,7 +120,7 @@ class Witness:
 
     def guess(self) -> Database:
         """Return roughly the present rows, from the commits that clients were told of. No verdict depends on them."""
-        return Database(self._schema, self._guessed, self.latest_ts)
+        return Database(self._schema, self._guessed, self.latest_ts, self._rules)
 
     def history(self, stored_commits: Mapping[int, int]) -> list[Event]:
         """Return all events. `stored_commits` maps the ids of transactions to the commit_ts in the store's records."""
@@ -139,7 +145,9 @@ class Witness:
             elif commit_ts:
                 steps.append(self._step(activity, txn, commit_ts))
         if steps and activity.job.changes_rows_once:
-            keys = [key for step in steps for key in step.written[activity.job.table.name]]
+            keys = [
+                key for step in steps for key, is_stored in step.written[activity.job.table.name].items() if is_stored
+            ]
             if len(set(keys)) < len(keys):
                 raise Disagreement(f"{event.title} has changed a row twice: {keys}")
         return [*steps, event]

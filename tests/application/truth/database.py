@@ -41,9 +41,15 @@ class Database:
         """The errors that the present call may raise, but need not."""
         self.expiries: list[int] = []
         """The timestamps before which the transaction must commit."""
+        self.answer: Any = None
+        """What the present call has really returned. Only the ids of a sequence are taken from it."""
         self._rules = rules or Rules(list(rules_of(schema)))
         self._initial = stored
         self._savepoints: list[Stored] = []
+
+    def copy(self) -> Database:
+        """Return the same rows for another transaction."""
+        return Database(self.schema, self.stored, ts_at(self.now), self._rules)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -154,8 +160,15 @@ class Database:
     def _replace(self, table: Table, rows: list[Row]) -> list[Row]:
         if "revision" in table.options:
             rows = [row | {"revision": row["revision"] + 1} for row in rows]
+        if "updated" in table.options:
+            rows = [row | {"modified": self._time_of_write(table, row)} for row in rows]
         self.stored = self.stored | {table.name: self.stored[table.name] | {table.key_of(row): row for row in rows}}
         return rows
+
+    def _time_of_write(self, table: Table, row: Row) -> datetime.datetime:
+        """A pessimistic transaction can replace a row that is newer than its start. The time never goes back."""
+        old = self.stored[table.name].get(table.key_of(row))
+        return max(self.now, old["modified"]) if old else self.now
 
     def _violations(self, table: Table, written: list[Row]) -> Iterator[str]:
         live = [row for row in written if self.is_live(table, row)]

@@ -155,7 +155,7 @@ def _play(event: Event, db: Database) -> _Mismatch | None:
 
 def _expected(db: Database, call: Call, answer: Any) -> Any:
     """Do a call, and return its true answer. That is `answer` if this is one of the refusals that are right."""
-    before, db.tolerated = db.stored, set()
+    before, db.tolerated, db.answer = db.stored, set(), answer
     try:
         expected = call.expect(db)
     except Refused as refused:

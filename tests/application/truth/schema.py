@@ -39,8 +39,11 @@ CHECKS = {
     "c.owner != c.size": lambda row: row["owner"] is None or row["owner"] != row["size"],
     "(c.status != 'paid') | (c.code != None)": lambda row: row["status"] != "paid" or row["code"] is not None,
     "~((c.note == 'a note') & (c.size > 2))": lambda row: row["note"] != "a note" or (row["size"] or 0) <= 2,
+    "c.note.length() < 300": lambda row: len(row["note"]) < 300,
+    "c.score > 0": lambda row: row["score"] is None or row["score"] > 0,
+    "(c.hint == None) | (c.hint > 0)": lambda row: row["hint"] != 0,
 }
-"""Whether a row passes a check, by its source. No backfill and no `set_null` can break one."""
+"""Whether a row passes a check, by its source. No backfill of a migration and no `set_null` can break one."""
 
 
 def value_of(row: Row, name: str) -> Any:
@@ -127,6 +130,9 @@ class Table:
     @property
     def unique(self) -> list[Index]:
         return [index for index in self.indexes if index.is_unique]
+
+    def without(self, option: str) -> Table:
+        return dataclasses.replace(self, options={name: one for name, one in self.options.items() if name != option})
 
     def key_of(self, row: Row) -> Key:
         return values_of(row, self.key_fields)

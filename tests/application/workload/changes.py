@@ -10,9 +10,10 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from tests.application.truth.schema import CHECKS, Index, Reference, Table
-from tests.application.workload.draw import SCALARS, TERMS, Draw
+from tests.application.workload.draw import NESTED, SCALARS, TERMS, Draw
 from tests.application.workload.releases import (
     CHOICES,
+    DETAIL_HEADS,
     NOTHING,
     NUMBERS,
     PARENT_IDS,
@@ -28,8 +29,16 @@ from tests.application.workload.tables import UNIQUE, with_condition
 _RENAMABLE = (*SCALARS, "weight", "tags", "meta", "until")
 _NAMES = ("color", "rank", "remark", "grade", "memo", "phase", "shape", "tier")
 """A new field mostly gets the first free name, so names are reused."""
+_FIRST_NESTED = f"{NESTED}x1"
+"""All programs keep this field, so that the nested record is never empty."""
 _GROUPS = {"remark": "text", "memo": "late"}
 """All programs run in one process, where a name cannot be in two groups."""
+_BACKFILLS = (
+    "{'price': row['price'] + 1}",
+    "{'price': row['price'] * 2 + 1} if row['id'] % 3 else None",
+    "row | {'price': row['price'] + row['id'] % 2}",
+)
+"""Each shows if it runs twice or in another order, and breaks no rule."""
 _CLASS_HEADS = (
     "@dataclasses.dataclass(kw_only=True)\nclass Row(Properties):",
     "@dataclasses.dataclass(kw_only=True)\nclass Row(Properties):\n    def __post_init__(self): assert self.id >= 0",
@@ -65,6 +74,9 @@ class _Changes:
 
     def begin(self) -> None:
         """Give the first release some further fields, and leave some of its rules to single programs."""
+        if self._draw.has("nested fields", 0.4):
+            self._release.detail_type = self._draw.choice(list(DETAIL_HEADS))
+            self._add(f"{NESTED}number", Field(NUMBERS, NUMBERS[0], NOTHING, 1, is_required=True))
         for _ in range(self._draw.randint(1, 3)):
             self.add_field()
         for table in self._release.tables.values():
@@ -90,8 +102,8 @@ class _Changes:
             if self._release.fields.get(id_) == field and len(field.family) > 1 and self._draw.chance(0.4):
                 self._set(id_, default=self._draw.choice(field.type.values))
         self._release.classes[self._draw.choice(PROGRAMS)] = self._draw.choice(_CLASS_HEADS)
-        if self._draw.chance(0.4):
-            self._backfill([self._table().name], "{'price': row['price'] + 1}")
+        for changes in self._draw.some(_BACKFILLS, 0, 2):
+            self._backfill([self._table().name], changes)
 
     def make_one(self) -> None:
         kinds = {
@@ -117,7 +129,8 @@ class _Changes:
 
     def add_field(self) -> bool:
         draw, family = self._draw, self._draw.choice([NUMBERS, CHOICES])
-        if not (name := self._free_name(with_groups=not self._has_text_keys)):
+        place = NESTED if self._release.detail_type and draw.chance(0.6) else ""
+        if not (name := self._free_name(place, with_groups=not self._has_text_keys)):
             return False
         type_ = draw.choice(family)
         missing = draw.choice(type_.values)
@@ -132,7 +145,8 @@ class _Changes:
     def rename_field(self) -> bool:
         ids = [id_ for id_ in self._untouched() if not self._release.fields[id_].group]
         if ids and self._draw.chance(0.5):
-            id_, name = self._draw.choice(ids), self._free_name()
+            id_ = self._draw.choice(ids)
+            name = self._free_name(_place_of(id_))
         else:
             id_ = self._draw.skewed(["size", "code", "status", *_RENAMABLE])
             name = f"new_{id_}" if self._old.names[id_] == id_ else id_
@@ -143,6 +157,7 @@ class _Changes:
 
     def drop_field(self) -> bool:
         ids = [id_ for id_ in self._untouched() if self._release.fields[id_].family != PARENT_IDS]
+        ids = [id_ for id_ in ids if id_ != _FIRST_NESTED]
         if not ids or not self._may_drop:
             return False
         id_ = self._draw.skewed(ids)
@@ -168,7 +183,7 @@ class _Changes:
         return self._touch(id_)
 
     def _add(self, name: str, field: Field) -> str:
-        id_ = f"x{next(self._serials)}"
+        id_ = f"{_place_of(name)}x{next(self._serials)}"
         self._release.fields[id_], self._release.names[id_] = field, name
         self._release.users[id_] = PROGRAMS if field.is_required else self._some_of(PROGRAMS)
         self._touch(id_, name)
@@ -180,14 +195,16 @@ class _Changes:
     def _untouched(self) -> list[str]:
         return [id_ for id_ in self._release.fields if id_ not in self._release.touched]
 
-    def _free_name(self, *, with_groups: bool = False) -> str:
+    def _free_name(self, place: str = "", *, with_groups: bool = False) -> str:
         taken = {*self._old.names.values(), *self._release.names.values()}
-        free = [name for name in _NAMES if name not in taken and (with_groups or name not in _GROUPS)]
+        free = [place + name for name in _NAMES if place + name not in taken and (with_groups or name not in _GROUPS)]
         return self._draw.choice(free[: self._draw.choice([1, 1, 4])] or [""])
 
     def _backfill(self, tables: Iterable[str], changes: str) -> None:
         if self._may_backfill:
-            self._release.backfills += [Backfill(f"fill{next(self._serials)}", table, changes) for table in tables]
+            for table in tables:
+                keeps_updated = "updated" in self._release.tables[table].options and self._draw.chance(0.5)
+                self._release.backfills.append(Backfill(f"fill{next(self._serials)}", table, changes, keeps_updated))
 
     # --- rules --------------------------------------------------------------------------------------------------------
 
@@ -195,7 +212,7 @@ class _Changes:
         draw = self._draw
         own = draw.some([id_ for id_, field in self._release.fields.items() if not field.group], draw.chance(0.7), 1)
         fields, covering = own + draw.some(["status", "size", "code", *TERMS], not own, 2), ()
-        if fields[1:] and not self._has_text_keys and draw.chance(0.3):
+        if fields[1:] and not _place_of(fields[0]) and not self._has_text_keys and draw.chance(0.3):
             fields, covering = fields[1:], (*own, "price")
         users = self._some_of(self._release.users[own[0]] if own else PROGRAMS)
         return self._add_optional_index(Index(f"n{next(self._serials)}", fields, covering=covering), users)
@@ -272,7 +289,7 @@ class _Changes:
             index = with_condition(self._draw, index)
         self._alter(table, indexes=(*table.indexes, index))
         self._release.users[table.name, index.name] = users
-        fields = [part.partition(".")[0] for part in index.fields]
+        fields = [re.sub(r"\.\w+\(\)", "", part) for part in index.fields]
         return self._touch(index.name, *fields, *index.covering, *re.findall(r"c\.(\w+)", index.where))
 
     def _drop_indexes(self, table: Table, indexes: list[Index]) -> bool:
@@ -294,6 +311,10 @@ class _Changes:
     def _touch(self, *words: str) -> bool:
         self._release.touched.update(words, (self._old.names.get(word, word) for word in words))
         return True
+
+
+def _place_of(field: str) -> str:
+    return NESTED if field.startswith(NESTED) else ""
 
 
 def _optional_indexes(table: Table) -> list[Index]:

@@ -9,8 +9,12 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, TypeVar
 
+from msgspec import UNSET
+
+from tests.application.truth.database import Database, empty
 from tests.application.truth.query import Query
 from tests.application.truth.schema import Key, Row, Schema, Table
+from tests.application.workload.focus import NO_FOCUS, Focus
 
 T = TypeVar("T")
 
@@ -29,19 +33,27 @@ VALUES: dict[str, Sequence[Any]] = {
     'meta["floor"]': [1, None, 2],
     "status.lower()": ["open", "paid", "lost", "Lost", ""],
     "tags.length()": [1, 0, 2, 3],
+    "modified": [None],
     "revision": [0, 1, 2],
 }
 """The first values of a field are the most common."""
 
 SCALARS = ("tenant", "id", "parent", "owner", "status", "size", "price", "score", "code")
-FIELDS = (*SCALARS, "weight", "tags", "note", "meta", "until", "revision")
+FIELDS = (*SCALARS, "weight", "tags", "note", "meta", "until", "modified", "revision", "hint")
 TERMS = ("status.lower()", "code.casefold()", "tags.length()")
 SORTABLE = (*SCALARS, "bucket", "is_open", *TERMS)
+NESTED = "detail."
+"""The ids and names of the fields in the nested record `detail` begin with this. The rows of the truth are flat."""
 _LIVES_MS = (None, 3_600_000, -5000, 20, 100, 400, 1500, 5000)
 
 
 def fields_of(table: Table) -> tuple[str, ...]:
-    return *FIELDS, *table.extra_fields
+    """Return the fields that a projection can name."""
+    return *FIELDS, *(field for field in table.extra_fields if not field.startswith(NESTED))
+
+
+def nested_fields_of(table: Table) -> tuple[str, ...]:
+    return tuple(field for field in table.extra_fields if field.startswith(NESTED))
 
 
 class Draw(random.Random):
@@ -53,10 +65,13 @@ class Draw(random.Random):
     retired: Container[tuple[str, Any]] = ()
     """The values that fields must not get."""
 
-    def __init__(self, seed: int, part: str) -> None:
+    def __init__(self, seed: int, part: str, focus: Focus = NO_FOCUS) -> None:
         super().__init__(f"{seed} {part}")
         self.last_queries: dict[str, Query] = {}
         """The last query of each table, which the next one may vary."""
+        self.focus = focus
+        self.guess: Callable[[], Database] = lambda: Database(self.schema, empty(self.schema), 0)
+        """Returns roughly the present rows, so that calls can aim at them."""
         self._seed = seed
         self._features: dict[str, float] = {}
 
@@ -67,13 +82,13 @@ class Draw(random.Random):
         """
         if feature not in self._features:
             self._features[feature] = random.Random(f"{self._seed} has {feature}").random()
-        return self._features[feature] < share
+        return self._features[feature] < self.focus.shares.get(feature, share)
 
     def kind(self, weights: Mapping[T, float]) -> T:
         """Choose one of some functions. Each but the first is a feature."""
         first, *others = weights
         kinds = [first, *(kind for kind in others if self.has(kind.__name__, 0.7))]
-        return self.choices(kinds, [weights[kind] for kind in kinds])[0]
+        return self.choices(kinds, [self.focus.weights.get(kind.__name__, weights[kind]) for kind in kinds])[0]
 
     def chance(self, share: float) -> bool:
         return self.random() < share
@@ -101,12 +116,14 @@ class Draw(random.Random):
                 return self._parent_id(table, field)
             case "code" | "code.casefold()":
                 has_ties = any(index.is_unique and index.name.startswith("twin") for index in table.indexes)
-                count = table.ids // 3 + 1 if has_ties else 3 * table.ids
+                count = table.ids // 3 + 1 if has_ties else table.ids * (1 if self.has("few codes", 0) else 3)
                 return None if self.chance(0.2) else f"{self.choice('cccC')}{self.randrange(count)}"
             case "tags":
                 return [self.skewed(VALUES["tag"]) for _ in range(self.randrange(4))]
             case "meta":
                 return self.choice([{}, {"level": 1}, {"level": 2, "floor": 1}])
+            case "hint":
+                return self.choice([1, 0, None, *[UNSET] * 2 * self.has("UNSET", 0)])
             case "until":
                 life_ms = self.choice(_LIVES_MS) if "expires" in table.options else None
                 return life_ms and self.now() + datetime.timedelta(milliseconds=life_ms)
@@ -133,8 +150,13 @@ class Draw(random.Random):
     def key(self, table: Table) -> Key:
         return tuple(self.value(table, field) for field in table.key_fields)
 
+    def likely_key(self, table: Table) -> Key:
+        """Draw a key that mostly has a row."""
+        keys = list(self.guess().stored[table.name])
+        return self.choice(keys) if keys and self.chance(0.6) else self.key(table)
+
     def row(self, table: Table) -> Row:
-        return {field: self.value(table, field) for field in fields_of(table)} | {"revision": 0}
+        return {field: self.value(table, field) for field in (*FIELDS, *table.extra_fields)} | {"revision": 0}
 
     def rows(self, table: Table, most: int) -> list[Row]:
         """Draw rows with different keys."""

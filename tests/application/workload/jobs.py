@@ -7,15 +7,25 @@ step was allowed to, and computes their values itself.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Container
 
-from tests.application.truth.answers import Record
+from msgspec import UNSET
+
+from tests.application.truth.answers import Record, Refused
 from tests.application.truth.database import Database
-from tests.application.truth.query import Query
+from tests.application.truth.query import Query, RowFunction
 from tests.application.truth.schema import Key, Row, Schema, Table
 from tests.application.workload.conditions import Conditions
-from tests.application.workload.draw import Draw
-from tests.application.workload.writes import record
+from tests.application.workload.draw import Draw, nested_fields_of
+from tests.application.workload.reads import given
+from tests.application.workload.tables import has_releases
+from tests.application.workload.writes import Changes, accepted, changeable, record, setting
+
+Step = Callable[[Database, dict[Key, bool]], list[Key]]
+Missed = Callable[[list[Database]], list[Row]]
+
+_ADDITIONS = [("price", 1), ("size", 1), ("size", -1), ("status", "ed"), ("note", "!"), ("weight", 1), ("score", -0.25)]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -23,74 +33,159 @@ class Job:
     table: Table
     source: str
     """An expression to await, in which `txn` is a client."""
-    step: Callable[[Database, dict[Key, bool]], list[Key]] = lambda db, written: []
+    step: Step = lambda db, written: []
     """Does a step that has stored (True) or deleted these rows. Returns those that it should have left alone."""
-    missed: Callable[[list[Database]], list[Row]] = lambda states: []
+    missed: Missed = lambda states: []
     """Takes all states from the start of the job to its end. Returns the rows that it should have changed."""
     refusals: tuple[str, ...] = ()
     """The errors that may end it."""
     changes_rows_once: bool = False
+    ends_other_jobs: bool = False
 
 
-def always(due: Callable[[Database], list[Row]]) -> Callable[[list[Database]], list[Row]]:
-    """Return a function for the rows that are due and unchanged in all states. A job may miss the others."""
+def always(table: Table, due: Callable[[Database], list[Row]], *, unchanged: bool = False) -> Missed:
+    """Return a function for the rows that are due in all states. A job may miss the others.
+
+    `unchanged`: it may also miss a row that was written meanwhile, whose entry may have moved behind the job.
+    """
+    identity = id if unchanged else table.key_of
 
     def missed(states):
         rows = due(states[0])
         for db in states[1:]:
-            still_due = set(map(id, due(db))) if rows else ()
-            rows = [row for row in rows if id(row) in still_due]
+            still_due = set(map(identity, due(db))) if rows else ()
+            rows = [row for row in rows if identity(row) in still_due]
         return rows
 
     return missed
 
 
-def draw_job(draw: Draw, table: Table) -> Job:
-    return draw.kind(JOBS)(draw, table)
+def draw_job(draw: Draw, table: Table, *, is_alone: bool) -> Job:
+    return draw.kind(JOBS | ({batch_with_repeated_keys: 2} if is_alone else {}))(draw, table)
 
 
-def _pace(draw: Draw) -> str:
-    return f"batch={draw.choice([1, 3, 8, 256])}, jobs={draw.choice([1, 1, 3])}"
+# --- interruptions ----------------------------------------------------------------------------------------------------
+
+
+def draw_stop(draw: Draw, *further_ways: str) -> tuple[str, float]:
+    """Draw how a call ends early: by an error at its nth report or row, or after some seconds."""
+    way = draw.choice(["report", "report", "deadline", *further_ways])
+    return way, round(draw.uniform(0.01, 0.15), 3) if way in ("deadline", "cancelled task") else draw.randint(1, 4)
+
+
+def _pace(draw: Draw) -> dict[str, int]:
+    return {"batch": draw.choice([1, 2, 3, 3, 8, 256]), "jobs": draw.choice([1, 1, 3])}
 
 
 def _name(draw: Draw) -> str:
-    return draw.choice(["name=None", f"name='job{draw.getrandbits(40)}'"])
+    return f"job{draw.getrandbits(40)}"
 
 
-def _perhaps_once(draw: Draw, method: str, arguments: str) -> str:
-    name = _name(draw)
-    if name != "name=None" and draw.chance(0.5):
-        return f"call_twice({method}, {arguments}, {name}, once=True)"
-    return f"{method}({arguments}, {name})"
+def _continued(draw: Draw, call: str, *further_ways: str) -> str:
+    """`call` has a function and its arguments."""
+    calls = [(draw_stop(draw, *further_ways), _pace(draw)) for _ in range(draw.randint(1, 3))]
+    return f"continued(txn, partial({call}), *{calls})"
+
+
+def _perhaps_named(draw: Draw, call: str) -> str:
+    if draw.chance(0.4):
+        return f"partial({call})(**{_pace(draw)})"
+    calls, once = [], False
+    for _ in range(draw.randint(1, 3)):
+        once = once or draw.chance(0.35)
+        # Only with `once` can a caller know that the job has finished although its own call has not.
+        ways = ["row", "cancelled task", "second caller"] if once else ["row"]
+        calls.append((draw_stop(draw, *ways), _pace(draw) | {"once": once}))
+    return f"continued(txn, partial({call}, name={_name(draw)!r}), *{calls})"
+
+
+# --- changing rows ----------------------------------------------------------------------------------------------------
 
 
 def _rows_among(db: Database, query: Query, keys: list[Key]) -> list[Row]:
     return [row for row in query.rows(db) if query.table.key_of(row) in keys]
 
 
+def _selection(draw: Draw, table: Table, *more: RowFunction) -> Query:
+    """Draw a query, and mostly draw again if a job would have little to do."""
+    conditions, db = Conditions(draw, table, with_subqueries=False), draw.guess()
+    while True:
+        query = Query(table, (*conditions.some(0, 2), *more), lacks=("allow_sort",))
+        if len(query.rows(db)) > 2 or draw.chance(0.2):
+            return query
+
+
+def _ruled_fields(table: Table) -> dict[str, list[str]]:
+    """Return the fields that rules depend on, by the error of these rules."""
+    texts = {
+        "CheckViolation": table.checks,
+        "UniqueViolation": [(index.fields, index.where, index.is_partial and "status") for index in table.unique],
+        "ReferenceViolation": [one.fields for one in table.references],
+    }
+    words = {error: re.findall(r"\w+", str(text)) for error, text in texts.items()}
+    return {error: [field for field in changeable(table) if field in words[error]] for error in words}
+
+
+def _function(draw: Draw, query: Query) -> tuple[Changes, set[str]]:
+    """Draw the function of a backfill, and return it with the fields that it changes.
+
+    It adds to a value, often in the index that the job walks. It skips a few rows, or gives them a value that a rule
+    may refuse, so that the job gets past its first steps.
+    """
+    table = query.table
+    searched = [one for one in _ADDITIONS if f"c.{one[0]}" in str(query)]
+    field, added = draw.choice(searched * 3 + _ADDITIONS)
+    usual = f"dict({field}={draw.choice(['row', 'row', 'c'])}.{field} + {added!r})"
+    ruled = [field for fields in _ruled_fields(table).values() for field in fields]
+    other, remainder = draw.choice(ruled * 5 + changeable(table)), draw.randrange(5)
+    constants = {other: draw.value(table, other)} if draw.chance(0.7) else {}
+    rare = f"{usual} | {setting(constants).source}" if constants else None
+
+    def changes(row):
+        is_rare = row["id"] % 4 == remainder
+        if row[field] is None or (is_rare and not constants):
+            return None
+        return {field: row[field] + added} | (constants if is_rare else {})
+
+    result = f"None if row.{field} in (None, UNSET) else {rare} if row.id % 4 == {remainder} else {usual}"
+    return Changes(f"lambda row: or_failure({result})", changes), {field, *constants}
+
+
 def backfill(draw: Draw, table: Table) -> Job:
-    query = Query(table, Conditions(draw, table, with_subqueries=False).some(0, 2), lacks=("allow_sort",))
+    query, done = _selection(draw, table), set()
+    function, fields = _function(draw, query)
 
     def step(db, written):
         keys = [key for key, is_stored in written.items() if is_stored]
-        rows = db.update(table, _rows_among(db, query, keys), lambda row: {"price": row["price"] + 1})
+        done.update(written)
+        rows = db.update(table, list(filter(function.of, _rows_among(db, query, keys))), function.of)
         return sorted(set(keys) - set(map(table.key_of, rows)))
 
-    source = _perhaps_once(draw, f"{query}.backfill", f"txn, raise_price, {_pace(draw)}")
-    return Job(table, source, step, always(query.rows), changes_rows_once="name=None" not in source)
+    def due(db):
+        return [row for row in query.rows(db) if table.key_of(row) not in done and function.of(row)]
+
+    call = f"{query}.backfill, txn, {function.source}"
+    source = _perhaps_named(draw, call)
+    refusals = tuple(error for error, ruled in _ruled_fields(table).items() if fields.intersection(ruled))
+    if draw.chance(0.1):
+        source = f"restarted_with_once(txn, partial({call}, **{_pace(draw)}), {_name(draw)!r}, {draw_stop(draw)})"
+        refusals += ("JobCancelled",)
+    return Job(table, source, step, always(table, due), refusals, changes_rows_once=True)
+
+
+# --- deleting rows ----------------------------------------------------------------------------------------------------
 
 
 def delete_in_steps(draw: Draw, table: Table) -> Job:
     conditions = Conditions(draw, table, with_subqueries=False)
-    last = draw.choice([conditions.one, conditions.has, conditions.has_not])()
-    query = Query(table, (*conditions.some(1, 2), last), lacks=("allow_sort",))
+    query = _selection(draw, table, draw.choice([conditions.one, conditions.has, conditions.has_not])())
 
     def step(db, written):
         keys = [key for key, is_stored in written.items() if not is_stored]
         db.delete(table, _rows_among(db, query, keys))
         return [key for key in keys if db.get(table, key)]
 
-    source = _perhaps_once(draw, f"{query}.delete_in_steps", f"txn, {_pace(draw)}")
+    source = _perhaps_named(draw, f"{query}.delete_in_steps, txn")
     refusals, changed = (), _changed_by_delete(draw.schema, table)
     references = [one for name in changed for one in draw.schema.references_to(draw.schema.tables[name])]
     if any(one.on_delete == "restrict" for one in references):
@@ -101,7 +196,7 @@ def delete_in_steps(draw: Draw, table: Table) -> Job:
         refusals += ("UniqueViolation",)
     if any(f"Has({name}." in source for name in changed):
         refusals += ("InvalidArgument",)
-    return Job(table, source, step, always(query.rows), refusals)
+    return Job(table, source, step, always(table, query.rows, unchanged="name=" not in source), refusals)
 
 
 def _changed_by_delete(schema: Schema, table: Table) -> set[str]:
@@ -112,6 +207,41 @@ def _changed_by_delete(schema: Schema, table: Table) -> set[str]:
     return names
 
 
+def truncate(draw: Draw, table: Table) -> Job:
+    references = draw.schema.references_to(table)
+    if has_releases(draw) or not can_be_truncated(table) or any(one.child != table.name for one in references):
+        return delete_in_steps(draw, table)
+
+    def step(db, written):
+        rows = {key: row for key in written if (row := db.get(table, key))}
+        if all(written.values()):
+            _detach(db, table, list(rows.values()))
+        else:
+            db.delete(table, [row for key, row in rows.items() if not written[key]])
+        return []
+
+    # Rows that are written meanwhile can refer to others again.
+    refusals = ("ReferenceViolation", "UniqueViolation") if references else ()
+    source = f"{table.name}.truncate(txn, batch={draw.choice([1, 3, 256])})"
+    missed = always(table, lambda db: db.rows(table))
+    return Job(table, source, step, missed, refusals, ends_other_jobs=True)
+
+
+def can_be_truncated(table: Table) -> bool:
+    """Tell whether the rules surely let the rows of a tree refer to no row, or else to themselves."""
+    return "c.owner != c.size" not in table.checks or all(index.where != "c.owner == None" for index in table.unique)
+
+
+def _detach(db: Database, table: Table, rows: list[Row]) -> None:
+    """A truncation first takes the rows of a tree from their parents."""
+    before = db.stored
+    try:
+        db.update(table, rows, lambda row: {"owner": None})
+    except Refused:
+        db.stored = before
+        db.update(table, rows, lambda row: {"owner": row["id"]})
+
+
 def sweep(draw: Draw, table: Table) -> Job:
     if "expires" not in table.options:
         return backfill(draw, table)
@@ -120,43 +250,111 @@ def sweep(draw: Draw, table: Table) -> Job:
         return [row for row in db.stored[table.name].values() if not db.is_live(table, row)]
 
     source = f"{table.name}.sweep(txn, full={draw.chance(0.3)}, batch={draw.choice([1, 3, 256])})"
-    return Job(table, source, lambda db, written: [key for key in written if db.get(table, key)], always(expired))
+    missed = always(table, expired, unchanged=True)
+    return Job(table, source, lambda db, written: [key for key in written if db.get(table, key)], missed)
 
 
-def bulk_write(draw: Draw, table: Table) -> Job:
-    rows = {table.key_of(row): row | {"until": None} for row in draw.rows(table, 12)}
+# --- batches and loads ------------------------------------------------------------------------------------------------
 
+
+def _rows_to_write(draw: Draw, table: Table) -> dict[Key, Row]:
+    """Mostly leave out the rows that would be refused, because only a complete batch can be said to have missed one."""
+    rows, db = [row | {"until": None} for row in draw.rows(table, 16)], draw.guess()
+    if draw.chance(0.7):
+        rows = accepted(db, rows, lambda row: db.put(table, [row]))
+    return {table.key_of(row): row for row in rows}
+
+
+def _batch_options(draw: Draw) -> str:
+    return f"max_bytes={draw.choice([1024, 100_000])}, concurrency={draw.choice([1, 8])}"
+
+
+def _writing(table: Table, rows: dict[Key, Row], deleted: Container[Key] = ()) -> Step:
     def step(db, written):
         keys = [key for key, is_stored in written.items() if is_stored]
+        db.remove(table, [key for key in written if key in deleted and key not in keys])
         db.put(table, [rows[key] for key in keys if key in rows])
         return [key for key in keys if key not in rows]
 
+    return step
+
+
+def bulk_write(draw: Draw, table: Table) -> Job:
+    rows = _rows_to_write(draw, table)
+
     def missed(states):
-        stored = [row | {"revision": 0} for db in states for row in db.rows(table)]
+        stored = [row | {"revision": 0, "modified": None} for db in states for row in db.rows(table)]
         return [row for row in rows.values() if Record(row) not in stored]
 
-    options = f"max_bytes={draw.choice([1024, 100_000])}, concurrency={draw.choice([1, 8])}"
     records = f"[{', '.join(map(record, rows.values()))}]"
     # A load has its own rule for revisions.
     if "revision" in table.options or draw.chance(0.5):
-        source = f"write_batch(txn, {table.name}, {records}, {options})"
+        source = f"write_batch(txn, {table.name}, {records}, {_batch_options(draw)})"
     else:
-        given = list(rows.values()) if draw.has("loads of dicts") else records
-        source = f"bulk.load(txn, {table.name}, {given}, {options}, split={draw.choice([0, 0, 2])})"
-    return Job(table, source, step, missed, ("IncompleteWrite",))
+        if draw.has("loads of dicts") and not nested_fields_of(table):
+            records = repr(
+                [{name: value for name, value in row.items() if value is not UNSET} for row in rows.values()]
+            )
+        stop = draw.choice([None, ("report", draw.randint(1, 3))])
+        source = f"load(txn, {table.name}, {records}, {stop}, {_batch_options(draw)}, split={draw.choice([0, 0, 2])})"
+    return Job(table, source, _writing(table, rows), missed, ("IncompleteWrite",))
+
+
+def batch_with_repeated_keys(draw: Draw, table: Table) -> Job:
+    """The last put or delete of a key wins. The truth skips the earlier puts, so nobody may read meanwhile."""
+    if "revision" in table.options or table.unique or draw.schema.references_to(table):
+        return bulk_write(draw, table)
+    rows = _rows_to_write(draw, table)
+    deleted = [key for key in rows if draw.chance(0.3)]
+    earlier = [draw.choice([repr(given(key)), record(row | {"weight": 7})]) for key, row in rows.items()]
+    last = [repr(given(key)) if key in deleted else record(row) for key, row in rows.items()]
+
+    def missed(states):
+        return [row for key, row in rows.items() if (states[-1].get(table, key) is None) != (key in deleted)]
+
+    items = ", ".join([*draw.some(earlier, 1, 6), *last])
+    source = f"write_batch(txn, {table.name}, [{items}], {_batch_options(draw)})"
+    return Job(table, source, _writing(table, rows, rows), missed, ("IncompleteWrite",))
+
+
+# --- indexes and versions ---------------------------------------------------------------------------------------------
 
 
 def check(draw: Draw, table: Table) -> Job:
-    return Job(table, f"check({table.name}, txn, repair={draw.chance(0.3)}, {_pace(draw)}, {_name(draw)})")
+    return _checking(draw, table, f"check, {table.name}, txn, repair={draw.chance(0.3)}")
 
 
-def index_builds(draw: Draw) -> list[Job]:
-    return [
-        Job(table, f"{table.name}.build_index(txn, {index.name!r}, {_pace(draw)})")
+def repair(draw: Draw, table: Table) -> Job:
+    return _checking(draw, table, f"{table.name}.check, txn, repair=True")
+
+
+def _checking(draw: Draw, table: Table, call: str) -> Job:
+    if draw.chance(0.5):
+        return Job(table, f"partial({call})(**{_pace(draw)})")
+    return Job(table, _continued(draw, f"{call}, name={_name(draw)!r}"))
+
+
+def migrate(draw: Draw, table: Table) -> Job:
+    """Rows of the old version are rewritten, and keep their values, revisions and times."""
+    return Job(table, _continued(draw, f"migrate, {table.name}, txn"))
+
+
+def can_old_release_write(schema: Schema) -> bool:
+    new = [index for table in schema.tables.values() for index in table.indexes if index.is_new]
+    needs_code = any(index.is_partial or {"bucket", "is_open"} & {*index.fields} for index in new)
+    return not needs_code and not any("version" in table.options for table in schema.tables.values())
+
+
+def upgrades(draw: Draw) -> list[Job]:
+    """Return the jobs that the second release of tables without migrations needs."""
+    jobs = [migrate(draw, table) for table in draw.schema.tables.values() if "version" in table.options]
+    jobs += [
+        Job(table, _continued(draw, f"{table.name}.build_index, txn, {index.name!r}", "second caller"))
         for table in draw.schema.tables.values()
         for index in table.indexes
         if index.is_new
     ]
+    return draw.sample(jobs, len(jobs))
 
 
-JOBS = {backfill: 2, delete_in_steps: 2, sweep: 3, bulk_write: 2, check: 0.5}
+JOBS = {backfill: 3, delete_in_steps: 2, sweep: 3, bulk_write: 2, truncate: 0.7, check: 0.5}

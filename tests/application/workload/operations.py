@@ -8,14 +8,17 @@ from tests.application.truth.answers import Call
 from tests.application.truth.database import Database
 from tests.application.truth.rules import Excluded, HasParent, Rule, Stored
 from tests.application.truth.schema import Key, Row, Schema, Table
+from tests.application.workload.draw import nested_fields_of
 from tests.application.workload.jobs import Job, always
 from tests.application.workload.reads import given
 from tests.application.workload.releases import Backfill, View
+from tests.application.workload.writes import arguments
 
 
 def backfill_job(backfill: Backfill, table: Table) -> Job:
     """The truth marks each row that the backfill has changed. So a restore takes that back with the row."""
     changes = eval(f"lambda row: {backfill.changes}")
+    stamped = table.without("updated") if backfill.keeps_updated else table
 
     def due(db):
         return [row for row in db.rows(table) if backfill.name not in row and row | (changes(row) or {}) != row]
@@ -25,10 +28,10 @@ def backfill_job(backfill: Backfill, table: Table) -> Job:
         rows = [row for key in keys if (row := db.get(table, key)) and backfill.name not in row and changes(row)]
         # A row that is only rewritten, to store a missing value, keeps its revision.
         changed = [row for row in rows if row | changes(row) != row]
-        db.update(table, changed, lambda row: changes(row) | {backfill.name: True})
+        db.update(stamped, changed, lambda row: changes(row) | {backfill.name: True})
         return sorted(set(keys) - set(map(table.key_of, rows)))
 
-    return Job(table, str(backfill), step, always(due))
+    return Job(table, str(backfill), step, always(table, due))
 
 
 def other_steps(command: str, schema: Schema) -> Job:
@@ -51,7 +54,9 @@ def repairs(view: View, stored: Stored, rules: list[Rule]) -> Iterator[Call]:
         changes: dict[Key, Row] = {}
         for rule in (rule for rule in rules if rule.table == name):
             for key in map(table.key_of, rule.broken_by(list(stored[name].values()), stored)):
-                changes.setdefault(key, {}).update(_repair(view, rule))
+                # An update replaces the whole nested record.
+                members = {field: stored[name][key][field] for field in nested_fields_of(table)}
+                changes.setdefault(key, members).update(_repair(view, rule))
         if changes:
             yield _update(table, changes)
 
@@ -60,7 +65,7 @@ def _repair(view: View, rule: Rule) -> Row:
     if isinstance(rule, Excluded):
         return {rule.field: view.fields[rule.field].safe_value}
     # With these values, a row passes all checks and is in no unique index.
-    harmless = {"code": None, "size": None, "status": "open"}
+    harmless = {"code": None, "size": None, "status": "open", "note": "", "score": None, "hint": None}
     return harmless | {rule.reference.fields[-1]: None} if isinstance(rule, HasParent) else harmless
 
 
@@ -70,4 +75,5 @@ def _update(table: Table, changes: dict[Key, Row]) -> Call:
         db.update(table, found, lambda row: changes[table.key_of(row)])
         return [db.get(table, key) for key in changes]
 
-    return Call(f"{table.name}.update_many(txn, { {given(key): one for key, one in changes.items()} })", expect)
+    pairs = ", ".join(f"{given(key)}: dict({arguments(one)})" for key, one in changes.items())
+    return Call(f"{table.name}.update_many(txn, {{{pairs}}})", expect)

@@ -12,12 +12,19 @@ from typing import Any, NamedTuple
 
 from tests.application.truth.rules import Excluded, HasParent, Rule, Rules, rules_of
 from tests.application.truth.schema import Schema, Table
+from tests.application.workload.draw import NESTED
 from tests.application.workload.tables import declaration
 
 SERVICES = ("shop", "billing")
 PROGRAMS = (*SERVICES, "script")
 NOTHING = ...
 """Stands for a default or a missing value that a field does not have."""
+DETAIL_HEADS = {
+    "Detail": "@dataclasses.dataclass(kw_only=True)\nclass Detail:",
+    "Detail | None": "class Detail(msgspec.Struct, kw_only=True, omit_defaults=True):",
+    "nested.Outside | Detail": "class Detail(msgspec.Struct, kw_only=True, tag=True):",
+}
+"""The head of the nested record's class, by the type of its field."""
 
 
 class Type(NamedTuple):
@@ -64,6 +71,7 @@ class Backfill(NamedTuple):
     table: str
     changes: str
     """An expression over `row`."""
+    keeps_updated: bool
 
 
 @dataclasses.dataclass
@@ -78,6 +86,8 @@ class Release:
     """The programs that declare a field, index or check, unless all do."""
     classes: dict[str, str]
     """The head of each program's class."""
+    detail_type: str = ""
+    """The type of the nested record, if the classes have one."""
     backfills: list[Backfill] = dataclasses.field(default_factory=list)
     touched: set[str] = dataclasses.field(default_factory=set)
     """The words that its changes concern: ids and names of fields, and names of rules."""
@@ -94,15 +104,20 @@ class View:
     fields: dict[str, Field]
     names: dict[str, str]
     class_head: str
+    detail_type: str
 
     def __str__(self) -> str:
         return f"{self.program} of release {self.release}"
 
     def declarations(self, common_fields: dict[str, str]) -> str:
         lines = [self.class_head, *(f"    {name}: {hint}" for name, hint in common_fields.items())]
+        members = []
         for id_, field in self.fields.items():
             default = "" if field.default is NOTHING else f" = {field.default!r}"
-            lines.append(f"    {id_}: {field.type.source}{default}")
+            line = f"    {self.names[id_].removeprefix(NESTED)}: {field.type.source}{default}"
+            (members if id_.startswith(NESTED) else lines).append(line)
+        if members:
+            lines = [DETAIL_HEADS[self.detail_type], *members, *lines, f"    detail: {self.detail_type}"]
         tables = [declaration(table, with_new_indexes=True) for table in self.schema.tables.values()]
         return "\n".join([*lines, "c = columns(Row)", *tables])
 
@@ -129,7 +144,7 @@ class View:
 def with_names(source: str, names: dict[str, str]) -> str:
     """Replace the ids of fields in some source."""
     # A cursor is one word, although it may contain hyphens.
-    return re.sub(r"[\w-]+", lambda word: names.get(word[0], word[0]), source) if names else source
+    return re.sub(r"(?:detail\.)?[\w-]+", lambda word: names.get(word[0], word[0]), source) if names else source
 
 
 class Releases(list[Release]):
@@ -158,7 +173,9 @@ class Releases(list[Release]):
         omitted = dict(self._values_of_omitted(release.number))
         tables = {name: _shown(table, fields, hidden, omitted) for name, table in release.tables.items()}
         names = {id_: name for id_, name in release.names.items() if id_ not in hidden}
-        return View(program, release.number, Schema(tables), fields, names, release.classes[program])
+        return View(
+            program, release.number, Schema(tables), fields, names, release.classes[program], release.detail_type
+        )
 
     def _values_of_omitted(self, number: int) -> Iterator[tuple[str, Any]]:
         """The rows of the truth have all fields from the start, so a new field changes nothing there."""

@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 from tests.application.truth.query import order_source
 from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS, Index, Reference, Schema, Table, names_in
-from tests.application.workload.draw import SCALARS, SORTABLE, TERMS, Draw
+from tests.application.workload.draw import NESTED, SCALARS, SORTABLE, TERMS, Draw
 
 _NAMES = ("customers", "orders", "items")
 UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"), ("code.casefold()",))
+
+
+@dataclasses.dataclass(frozen=True)
+class _Sequence:
+    block: int
+
+    def __repr__(self) -> str:
+        return f"Sequence('ids', block={self.block}, prefix=prefix)"
 
 
 def with_condition(draw: Draw, index: Index) -> Index:
@@ -29,13 +38,13 @@ def is_managed(draw: Draw) -> bool:
 
 def has_releases(draw: Draw) -> bool:
     """Tell whether further migrations change them."""
-    return draw.has("migrations", 0.2)
+    return is_managed(draw) and draw.has("releases", 0.4)
 
 
 def draw_schema(draw: Draw) -> Schema:
     if draw.has("text keys", 0.1):
         return Schema({_NAMES[0]: _table_with_text_keys(draw)})
-    names = _NAMES[: draw.choice([1, 1, 2, 2] if has_releases(draw) else [1, 2, 2, 3, 3])]
+    names = _NAMES[: draw.choice(draw.focus.tables_with_releases if has_releases(draw) else [1, 2, 2, 3, 3])]
     tables = {}
     for above, name in zip((None, *names), names, strict=False):
         references = tuple(_references(draw, name, above))
@@ -43,7 +52,7 @@ def draw_schema(draw: Draw) -> Schema:
         key = _key(draw, references, is_parent)
         indexes = (*_reference_indexes(draw, references, key), *_with_conditions(draw, _indexes(draw)))
         indexes += _indexes_with_a_tail(draw, key)
-        ids = draw.choice([5, 10, 20] if is_parent else [8, 20, 45])
+        ids = draw.choice(draw.focus.parent_ids if is_parent else draw.focus.child_ids)
         tables[name] = Table(name, key, ids, indexes, references, _options(draw, is_parent), _checks(draw))
     return Schema(tables)
 
@@ -75,7 +84,7 @@ def _with_conditions(draw: Draw, indexes: Iterable[Index]) -> Iterator[Index]:
 
 
 def _checks(draw: Draw) -> tuple[str, ...]:
-    return draw.some(list(CHECKS), 0, 2) if draw.has("checks", 0.4) else ()
+    return draw.some(list(CHECKS), 0, 3) if draw.has("checks", 0.4) else ()
 
 
 def _scope(draw: Draw) -> tuple[str, ...]:
@@ -143,7 +152,7 @@ def _has_nested_index(draw: Draw) -> bool:
 def _covering(draw: Draw, fields: tuple[str, ...]) -> tuple[str, ...]:
     if not draw.has("covering") or draw.chance(0.4):
         return ()
-    return draw.some([field for field in (*SCALARS[2:], "until") if field not in fields], 1, 7)
+    return draw.some([field for field in (*SCALARS[2:], "until", "modified", "hint") if field not in fields], 1, 7)
 
 
 def _options(draw: Draw, is_parent: bool) -> dict[str, Any]:
@@ -162,16 +171,23 @@ def _options(draw: Draw, is_parent: bool) -> dict[str, Any]:
         options["expires"] = "until"
     elif draw.chance(0.2):
         options["revision"] = "revision"
+    if draw.has("updated", 0) and draw.chance(0.8):
+        options["updated"] = "modified"
+    if draw.has("versions", 0) and not is_managed(draw):
+        options["version"] = 1
+    if draw.has("sequences", 0) and not has_releases(draw):
+        options["ids"] = _Sequence(draw.choice([1, 2, 100]))
     return options
 
 
 def declaration(table: Table, *, with_new_indexes: bool) -> str:
+    """The release with the new indexes also has the new `version`."""
     indexes = [_index_source(index) for index in table.indexes if with_new_indexes or not index.is_new]
     arguments = [
         f"key=({order_source(table.key)},)",
         f"index=[{', '.join(indexes)}]",
         f"refs={{{', '.join(map(_reference_source, table.references))}}}",
-        *(f"{name}={value!r}" for name, value in table.options.items()),
+        *(f"{name}={value!r}" for name, value in table.options.items() if with_new_indexes or name != "version"),
     ]
     if table.checks:
         checks = [f"'k{list(CHECKS).index(check)}': {check}" for check in table.checks]
@@ -180,7 +196,8 @@ def declaration(table: Table, *, with_new_indexes: bool) -> str:
 
 
 def _index_source(index: Index) -> str:
-    arguments = [order_source(index.parts), f"name={index.name!r}"]
+    parts = re.sub(rf"'({NESTED}\w+)'", r"c.\1", order_source(index.parts))
+    arguments = [parts, f"name={index.name!r}"]
     if index.is_unique:
         arguments.append("unique=True")
     if index.covering:

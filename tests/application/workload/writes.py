@@ -4,48 +4,88 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import itertools
+import types
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from tests.application.truth.answers import AnyOrder, Call, Refused
+from tests.application.truth.answers import UNKNOWN, AnyOrder, Call, Refused
 from tests.application.truth.database import Database, empty, ts_at
 from tests.application.truth.query import PERMISSIONS, Query
 from tests.application.truth.schema import Key, Row, Table, values_of
 from tests.application.workload import reads
-from tests.application.workload.draw import Draw, fields_of
+from tests.application.workload.draw import NESTED, Draw, fields_of, nested_fields_of
 from tests.application.workload.queries import draw_fields, draw_projection, draw_query, first_of_union, merged_query
 from tests.application.workload.reads import given
+
+_UNUSED_ID = 10**9
+_FORMULAS = (
+    ("size", "c.size + 1"),
+    ("size", "3 - c.size"),
+    ("size", "c.id * 3 // 2 % 4"),
+    ("price", "c.price + 1"),
+    ("price", "c.price - c.size"),
+    ("status", "c.status + 'ed'"),
+    ("note", "'was ' + c.status"),
+)
 
 
 def draw_write(draw: Draw, table: Table) -> Call:
     return draw.kind(WRITES)(draw, table)
 
 
+def draw_write_by_key(draw: Draw, table: Table) -> Call:
+    """Draw a write of one row. It keeps all rules at every isolation level."""
+    return draw.choice([put, insert, update, update_one_field, upsert, delete])(draw, table)
+
+
 def draw_write_in_transaction(draw: Draw, table: Table) -> Call:
     kinds = {draw_write: 10, read_and_put: 1.5, lock_many: 0.5, lock_by: 0.5, write_in_loop: 1, move_between_pages: 1}
+    if "ids" in table.options:
+        kinds[store_with_new_ids] = 3
     return draw.kind(kinds)(draw, table)
+
+
+def new_rows(draw: Draw, db: Database, table: Table) -> Call:
+    """Draw a call that fills a table, and make it in `db`."""
+    rows = [draw.row(table) for _ in range(table.ids * 3 // 2)]
+    rows = accepted(db, rows, lambda row: db.insert(table, [row]))
+    # An insert can replace an expired row.
+    return _store_many(table, "put", list({table.key_of(row): row for row in rows}.values()))
 
 
 def first_rows(draw: Draw) -> Iterator[Call]:
     """Yield the calls that fill the empty tables."""
     db = Database(draw.schema, empty(draw.schema), ts_at(draw.now()))
-    for table in draw.schema.tables.values():
-        for row in (draw.row(table) for _ in range(table.ids * 3 // 2)):
-            before, db.tolerated = db.stored, set()
-            with contextlib.suppress(Refused):
-                db.insert(table, [row])
-                if not db.tolerated:
-                    continue
-            db.stored = before
-        rows = [{field: row[field] for field in fields_of(table)} for row in db.stored[table.name].values()]
-        yield _store_many(table, "put", [row | {"revision": 0} for row in rows])
+    return (new_rows(draw, db, table) for table in draw.schema.tables.values())
+
+
+def accepted(db: Database, rows: list[Row], write: Callable[[Row], object]) -> list[Row]:
+    """Write rows one by one, and return those that no rule refuses."""
+    written = []
+    for row in rows:
+        before, db.tolerated = db.stored, set()
+        with contextlib.suppress(Refused):
+            write(row)
+            if not db.tolerated:
+                written.append(row)
+                continue
+        db.stored = before
+    return written
 
 
 # --- whole rows -------------------------------------------------------------------------------------------------------
 
 
+def arguments(row: Row) -> str:
+    """Return fields as keyword arguments."""
+    members = {field: value for field, value in row.items() if field.startswith(NESTED)}
+    sources = [f"{field}={value!r}" for field, value in row.items() if field not in members]
+    return ", ".join([*sources, f"detail=nested.record(Detail, {members})"] if members else sources)
+
+
 def record(row: Row) -> str:
-    return f"Row({', '.join(f'{field}={value!r}' for field, value in row.items())})"
+    return f"Row({arguments(row)})"
 
 
 def _store(table: Table, method: str, row: Row) -> Call:
@@ -57,16 +97,63 @@ def _store_many(table: Table, method: str, rows: list[Row]) -> Call:
     return Call(source, lambda db: getattr(db, method)(table, rows))
 
 
+def _likely_row(draw: Draw, table: Table, method: str) -> Row:
+    """Draw a row, and mostly draw again if it would be refused."""
+    db = draw.guess()
+    for _ in range(draw.choice([1, 4])):
+        row = draw.row(table)
+        if method == "put":
+            old = db.get(table, table.key_of(row)) or row
+            row["revision"] = old["revision"] if draw.chance(0.7) else draw.value(table, "revision")
+        if accepted(db, [row], lambda row: getattr(db, method)(table, [row])):
+            break
+    return row
+
+
 def put(draw: Draw, table: Table) -> Call:
-    return _store(table, "put", draw.row(table) | {"revision": draw.value(table, "revision")})
+    return _store(table, "put", _likely_row(draw, table, "put"))
 
 
 def insert(draw: Draw, table: Table) -> Call:
-    return _store(table, "insert", draw.row(table))
+    return _store(table, "insert", _likely_row(draw, table, "insert"))
 
 
 def store_many(draw: Draw, table: Table) -> Call:
-    return _store_many(table, draw.choice(["put", "put", "insert"]), draw.rows(table, 5))
+    method = draw.choice(["put", "put", "insert"])
+    rows = [_likely_row(draw, table, method) for _ in range(draw.randint(1, 5))]
+    return _store_many(table, method, list({table.key_of(row): row for row in rows}.values()))
+
+
+def store_twice(draw: Draw, table: Table) -> Call:
+    """Of two records with one key, `put_many` stores the last, and `insert_many` neither."""
+    if "revision" in table.options:
+        return store_many(draw, table)
+    method = draw.choice(["put", "put", "insert"])
+    last = _likely_row(draw, table, method) | {"until": None}
+    differences = {field: draw.value(table, field) for field in ("weight", "price", "tags")}
+
+    def expect(db):
+        db.tolerated.update(["RowExists"] if method == "insert" else [])
+        [stored] = getattr(db, method)(table, [last])
+        if method == "insert":
+            raise Refused("RowExists")
+        return [UNKNOWN, stored]
+
+    return Call(_store_many(table, method, [last | differences, last]).source, expect)
+
+
+def store_with_new_ids(draw: Draw, table: Table) -> Call:
+    """A sequence may give any ids that no row has."""
+    rows = [_likely_row(draw, table, "insert") | {"id": None} for _ in range(draw.randint(1, 3))]
+
+    def expect(db):
+        # A refused call does not show its ids, on which the condition of an index may depend.
+        db.tolerated.update("UniqueViolation" for index in table.unique if "c.id" in index.where)
+        ids = [row["id"] for row in db.answer] if isinstance(db.answer, list) else itertools.count(_UNUSED_ID)
+        numbered = [row | {"id": id_} for row, id_ in zip(rows, ids, strict=False)]
+        return db.insert(table, list({table.key_of(row): row for row in numbered}.values()))
+
+    return Call(_store_many(table, draw.choice(["put", "insert"]), rows).source, expect)
 
 
 def _found(db: Database, table: Table, keys: list[Key]) -> list[Row]:
@@ -74,12 +161,12 @@ def _found(db: Database, table: Table, keys: list[Key]) -> list[Row]:
 
 
 def delete(draw: Draw, table: Table) -> Call:
-    key = draw.key(table)
+    key = draw.likely_key(table)
     return Call(f"{table.name}.delete(txn, {given(key)})", lambda db: bool(db.delete(table, _found(db, table, [key]))))
 
 
 def delete_many(draw: Draw, table: Table) -> Call:
-    keys = [draw.key(table) for _ in range(draw.randrange(4))]
+    keys = [draw.likely_key(table) for _ in range(draw.randrange(4))]
     source = f"{table.name}.delete_many(txn, {list(map(given, keys))})"
     return Call(source, lambda db: len(db.delete(table, _found(db, table, keys))))
 
@@ -87,45 +174,75 @@ def delete_many(draw: Draw, table: Table) -> Call:
 # --- some fields ------------------------------------------------------------------------------------------------------
 
 
-class _Changes(NamedTuple):
+class Changes(NamedTuple):
     source: str
     of: Callable[[Row], Row]
 
 
-def _changeable(table: Table) -> list[str]:
-    return [field for field in fields_of(table) if field not in (*table.key_fields, table.options.get("revision"))]
+def changeable(table: Table) -> list[str]:
+    fixed = *table.key_fields, table.options.get("revision"), table.options.get("updated")
+    return [field for field in fields_of(table) if field not in fixed]
 
 
 def _constants(draw: Draw, table: Table) -> Row:
-    return {field: draw.value(table, field) for field in draw_fields(draw, table, _changeable(table))}
+    fields = draw_fields(draw, table, changeable(table))
+    if draw.chance(0.3):
+        fields += nested_fields_of(table)
+    return {field: draw.value(table, field) for field in fields}
 
 
-def _changes(draw: Draw, table: Table) -> _Changes:
-    if draw.chance(0.7):
-        constants = _constants(draw, table)
-        return _Changes(repr(constants), lambda row: constants)
-    field, added = draw.choice([("size", 1), ("price", 1), ("status", "ed")])
+def setting(constants: Row) -> Changes:
+    return Changes(f"dict({arguments(constants)})", lambda row: constants)
 
-    def add(row):
-        if row[field] is None:
-            raise Refused("RowError")
-        return {field: row[field] + added}
 
-    return _Changes(f"{{{field!r}: {table.name}.c.{field} + {added!r}}}", add)
+def _changes(draw: Draw, table: Table) -> Changes:
+    if draw.chance(0.65):
+        return setting(_constants(draw, table))
+    # Each formula sees the old row, whatever else the call changes.
+    formulas = dict(draw.some(_FORMULAS, 1, 2))
+    constants = _constants(draw, table) if draw.chance(0.3) else {}
+    constants = {field: value for field, value in constants.items() if field not in formulas}
+    computed = ", ".join(f"{field}={formula}" for field, formula in formulas.items())
+    code = compile(f"dict({computed})", "<formulas>", "eval")
+
+    def compute(row):
+        try:
+            return constants | eval(code, {"c": types.SimpleNamespace(**row)})
+        except TypeError:
+            raise Refused("RowError") from None
+
+    return Changes(f"dict({computed}, {arguments(constants)})", compute)
 
 
 def update(draw: Draw, table: Table, key: Key = ()) -> Call:
-    return _update(table, key or draw.key(table), _changes(draw, table))
+    return _update(table, key or draw.likely_key(table), _changes(draw, table))
 
 
-def _update(table: Table, key: Key, changes: _Changes) -> Call:
+def update_one_field(draw: Draw, table: Table) -> Call:
+    field = draw_fields(draw, table, changeable(table))[0]
+    return _update(table, draw.likely_key(table), setting({field: draw.value(table, field)}))
+
+
+def _update(table: Table, key: Key, changes: Changes) -> Call:
     source = f"{table.name}.update(txn, {given(key)}, **{changes.source})"
     return Call(source, lambda db: next(iter(db.update(table, _found(db, table, [key]), changes.of)), None))
 
 
 def update_many(draw: Draw, table: Table) -> Call:
-    changes = {draw.key(table): _changes(draw, table) for _ in range(draw.randint(1, 4))}
+    return _update_many(table, {draw.likely_key(table): _changes(draw, table) for _ in range(draw.randint(1, 4))})
 
+
+def pass_codes_on(draw: Draw, table: Table) -> Call:
+    """Rows can exchange their unique values in one call, but two cannot take the same."""
+    rows = draw.some(draw.guess().rows(table), 2, 3)
+    codes = [row["code"] for row in rows[1:] + rows[:1]]
+    if draw.chance(0.3):
+        codes = [draw.value(table, "code")] * len(rows)
+    changes = {table.key_of(row): setting({"code": code}) for row, code in zip(rows, codes, strict=True)}
+    return _update_many(table, changes)
+
+
+def _update_many(table: Table, changes: dict[Key, Changes]) -> Call:
     def expect(db):
         rows = db.update(table, _found(db, table, list(changes)), lambda row: changes[table.key_of(row)].of(row))
         return list(map({table.key_of(row): row for row in rows}.get, changes))
@@ -135,9 +252,10 @@ def update_many(draw: Draw, table: Table) -> Call:
 
 
 def upsert(draw: Draw, table: Table) -> Call:
-    row, index = draw.row(table), draw.choice([None, *table.unique])
-    fields = draw.choice([None, list(draw.some(_changeable(table), 1, 3))])
-    copied = _Changes(repr(fields), lambda old: {field: row[field] for field in fields or _changeable(table)})
+    row, index = _likely_row(draw, table, "put") | {"revision": 0}, draw.choice([None, *table.unique])
+    fields = draw.choice([None, list(draw.some(changeable(table), 1, 3))])
+    taken = fields or [*changeable(table), *nested_fields_of(table)]
+    copied = Changes(repr(fields), lambda old: {field: row[field] for field in taken})
     changes = draw.choice([copied, _changes(draw, table)])
 
     def expect(db):
@@ -191,7 +309,7 @@ def _change(draw: Draw, query: Query, ending: str, change: Callable[[Database, l
 
 
 def read_and_put(draw: Draw, table: Table) -> Call:
-    key, constants, method = draw.key(table), _constants(draw, table), draw.choice(["get", "get_for_update"])
+    key, constants, method = draw.likely_key(table), _constants(draw, table), draw.choice(["get", "get_for_update"])
     source = f"{table.name}.{method}(txn, {given(key)})"
     return Call(source, lambda db: db.get(table, key), lambda row: row and _store(table, "put", row | constants))
 
@@ -215,7 +333,7 @@ def write_in_loop(draw: Draw, table: Table) -> Call:
 
 def move_between_pages(draw: Draw, table: Table) -> Call:
     """The last row of each page moves to another range of the query, and keeps its place in the order."""
-    indexes = [one for one in table.indexes if one.fields[0] in _changeable(table)]
+    indexes = [one for one in table.indexes if one.fields[0] in changeable(table)]
     if not indexes:
         return draw_write(draw, table)
     index = draw.choice(indexes)
@@ -223,9 +341,7 @@ def move_between_pages(draw: Draw, table: Table) -> Call:
 
     def move(row: Row, following: Call) -> Call:
         key = values_of(row, table.key_fields)
-        return dataclasses.replace(
-            _update(table, key, _Changes(repr(changes), lambda _: changes)), then=lambda _: following
-        )
+        return dataclasses.replace(_update(table, key, setting(changes)), then=lambda _: following)
 
     return reads.page(merged_query(draw, table, index.parts).but(limit=draw.randint(1, 2)), 4, between=move)
 
@@ -234,7 +350,9 @@ WRITES = {
     put: 4,
     insert: 2,
     store_many: 2,
+    store_twice: 0.5,
     update: 4,
+    pass_codes_on: 0.7,
     update_many: 1.5,
     upsert: 2,
     delete: 1.5,

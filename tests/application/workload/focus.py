@@ -1,0 +1,77 @@
+"""What the seeds of a kind concentrate on. All kinds share the workload and the truth."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+
+
+@dataclasses.dataclass(frozen=True)
+class Focus:
+    shares: Mapping[str, float] = dataclasses.field(default_factory=dict)
+    """Replace the shares of `Draw.has`, by the name of the feature."""
+    weights: Mapping[str, float] = dataclasses.field(default_factory=dict)
+    """Replace the weights of `Draw.kind`, by the name of the function."""
+    parent_ids: tuple[int, ...] = (5, 10, 20)
+    child_ids: tuple[int, ...] = (8, 20, 45)
+    tables_with_releases: tuple[int, ...] = (1, 1, 2, 2)
+    releases: tuple[int, ...] = (3, 4, 4, 5)
+    clients: tuple[int, ...] = (1, 2, 2, 3, 5)
+    pieces_of_work: int = 60
+
+
+NO_FOCUS = Focus()
+
+# These features need the history or the classes of an application.
+APPLICATION = Focus({"updated": 0.3, "sequences": 0.2, "UNSET": 0.2, "versions": 0.3})
+
+_MANY_RULES = {**APPLICATION.shares, "checks": 0.7, "few codes": 0.7, "releases": 0}
+_FEW_READS = dict.fromkeys(["snapshot", "single_read", "reflected_read", "draw_read"], 0.3)
+_FEW_TRANSACTIONS = dict.fromkeys(
+    ["overtaken_transaction", "crossed_transactions", "explicit_transaction", "lone_transaction", "grouped_calls"], 0.5
+)
+_SIMPLE_CONDITIONS = {"on_any_field": 40}
+
+WRITES = Focus(
+    shares=_MANY_RULES | {"plain keys": 0.2, "savepoints": 0.7, "new indexes": 0.15, "faults": 0.15},
+    weights=_FEW_READS
+    | _SIMPLE_CONDITIONS
+    | {"overtaken_transaction": 1, "crossed_transactions": 0.5, "grouped_calls": 1, "lone_transaction": 5}
+    | {"single_write": 12, "overtaken_write": 5, "racing_writes": 3, "audit": 2, "any_job": 2, "bulk_write": 10},
+    parent_ids=(2, 3, 5),
+    child_ids=(3, 5, 12),
+    clients=(1, 1, 1, 2),
+)
+
+CONFLICTS = Focus(
+    shares=_MANY_RULES
+    | {"plain keys": 0.7, "savepoints": 0.7, "new indexes": 0, "faults": 0.1, "repairs": 0, "versions": 0},
+    weights=_SIMPLE_CONDITIONS
+    | dict.fromkeys(["snapshot", "single_read", "reflected_read", "any_job", "lone_transaction", "grouped_calls"], 0.2)
+    | {"overtaken_transaction": 30, "crossed_transactions": 8, "explicit_transaction": 1, "single_write": 1}
+    | {"get": 5, "get_many": 3, "key_exists": 2, "by": 2},
+    parent_ids=(2, 3, 5),
+    child_ids=(3, 5, 10),
+    clients=(1, 1, 1, 2),
+)
+
+JOBS = Focus(
+    shares=_MANY_RULES | {"few codes": 0.3, "new indexes": 0.7, "any_job": 1, "repairs": 0.6, "migrations": 0.35},
+    weights=_FEW_READS
+    | _FEW_TRANSACTIONS
+    | _SIMPLE_CONDITIONS
+    | {"any_job": 25, "retried_transaction": 0.5, "single_write": 1, "backfill": 6},
+    parent_ids=(3, 6, 10),
+    child_ids=(6, 10, 14),
+    clients=(1, 1, 2),
+    pieces_of_work=14,
+)
+
+DEPLOYMENTS = Focus(
+    shares=_MANY_RULES | {"migrations": 1, "releases": 1, "few codes": 0.4, "faults": 0.15},
+    weights=_FEW_READS | _FEW_TRANSACTIONS | _SIMPLE_CONDITIONS | {"any_job": 0.7, "retried_transaction": 1},
+    parent_ids=(3, 5),
+    child_ids=(5, 8),
+    tables_with_releases=(1, 1, 1, 1, 2),
+    releases=(3, 3, 4),
+)
