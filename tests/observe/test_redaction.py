@@ -26,10 +26,12 @@ from pytikv.model.storage.tuples import encode
 from pytikv.observe import slow_log
 from pytikv.observe.rate_limit import RateLimit
 from pytikv.observe.redaction import redacted_error, without_keys
+from pytikv.tools.doctor.runs import NOTE_PREFIX
 from tests.observe.exporters import exporter, provider
+from tests.support.command_line import run, url
 from tests.support.crowds import in_simulation, sim
 
-__all__ = ["exporter", "provider", "sim"]
+__all__ = ["exporter", "provider", "run", "sim", "url"]
 
 MARK = "zq7mark"
 KEY = MARK.encode()
@@ -149,6 +151,31 @@ def test_an_error_appears_with_its_class_table_and_field(db, written, exporter):
     summary = "RowError (table 'redacted_user', field 'pin')"
     assert f"failed: {summary}" in written()
     assert summary in [span.status.description for span in exporter.get_finished_spans()]
+
+
+def test_a_batch_that_only_logs_its_errors_shows_no_value(written):
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        users.put(db, User("first", MARK))
+        write_batch(db)
+    assert "The first: UniqueViolation (table 'redacted_user', index 'email')" in written()
+    assert MARK not in written()
+
+
+def test_maintain_reports_failures_without_their_rows(run, url, tmp_path):
+    with pytikv.connect(url) as db:
+        files, table = Migrations(tmp_path / "migrations"), Table("redacted_maintained", User, key="id")
+        files.make([table], "initial")
+        files.apply(db)
+        table.put_many(db, [User("a", MARK), User("b", MARK)])
+        files.make([Table(table.name, User, key="id", unique=["email"])], "unique")
+        with pytest.raises(pytikv.TikvError, match=MARK):
+            files.apply(db, stopped=True)
+        db.run(lambda txn: txn.put(NOTE_PREFIX + KEY, b"damaged"))
+    printed = str(run("maintain", "--once", "--json"))
+    assert "a step has failed" in printed
+    assert "the reserved key ? is no note" in printed
+    assert MARK not in printed
+    assert f"a row with '{MARK}'" in run("doctor", "--json").out
 
 
 def test_a_raw_call_shows_neither_key_nor_value(written):

@@ -8,6 +8,7 @@ from typing import Any, Generic, TypeVar
 
 from pytikv.calls.outcome import settle
 from pytikv.errors import IncompleteWrite, Outcome, TikvError
+from pytikv.observe.redaction import quoting, redacted_error
 from pytikv.rt.tracebacks import to_keep, to_raise
 from pytikv.settings.strictness import Hazard, report
 
@@ -57,7 +58,8 @@ def report_errors(hazard: Hazard, result: BatchResult[Any], *, strict: bool) -> 
     error = IncompleteWrite(f"a batch has not written all its items ({counts}). {advice}. The first: {first}")
     error.result, error.__cause__ = result, first
     settle(error, result.written + any(one.outcome is not Outcome.NOT_APPLIED for one in result.errors.values()))
-    text = f"a batch has ended with errors ({counts}), see its `result`. The first: {first}"
+    head = f"a batch has ended with errors ({counts}), see its `result`. The first: "
+    text = quoting(head + str(first), head + redacted_error(first))
     report(hazard, error, strict=strict, text=text)
 
 

@@ -56,6 +56,11 @@ def with_values(text: str, *values: str) -> Quoting:
     return quoting(text, redacted)
 
 
+def redacted_text(text: str) -> str:
+    """Return what a log shows of a remark."""
+    return text.redacted if isinstance(text, Quoting) else text
+
+
 def quote_error(error: BaseException) -> Quoting:
     """Return the text of an error, to become a part of another one; see `containing`."""
     return quoting(str(error), redacted_error(error))

@@ -131,7 +131,7 @@ def report(
     elif hazard.signal is Signal.WARNING:
         warnings.warn(said, category, stacklevel=stacklevel + 1)
     elif hazard.signal is Signal.LOG:
-        log.warning("%s", said, stacklevel=2)
+        log.warning("%s", error if text is None else text, stacklevel=2)
 
 
 def warn_caller(text: str) -> None:

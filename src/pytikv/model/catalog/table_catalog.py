@@ -321,7 +321,7 @@ class Catalog:
             raise self._not_ready(row, index, _UNMIGRATED)
         doubted = Leases.of(backend, self.key).doubted
         if backend.config.strict or index not in doubted:
-            report(Hazard.WRONG_ENTRY, self._wrong_entry(index), strict=backend.config.strict)
+            report(Hazard.WRONG_ENTRY, free_of_values(self._wrong_entry(index)), strict=backend.config.strict)
             doubted.add(index)
 
     def _wrong_entry(self, index: str) -> SchemaError:

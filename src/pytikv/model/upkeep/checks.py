@@ -243,7 +243,7 @@ class Check(TableJob):
                 "can be wrong, and a repair only adds missing entries: copy one table to another prefix, truncate it, "
                 "and repair the other"
             )
-            strictness.report(strictness.Hazard.SHARED_TEXT_KEYS, error, strict=self._db.config.strict)
+            strictness.report(strictness.Hazard.SHARED_TEXT_KEYS, free_of_values(error), strict=self._db.config.strict)
 
     def _passes(self, after: bytes | None) -> dict[str | None, Spans]:
         """Return the keys to read of the rows (None) and of each index. Raises InvalidArgument for a foreign key."""

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.client.kubernetes import plain_target
 from pytikv.errors import TikvError
+from pytikv.observe.redaction import quoting, redacted_error
 from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
@@ -106,5 +107,5 @@ async def run_check(check: Check, site: Site, deadline: float) -> CheckResult:
     except TimeoutError as error:
         could_not = str(error) or f"it took longer than {deadline - began:.1f} s"
     except (TikvError, RpcError, OSError, ValueError) as error:
-        could_not = " ".join(str(error).split()) or type(error).__name__
+        could_not = quoting(" ".join(str(error).split()) or type(error).__name__, redacted_error(error))
     return CheckResult(check.name, check.title, tuple(findings), could_not, rt.now() - began)

@@ -56,7 +56,7 @@ class Finding:
     subject: str = ""
 
     def record(self) -> dict[str, Any]:
-        return dataclasses.asdict(self) | {"severity": self.severity.label, "evidence": list(self.evidence)}
+        return dataclasses.asdict(self) | {"severity": self.severity.label, "evidence": list(map(str, self.evidence))}
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ class CheckResult:
             "check": self.name,
             "title": self.title,
             "severity": "unknown" if self.could_not else self.severity.label,
-            "could_not": self.could_not,
+            "could_not": str(self.could_not),
             "seconds": round(self.seconds, 3),
             "findings": [finding.record() for finding in self.findings],
         }

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord, decode, file_of, folder_key
 from pytikv.model.storage.place import Place
+from pytikv.observe.redaction import quoting
 from pytikv.tools.doctor.evidence import Unready
 
 
@@ -27,7 +28,7 @@ async def unfinished_migrations(snapshot: AsyncSnapshot, place: Place) -> tuple[
 def _reasons(record: TableRecord, folder: Position) -> Iterator[tuple[str, str]]:
     own = record.position
     for key, error in record.failed.items():
-        yield file_of(key), f"a step has failed: {error}"
+        yield file_of(key), quoting(f"a step has failed: {error}", "a step has failed: pytikv doctor shows why")
     if record.running is not None:
         yield file_of(record.running.key), "a step is running, or was interrupted"
     if record.adoption:

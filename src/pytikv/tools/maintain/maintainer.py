@@ -19,7 +19,7 @@ from pytikv.model import Progress, Table
 from pytikv.model.storage.walk import BATCH, Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
 from pytikv.model.upkeep.sweep_guard import SweepRefused
-from pytikv.observe.redaction import redacted_error
+from pytikv.observe.redaction import free_of_values, redacted_error, redacted_text
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
@@ -241,7 +241,7 @@ class Maintainer:
     async def _check(self, check: Check) -> None:
         result = await run_check(check, self._site, self._rt.now() + _CHECK_S)
         if result.could_not:
-            raise TikvError(result.could_not)
+            raise free_of_values(TikvError(redacted_text(result.could_not)))
         self._status.note_findings(check.name, result.findings)
 
     async def _read_safe_point(self) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pytikv.client.txn.admin.gc import GcReport
+from pytikv.observe.redaction import redacted_text
 from pytikv.tools.doctor.figures import many
 from pytikv.tools.doctor.findings import Finding, Kind
 
@@ -97,7 +98,8 @@ class Status:
         self.findings[check] = tuple(now.values())
         for key, one in now.items():
             if key not in before:
-                self._tell(Event("finding", f"{one.severity.label}: {one.title}; {one.advice}", one.record()))
+                facts = one.record() | {"evidence": list(map(redacted_text, one.evidence))}
+                self._tell(Event("finding", f"{one.severity.label}: {one.title}; {one.advice}", facts))
         for key, one in before.items():
             if key not in now:
                 self._tell(Event("cure", f"ended: {one.title}", {"kind": one.kind, "subject": one.subject}))

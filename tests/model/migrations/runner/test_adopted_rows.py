@@ -77,3 +77,12 @@ def test_an_expired_row_need_not_fit(folder, db):
     folder.make([with_fields(until, ("name", str), expires="until")], "initial")
     folder.deploy(db)
     assert folder.states(db) == ["finished"]
+
+
+@pytest.mark.parametrize(("field", "warns"), [(("name", str), True), (("name", str, "?"), False)])
+def test_an_emptied_table_warns_of_a_new_required_field(folder, db, caplog, field, warns):
+    users().put(db, User(1, "a"))
+    users().delete(db, 1)
+    folder.make([with_fields(field)], "initial")
+    folder.apply(db)
+    assert ("requires 'name', which the table's class has lacked" in caplog.text) == warns

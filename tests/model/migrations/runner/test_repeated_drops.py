@@ -115,3 +115,13 @@ def test_a_backup_from_after_the_drop_needs_no_stop(shop, db, tmp_path, new_plac
 def test_a_drop_that_is_added_to_the_applied_file_is_no_repetition(shop, db):
     shop.write(2).apply(db)
     assert texts(shop.write(2, 'DropTable("order")').apply(db)) == ["drop the table order"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("steps", [TABLE, FIELD], ids=["table", "field"])
+def test_a_file_that_follows_the_restore_gets_the_same_refusal(shop, db, saved, steps):
+    shop.write(2, after=steps[0]).deploy(db)
+    restore(saved, db, tables=["user"], replace=True)
+    shop.apply(db)
+    with pytest.raises(SchemaError, match=r"a second time.*To keep the data"):
+        shop.write(3, steps[1]).apply(db)

@@ -86,14 +86,30 @@ async def check_adoption(
     reason = "; ".join(_differences(schema, past)) or await _faults_of_rows(db, schema, past, repair, pace)
     reason = reason or await _CodedIndexes(db, shared_rows(schema), pace, None).difference(past.row)
     if not reason:
+        _warn_of_new_fields(schema, past.description)
         return
     advice = (
         "The file must describe the table as it is, for all its services. Leave changes to a later file, and make "
-        "this one with the deployed classes"
+        "this one with the deployed classes. If it has those, and only some older rows differ, rewrite these rows first"
     )
     if not is_last:
         advice += ". If this is a test store that a later release has written before any `apply`, use a new store"
     raise SchemaError(f"{step.migration} cannot adopt table {schema.name!r}, which is unchanged: {reason}. {advice}")
+
+
+def _warn_of_new_fields(schema: Schema, described: Description | None) -> None:
+    """Warn of required fields that no writer has had. A table without rows gives no other sign of them."""
+    if described is None:
+        return
+    known = {field.name for field in _fields_for(schema, described).values()}
+    new = [name for name, field in schema.fields.items() if field.is_required and name not in known]
+    if new:
+        logger.warning(
+            "the file that adopts table %r requires %s, which the table's class has lacked so far. From apply on, a "
+            "release with that class cannot add rows: replace it at once, or give these fields a missing value",
+            schema.name,
+            ", ".join(map(repr, new)),
+        )
 
 
 async def _faults_of_rows(

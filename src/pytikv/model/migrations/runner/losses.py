@@ -173,12 +173,15 @@ def _was_done(state: State, task: Task) -> bool:
 
 def refuse_repeated_drops(folder: Folder, state: State, tasks: Sequence[Task]) -> None:
     """Raise SchemaError if `apply` would delete restored data. The restore may be meant to bring it back."""
-    if not (drops := repeated_drops(state, tasks)):
-        return
+    if drops := repeated_drops(state, tasks):
+        raise _repeated_drops_error(folder, drops)
+
+
+def _repeated_drops_error(folder: Folder, drops: Sequence[Task]) -> SchemaError:
     steps = " and ".join(f"{task} ({folder.names[task.file]})" for task in drops)
     tables = dict.fromkeys(task.place.name for task in drops)
     copies = " and ".join(f"`pytikv restore FOLDER --table {name} --as {name}_kept`" for name in tables)
-    raise SchemaError(
+    return SchemaError(
         f"apply has changed nothing, because it would {steps} a second time. That deletes what a restore has brought "
         "back, and what was written there since. First stop all programs that use the tables. To keep the data, save "
         f"it with `pytikv backup FOLDER` and {copies}. Then run apply with --stopped (stopped=True), which does the "
@@ -188,6 +191,9 @@ def refuse_repeated_drops(folder: Folder, state: State, tasks: Sequence[Task]) -
 
 def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> SchemaError:
     """Return the error for a file that depends on an unfinished step."""
+    # The usual advice, to run finish, would delete the restored data.
+    if repeated_drops(state, [waiting]):
+        return _repeated_drops_error(folder, [waiting])
     name, step, caution = folder.names[waiting.file], waiting.step, ""
     # After a rollback, the later file may only be meant to take a drop back.
     if isinstance(step, DropField):
