@@ -22,7 +22,7 @@ from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import ports
 from pytikv.model.queries.language import formatted_columns
 from pytikv.model.storage import registry
-from tests.support import missing_packages, older_tikv, selection, watch_witness
+from tests.support import memory_files, missing_packages, older_tikv, selection, watch_witness
 from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
 from tests.support.places import db, new_module_place, new_place, real_binaries, strict_db
@@ -68,6 +68,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(selection)
     pluginmanager.register(older_tikv)
     pluginmanager.register(missing_packages)
+    pluginmanager.register(memory_files)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -99,6 +100,12 @@ def pytest_collection_finish() -> None:
     """Hide the developer's options from the tests. Test modules have read their own switches by now."""
     for name in [name for name in os.environ if name.startswith("PYTIKV_")]:
         del os.environ[name]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtestloop(session: pytest.Session) -> None:
+    """Look up the hooks of a file once, and not 18 times for each test. All conftest.py files are loaded by now."""
+    session.gethookproxy = functools.cache(session.gethookproxy)
 
 
 def _import_own_share(config: pytest.Config) -> None:
