@@ -16,7 +16,7 @@ from pytikv.model import Migrations
 from pytikv.model.storage.tuples import encode
 from tests.application import limits
 from tests.application.client import CONFLICTS, Client, Runtime
-from tests.application.program import NESTED_CLASSES, RECORD_CLASSES, Program, running_tables
+from tests.application.program import NESTED_CLASSES, RECORD_CLASSES, PlainRow, Program, running_tables
 from tests.application.repository import Repository
 from tests.application.truth.database import time_at
 from tests.application.truth.query import Query
@@ -30,19 +30,19 @@ from tests.application.workload.jobs import can_be_truncated, repair, upgrades
 from tests.application.workload.queries import only
 from tests.application.workload.reads import all_of
 from tests.application.workload.releases import Releases, View
-from tests.application.workload.tables import declaration, draw_schema, has_releases, is_managed
+from tests.application.workload.tables import declaration, draw_schema, has_plain_tables, has_releases, is_managed
 from tests.application.workload.writes import first_rows
 
 
 @contextlib.contextmanager
-def _as_separate_processes() -> Iterator[None]:
+def as_separate_processes() -> Iterator[None]:
     """Each program sees only its own tables, although it shares the process with all releases and earlier runs."""
     with mock.patch("pytikv.model.managed.ending_references.declared_tables", running_tables):
         yield
 
 
 @contextlib.contextmanager
-def _without_advice() -> Iterator[None]:
+def without_advice() -> Iterator[None]:
     with warnings.catch_warnings():
         # A generated upsert means each value of its record, also one that equals the field's default.
         warnings.filterwarnings("ignore", ".* may lose data: upsert replaces", UserWarning)
@@ -52,7 +52,20 @@ def _without_advice() -> Iterator[None]:
 def _draw_class(draw: Draw) -> str:
     if draw.has("UNSET", 0):
         return "UnsetRow"
+    if has_plain_tables(draw):
+        return draw.choice(["PlainRow", "StructRow"])
     return draw.choice(NESTED_CLASSES if draw.has("nested records", 0.3) else (*RECORD_CLASSES, "ModelRow"))
+
+
+def _draw_common_fields(draw: Draw) -> dict[str, str]:
+    """Return the types of the fields that the classes of all releases have."""
+    fields = dict(PlainRow.__annotations__)
+    if draw.has("UNSET", 0):
+        fields["hint"] = "int | msgspec.UnsetType | None = UNSET"
+    # Without a dict and `Any`, a renamed field is replaced in the text of the JSON.
+    if has_plain_tables(draw):
+        fields |= {"meta": "nested.Position", "weight": "int | float | None"}
+    return fields
 
 
 class Application:
@@ -70,6 +83,7 @@ class Application:
         self._prefix = prefix
         self.expected_errors = expected_errors
         self._record_class = _draw_class(draw)
+        self._common_fields = _draw_common_fields(draw)
         self._upgrades = upgrades(draw)
         self._is_managed = is_managed(draw)
         self._work_left = focus.pieces_of_work
@@ -94,14 +108,12 @@ class Application:
         """Set the limits and declare the tables. Clients work only inside this block."""
         with limits.applied(self.limits), tempfile.TemporaryDirectory() as folder:
             self._folder = Path(folder)
-            self.repository = Repository(
-                self.releases, self._folder, self._prefix, has_unset=self._record_class == "UnsetRow"
-            )
+            self.repository = Repository(self.releases, self._folder, self._prefix, self._common_fields)
             self._program = self._old_program = Program(self._declarations(with_new_indexes=False), self._prefix)
             if self._upgrades:
                 self._program = Program(self._declarations(with_new_indexes=True), self._prefix)
             self.witness = Witness(self.schema, [self._program.names[name] for name in self.schema.tables])
-            with self.witness.installed(), _as_separate_processes(), _without_advice():
+            with self.witness.installed(), as_separate_processes(), without_advice():
                 yield
 
     def client(self, name: str, db: AsyncTransactionClient, rt: Runtime, view: View | None = None) -> Client:
@@ -149,7 +161,7 @@ class Application:
         client.is_alone = self.clients == 1 and self.expected_errors == CONFLICTS
         while self._work_left > 0:
             self._work_left -= 1
-            if self._upgrades and client.draw.chance(4 / self.focus.pieces_of_work):
+            if self._upgrades and client.draw.chance(8 / self.focus.pieces_of_work):
                 await client.job_beside_writes(job := self._upgrades.pop(), waits_for_leases=True)
                 with client.surviving():
                     await client.audit(job.table)

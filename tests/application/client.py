@@ -19,21 +19,24 @@ from tests.application.truth.answers import UNKNOWN, Call, Refusal
 from tests.application.truth.database import Database
 from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, Rules, rules_of
-from tests.application.truth.schema import Table
+from tests.application.truth.schema import Key, Table
 from tests.application.witness import Activity, Witness
 from tests.application.workload.aiming import fruitful_read
+from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, can_old_release_write, draw_job
 from tests.application.workload.pairs import change_pairs, read_pairs
 from tests.application.workload.reads import all_of, draw_read, overlapping_reads, without_class
 from tests.application.workload.rivals import rival_of
 from tests.application.workload.writes import (
+    change_all,
     delete,
     draw_write,
     draw_write_by_key,
     draw_write_in_transaction,
     new_rows,
     put,
+    store_with_new_ids,
     update,
 )
 
@@ -93,7 +96,7 @@ class Client:
             self.any_job: 0.7,
         }
         if self.is_alone and not any("expires" in table.options for table in self.draw.schema.tables.values()):
-            kinds[self.lone_transaction] = 12
+            kinds |= {self.lone_transaction: 12, self.overtaken_search: 1}
         if self.draw.has("GroupCommit", 0.4):
             kinds[self.grouped_calls] = 3
         # With several releases, the store may have other names for the fields than the program.
@@ -186,7 +189,9 @@ class Client:
             await self.single(without_class(self.draw, table))
 
     async def single_write(self, table: Table) -> None:
-        await self.single(draw_write(self.draw, table))
+        # The truth needs the new ids, which it would not learn after a fault.
+        takes_ids = self.is_alone and "ids" in table.options and self.draw.chance(0.2)
+        await self.single((store_with_new_ids if takes_ids else draw_write)(self.draw, table))
 
     async def racing_writes(self, table: Table) -> None:
         write = draw_write(self.draw, table)
@@ -325,6 +330,24 @@ class Client:
                 await self.single(rival)
 
         await self._transact(body, isolation="SI")
+
+    async def overtaken_search(self, table: Table) -> None:
+        """A pessimistic update or delete judges the newest version of each row that it has found in its snapshot."""
+        draw = self.draw
+        query = Query(table, Conditions(draw, table, with_subqueries=False).some(1, 1))
+        write = change_all(draw, query)
+
+        def matching() -> set[Key]:
+            return set(map(table.key_of, query.rows(self.witness.guess())))
+
+        async def body(activity: Activity, txn: AsyncTransaction) -> None:
+            found = matching()
+            await self.single(rival_of([write], draw, table))
+            # It may miss a row that has begun to match.
+            if matching() <= found:
+                await self._steps(activity, [write], txn)
+
+        await self._transact(body, isolation="SI", pessimistic=True)
 
     async def crossed_transactions(self, table: Table) -> None:
         """Commit transactions at once, each of which writes what the next has read. Their checks meet locks."""

@@ -65,6 +65,11 @@ def without_record(value: Any) -> Any:
     return value
 
 
+def with_columns(source: str) -> str:
+    """Indexes, orders and groups take a nested field only as a column."""
+    return re.sub(rf"'({NESTED}\w+)'(?!:)", r"c.\1", source)
+
+
 def _members(fields: dict[str, Any]) -> dict[str, Any]:
     return {name.removeprefix(NESTED): value for name, value in fields.items() if name.startswith(NESTED)}
 

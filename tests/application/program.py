@@ -125,6 +125,10 @@ async def take(rows: AsyncIterator[Any], most: int | None) -> list[Any]:
     return taken
 
 
+async def as_list(call: Awaitable[Any]) -> list[Any]:
+    return [await call]
+
+
 async def without(prefix: bytes, read: Awaitable[Any]) -> Any:
     """Remove the prefix from the keys in a list or a dict of pairs."""
     found = await read
@@ -195,7 +199,7 @@ class Program:
         self.names = globals() | {name: getattr(model, name) for name in model.__all__}
         self.names |= {"prefix": prefix, "nan": math.nan, "inf": math.inf, "UNSET": msgspec.UNSET}
         self.names |= {"or_failure": or_failure, "restarted_with_once": restarted_with_once}
-        self._is_nested = any(f"Row = {name}" in declarations for name in NESTED_CLASSES)
+        self._is_nested = "make_meta" in declarations or any(f"Row = {name}" in declarations for name in NESTED_CLASSES)
         # Without the future import of this module, the hints of a declared class are evaluated here.
         exec(compile(self._own(declarations), "<string>", "exec", dont_inherit=True), self.names)
 
@@ -211,7 +215,8 @@ class Program:
 
     def _own(self, source: str) -> str:
         """Adapt drawn source to this program's class."""
-        return nested.with_records(source) if self._is_nested else with_names(source, self._field_names)
+        source = nested.with_columns(source)
+        return with_names(nested.with_records(source) if self._is_nested else source, self._field_names)
 
     def _plain(self, value: Any) -> Any:
         if self._is_nested:
@@ -232,4 +237,4 @@ class Program:
 
     def _plain_key(self, key: Any) -> Any:
         """A key may be the name of a field, also with a function as in `status.lower()`."""
-        return with_names(key, self._ids) if self._field_names and isinstance(key, str) else self._plain(key)
+        return self._plain(with_names(key, self._ids) if self._field_names and isinstance(key, str) else key)

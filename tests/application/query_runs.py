@@ -21,10 +21,10 @@ from pytikv.model.queries.running.trial_history import History
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.simulated import Outcome, SimulationOptions, play_out
 from tests.application import limits
-from tests.application.application import _as_separate_processes, _without_advice
+from tests.application.application import as_separate_processes, without_advice
 from tests.application.program import NESTED_CLASSES, RECORD_CLASSES, Program
 from tests.application.query_session import Session
-from tests.application.runs import _cpu_limit
+from tests.application.runs import cpu_limit
 from tests.application.truth.replay import Disagreement
 from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS
 from tests.application.workload.close_values import CloseDraw
@@ -81,7 +81,7 @@ def run_queries(seed: int) -> QueriesOutcome:
     """Run one seed. Its failure is in the outcome."""
     with mock.patch.dict(INDEX_CONDITIONS), mock.patch.dict(CHECKS):
         run, world = _Run(seed), World(seed)
-        with limits.applied(run.draw.limits), _as_separate_processes(), _without_advice(), _cpu_limit():
+        with limits.applied(run.draw.limits), as_separate_processes(), without_advice(), cpu_limit():
             error = run.play(world)
         failure = "\n".join(run.describe(error)) if error else ""
     history, counts = (run.session.history, dict(run.session.counts)) if run.session else ([], {})

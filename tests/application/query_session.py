@@ -15,7 +15,7 @@ from tests.application.program import Program
 from tests.application.truth.answers import Call, Refusal, Refused
 from tests.application.truth.database import Database, empty, time_at
 from tests.application.truth.query import Query
-from tests.application.truth.replay import Disagreement, _difference, _expected
+from tests.application.truth.replay import Disagreement, difference, true_answer
 from tests.application.truth.schema import Index, Table
 from tests.application.workload import earlier, lone_calls, probes, reads, writes
 from tests.application.workload.aiming import fruitful_read
@@ -138,10 +138,10 @@ class Session:
         return any(permission in answer.message for permission in call.lacks)
 
     def _judge(self, call: Call, answer: Any) -> None:
-        expected = _expected(self._truth, call, answer)
+        expected = true_answer(self._truth, call, answer)
         # In a list, NaN equals itself.
         if isinstance(expected, Refused) or [answer] != [expected]:
-            raise Disagreement("\n".join(["the last answer is wrong:", *_difference(answer, expected)]))
+            raise Disagreement("\n".join(["the last answer is wrong:", *difference(answer, expected)]))
         is_query = ".select(" in call.source or "scan=True" in call.source
         self.counts["compared" if is_query else "calls by key"] += 1
 

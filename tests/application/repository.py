@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from pytikv.model import Migrations
-from tests.application.program import PlainRow, Program, Properties
+from tests.application.program import Program, Properties
 from tests.application.workload.draw import NESTED
 from tests.application.workload.releases import NOTHING, SERVICES, Release, Releases, View, with_names
 
@@ -29,15 +29,13 @@ _FUNCTION = "def {}(row): return or_failure(on_flat_row(row, lambda row: {}))\n"
 
 
 class Repository:
-    def __init__(self, releases: Releases, root: Path, prefix: bytes, *, has_unset: bool) -> None:
+    def __init__(self, releases: Releases, root: Path, prefix: bytes, common_fields: dict[str, str]) -> None:
         self.releases = releases
         self.files: list[str] = []
         """The text of each migration that was made so far."""
         self._root = root
         self._prefix = prefix
-        self._common_fields = PlainRow.__annotations__
-        if has_unset:
-            self._common_fields = self._common_fields | {"hint": "int | msgspec.UnsetType | None = UNSET"}
+        self._common_fields = common_fields
         self._programs: dict[str, Program] = {}
 
     def __str__(self) -> str:
@@ -49,6 +47,8 @@ class Repository:
 
     def program(self, view: View) -> Program:
         source = _SHARED_SOURCE + view.declarations(self._common_fields)
+        if self._common_fields["meta"] == "nested.Position":
+            source += "\nRow.make_meta = nested.Position"
         key = f"{view} {source}"
         if key not in self._programs:
             self._programs[key] = Program(source, self._prefix, view.names)

@@ -72,7 +72,7 @@ def run_focused(focus: Focus, seed: int) -> AppOutcome:
 
 def _outcome(run: _AppRun) -> AppOutcome:
     app, world = run.app, run.world
-    with app.deployed(), _cpu_limit():
+    with app.deployed(), cpu_limit():
         error = run.play()
     figures = dict(app.counts)
     return AppOutcome(
@@ -100,7 +100,7 @@ KINDS = {
 
 
 @contextlib.contextmanager
-def _cpu_limit() -> Iterator[None]:
+def cpu_limit() -> Iterator[None]:
     """Fail a run that spins. Virtual time stands still then, so its limit would never be reached."""
 
     def stop(*_: object) -> None:

@@ -127,33 +127,33 @@ class Replay:
         causes, before = [], None
         for version in self._versions[: self._position(ts) + 1]:
             db = Database(self._schema, version.stored, event.start_ts or ts, event.rules)
-            expected = [_expected(db, call, answer) for call, answer in event.steps[: mismatch.step + 1]]
+            expected = [true_answer(db, call, answer) for call, answer in event.steps[: mismatch.step + 1]]
             if repr(expected[-1]) != before:
                 causes += version.commits
             before = repr(expected[-1])
         lines = [line for cause in causes[-_SHOWN_COMMITS:] for line in cause.lines()]
         lines += event.lines(mismatch.step + 1)
-        lines += _difference(event.steps[mismatch.step][1], mismatch.expected)
+        lines += difference(event.steps[mismatch.step][1], mismatch.expected)
         return "\n".join(["the last answer of this history is wrong:", *lines])
 
 
 def after(event: Event, db: Database) -> Stored:
     """Return the rows after an event, whether or not its answers are right."""
     for call, answer in event.steps:
-        _expected(db, call, answer)
+        true_answer(db, call, answer)
     return db.stored
 
 
 def _play(event: Event, db: Database) -> _Mismatch | None:
     for step, (call, answer) in enumerate(event.steps):
-        expected = _expected(db, call, answer)
+        expected = true_answer(db, call, answer)
         # In a list, NaN equals itself.
         if isinstance(expected, Refused) or [answer] != [expected]:
             return _Mismatch(step, expected)
     return None
 
 
-def _expected(db: Database, call: Call, answer: Any) -> Any:
+def true_answer(db: Database, call: Call, answer: Any) -> Any:
     """Do a call, and return its true answer. That is `answer` if this is one of the refusals that are right."""
     before, db.tolerated, db.answer = db.stored, set(), answer
     try:
@@ -177,7 +177,7 @@ def _drop_expired(db: Database, before: Stored, event: Event) -> None:
                 db.remove(table, [key])
 
 
-def _difference(found: Any, expected: Any) -> Iterator[str]:
+def difference(found: Any, expected: Any) -> Iterator[str]:
     yield f"found:    {_cut(repr(found))}"
     yield f"expected: {_cut(repr(expected))}"
     items = expected.items if isinstance(expected, AnyOrder) else expected

@@ -9,7 +9,7 @@ import re
 from tests.application.truth.query import PERMISSIONS, Query, RowFunction
 from tests.application.truth.schema import INDEX_CONDITIONS, Index, Table, names_in, value_of, values_of
 from tests.application.truth.stated import COMPARISONS, SIGNS, Field, Leaf, Stated
-from tests.application.workload.draw import SCALARS, SORTABLE, Draw
+from tests.application.workload.draw import SCALARS, SORTABLE, Draw, flat_extras_of
 from tests.application.workload.stated import TEXTS, part_of_text, resembling
 
 _MAX_DEPTH = 3
@@ -196,8 +196,8 @@ class Conditions:
         draw, other = self.draw, self.draw.table()
         field = draw.choice([name for name in SCALARS if name != "score"])
         returned = draw.choice(_INTS) if field in _INTS else field
-        if self.table.extra_fields and other.extra_fields == self.table.extra_fields and draw.chance(0.2):
-            field = returned = draw.choice(list(other.extra_fields))
+        if flat_extras_of(other) and other.extra_fields == self.table.extra_fields and draw.chance(0.2):
+            field = returned = draw.choice(flat_extras_of(other))
         if field == "code" and draw.chance(0.5):
             field = "code.casefold()"
         inner = self._inner(table=other)

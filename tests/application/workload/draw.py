@@ -49,7 +49,11 @@ _LIVES_MS = (None, 3_600_000, -5000, 20, 100, 400, 1500, 5000)
 
 def fields_of(table: Table) -> tuple[str, ...]:
     """Return the fields that a projection can name."""
-    return *FIELDS, *(field for field in table.extra_fields if not field.startswith(NESTED))
+    return *FIELDS, *flat_extras_of(table)
+
+
+def flat_extras_of(table: Table) -> tuple[str, ...]:
+    return tuple(field for field in table.extra_fields if not field.startswith(NESTED))
 
 
 def nested_fields_of(table: Table) -> tuple[str, ...]:

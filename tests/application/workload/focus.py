@@ -23,7 +23,7 @@ class Focus:
 NO_FOCUS = Focus()
 
 # These features need the history or the classes of an application.
-APPLICATION = Focus({"updated": 0.3, "sequences": 0.2, "UNSET": 0.2, "versions": 0.3})
+APPLICATION = Focus({"updated": 0.3, "sequences": 0.2, "UNSET": 0.2, "versions": 0.3, "plain tables": 0.3})
 
 _MANY_RULES = {**APPLICATION.shares, "checks": 0.7, "few codes": 0.7, "releases": 0}
 _FEW_READS = dict.fromkeys(["snapshot", "single_read", "reflected_read", "draw_read"], 0.3)
@@ -37,7 +37,15 @@ WRITES = Focus(
     weights=_FEW_READS
     | _SIMPLE_CONDITIONS
     | {"overtaken_transaction": 1, "crossed_transactions": 0.5, "grouped_calls": 1, "lone_transaction": 5}
-    | {"single_write": 12, "overtaken_write": 5, "racing_writes": 3, "audit": 2, "any_job": 2, "bulk_write": 10},
+    | {
+        "single_write": 12,
+        "overtaken_write": 5,
+        "overtaken_search": 2,
+        "racing_writes": 3,
+        "audit": 2,
+        "any_job": 2,
+        "bulk_write": 10,
+    },
     parent_ids=(2, 3, 5),
     child_ids=(3, 5, 12),
     clients=(1, 1, 1, 2),
@@ -56,7 +64,16 @@ CONFLICTS = Focus(
 )
 
 JOBS = Focus(
-    shares=_MANY_RULES | {"few codes": 0.3, "new indexes": 0.7, "any_job": 1, "repairs": 0.6, "migrations": 0.35},
+    shares=_MANY_RULES
+    | {
+        "few codes": 0.3,
+        "new indexes": 0.5,
+        "plain tables": 0.5,
+        "checks": 0.6,
+        "any_job": 1,
+        "repairs": 0.6,
+        "migrations": 0.35,
+    },
     weights=_FEW_READS
     | _FEW_TRANSACTIONS
     | _SIMPLE_CONDITIONS
@@ -68,8 +85,12 @@ JOBS = Focus(
 )
 
 DEPLOYMENTS = Focus(
-    shares=_MANY_RULES | {"migrations": 1, "releases": 1, "few codes": 0.4, "faults": 0.15},
-    weights=_FEW_READS | _FEW_TRANSACTIONS | _SIMPLE_CONDITIONS | {"any_job": 0.7, "retried_transaction": 1},
+    shares=_MANY_RULES | {"migrations": 1, "releases": 1, "unique indexes": 0.4, "plain tables": 0.4, "faults": 0.15},
+    weights=_FEW_READS
+    | _FEW_TRANSACTIONS
+    | _SIMPLE_CONDITIONS
+    | {"any_job": 0.7, "retried_transaction": 1}
+    | {"add_unique_index": 2.5, "change_check": 3},
     parent_ids=(3, 5),
     child_ids=(5, 8),
     tables_with_releases=(1, 1, 1, 1, 2),

@@ -111,8 +111,21 @@ def _selection(draw: Draw, table: Table, *more: RowFunction) -> Query:
     conditions, db = Conditions(draw, table, with_subqueries=False), draw.guess()
     while True:
         query = Query(table, (*conditions.some(0, 2), *more), lacks=("allow_sort",))
+        if not more and draw.chance(0.5):
+            query = _along_an_index(draw, conditions)
         if len(query.rows(db)) > 2 or draw.chance(0.2):
             return query
+
+
+def _along_an_index(draw: Draw, conditions: Conditions) -> Query:
+    """A job that walks an index can meet a row again: at another element, or where it has moved the row itself."""
+    table = conditions.table
+    indexes = [one for one in table.indexes if not one.is_new]
+    if not indexes:
+        return Query(table)
+    index = draw.choice(indexes + [one for one in indexes if one.fields[0] in ("tags", *dict(_ADDITIONS))] * 3)
+    search = conditions.in_list if index.fields[0] == "tags" else conditions.comparison
+    return Query(table, (search(index.fields[0]),), using=draw.choice([None, index]), lacks=("allow_sort",))
 
 
 def _ruled_fields(table: Table) -> dict[str, list[str]]:
@@ -126,6 +139,18 @@ def _ruled_fields(table: Table) -> dict[str, list[str]]:
     return {error: [field for field in changeable(table) if field in words[error]] for error in words}
 
 
+def _risky_change(draw: Draw, table: Table, ruled: list[str]) -> Row:
+    """Draw a value for a field, and often draw again if a row could take it."""
+    for _ in range(draw.choice([1, 12])):
+        db, field = draw.guess(), draw.choice(ruled * 5 + changeable(table))
+        change = {field: draw.value(table, field)}
+        try:
+            db.update(table, db.rows(table)[-1:], setting(change).of)
+        except Refused:
+            break
+    return change
+
+
 def _function(draw: Draw, query: Query) -> tuple[Changes, set[str]]:
     """Draw the function of a backfill, and return it with the fields that it changes.
 
@@ -137,8 +162,8 @@ def _function(draw: Draw, query: Query) -> tuple[Changes, set[str]]:
     field, added = draw.choice(searched * 3 + _ADDITIONS)
     usual = f"dict({field}={draw.choice(['row', 'row', 'c'])}.{field} + {added!r})"
     ruled = [field for fields in _ruled_fields(table).values() for field in fields]
-    other, remainder = draw.choice(ruled * 5 + changeable(table)), draw.randrange(5)
-    constants = {other: draw.value(table, other)} if draw.chance(0.7) else {}
+    remainder = draw.randrange(5)
+    constants = _risky_change(draw, table, ruled) if draw.chance(0.7) else {}
     rare = f"{usual} | {setting(constants).source}" if constants else None
 
     def changes(row):

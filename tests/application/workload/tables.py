@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 from tests.application.truth.query import order_source
 from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS, Index, Reference, Schema, Table, names_in
-from tests.application.workload.draw import NESTED, SCALARS, SORTABLE, TERMS, Draw
+from tests.application.workload.draw import SCALARS, SORTABLE, TERMS, Draw
 
 _NAMES = ("customers", "orders", "items")
 UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"), ("code.casefold()",))
@@ -54,7 +53,20 @@ def draw_schema(draw: Draw) -> Schema:
         indexes += _indexes_with_a_tail(draw, key)
         ids = draw.choice(draw.focus.parent_ids if is_parent else draw.focus.child_ids)
         tables[name] = Table(name, key, ids, indexes, references, _options(draw, is_parent), _checks(draw))
+        if has_plain_tables(draw):
+            tables[name] = _plain(tables[name])
     return Schema(tables)
+
+
+def has_plain_tables(draw: Draw) -> bool:
+    """Most real tables are plain, and their writes, jobs and loads take shortcuts. Few drawn ones would be."""
+    return draw.has("plain tables", 0)
+
+
+def _plain(table: Table) -> Table:
+    kept = [one for one in table.indexes if set(one.fields) <= set(SCALARS)] or [Index("i0", ("size",))]
+    indexes = tuple(Index(one.name, one.parts, one.is_unique, is_new=one.is_new) for one in kept)
+    return dataclasses.replace(table.without("groups"), indexes=indexes)
 
 
 def _table_with_text_keys(draw: Draw) -> Table:
@@ -113,7 +125,7 @@ def _reference_indexes(draw: Draw, references: tuple[Reference, ...], key: tuple
 
 
 def _indexes(draw: Draw) -> Iterator[Index]:
-    unique = draw.some(UNIQUE, 0, 2)
+    unique = draw.some(UNIQUE, 0, 2) if draw.has("unique indexes", 1) else ()
     # The positions of such an index have only the first field of a key.
     if draw.has("unique index that ends in the tenant", 0.3):
         unique = tuple(fields[::-1] if fields[0] == "tenant" else fields for fields in unique)
@@ -196,8 +208,7 @@ def declaration(table: Table, *, with_new_indexes: bool) -> str:
 
 
 def _index_source(index: Index) -> str:
-    parts = re.sub(rf"'({NESTED}\w+)'", r"c.\1", order_source(index.parts))
-    arguments = [parts, f"name={index.name!r}"]
+    arguments = [order_source(index.parts), f"name={index.name!r}"]
     if index.is_unique:
         arguments.append("unique=True")
     if index.covering:

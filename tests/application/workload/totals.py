@@ -13,7 +13,7 @@ from tests.application.truth.answers import Call, Refused
 from tests.application.truth.query import Query, order_source
 from tests.application.truth.schema import Row, Table, in_order, names_in, value_of, values_of
 from tests.application.workload.conditions import Conditions
-from tests.application.workload.draw import SCALARS, Draw
+from tests.application.workload.draw import SCALARS, Draw, flat_extras_of
 from tests.application.workload.queries import draw_fields, draw_query, only, sortable, values
 
 _NUMBERS = ("id", "size", "price", "score", "weight", "bucket", "is_open", "meta['level']")
@@ -172,7 +172,7 @@ def _first(results: list[Any]) -> Any:
 
 
 def distinct(draw: Draw, table: Table) -> Call:
-    fields, most = draw_fields(draw, table, [*SCALARS, *table.extra_fields]), draw.choice([3, 1000, 1000, 1000])
+    fields, most = draw_fields(draw, table, [*SCALARS, *flat_extras_of(table)]), draw.choice([3, 1000, 1000, 1000])
     form = only(fields) if len(fields) > 1 else values(fields[0])
     query = draw_query(draw, table).but(order=draw.directed(draw.some(fields, 0, 2)), form=form)
     ending, finish = draw.skewed([("all", list), ("count", len), ("exists", bool), ("first", _first), ("iter", list)])

@@ -144,7 +144,7 @@ def store_twice(draw: Draw, table: Table) -> Call:
 
 def store_with_new_ids(draw: Draw, table: Table) -> Call:
     """A sequence may give any ids that no row has."""
-    rows = [_likely_row(draw, table, "insert") | {"id": None} for _ in range(draw.randint(1, 3))]
+    rows = [_likely_row(draw, table, "insert") | {"id": None} for _ in range(draw.choice([1, 1, 3]))]
 
     def expect(db):
         # A refused call does not show its ids, on which the condition of an index may depend.
@@ -153,7 +153,10 @@ def store_with_new_ids(draw: Draw, table: Table) -> Call:
         numbered = [row | {"id": id_} for row, id_ in zip(rows, ids, strict=False)]
         return db.insert(table, list({table.key_of(row): row for row in numbered}.values()))
 
-    return Call(_store_many(table, draw.choice(["put", "insert"]), rows).source, expect)
+    method = draw.choice(["put", "insert"])
+    if len(rows) == 1:
+        return Call(f"as_list({_store(table, method, rows[0]).source})", expect)
+    return Call(_store_many(table, method, rows).source, expect)
 
 
 def _found(db: Database, table: Table, keys: list[Key]) -> list[Row]:
@@ -287,6 +290,14 @@ def delete_by_query(draw: Draw, table: Table) -> Call:
     if len(query.conditions) < 2 or draw.chance(0.5):
         query = query.but(limit=draw.randint(1, 3))
     return _change(draw, query, "delete(txn)", lambda db, rows: db.delete(table, rows))
+
+
+def change_all(draw: Draw, query: Query) -> Call:
+    changes = _changes(draw, query.table)
+    if draw.chance(0.3):
+        return _change(draw, query, "delete(txn)", lambda db, rows: db.delete(query.table, rows))
+    ending = f"update(txn, **{changes.source})"
+    return _change(draw, query, ending, lambda db, rows: db.update(query.table, rows, changes.of))
 
 
 def _change(draw: Draw, query: Query, ending: str, change: Callable[[Database, list[Row]], list[Row]]) -> Call:
