@@ -49,7 +49,7 @@ def without_advice() -> Iterator[None]:
         yield
 
 
-def _draw_class(draw: Draw) -> str:
+def draw_class(draw: Draw) -> str:
     if draw.has("UNSET", 0):
         return "UnsetRow"
     if has_plain_tables(draw):
@@ -82,7 +82,7 @@ class Application:
         self.history: list[Event] = []
         self._prefix = prefix
         self.expected_errors = expected_errors
-        self._record_class = _draw_class(draw)
+        self._record_class = draw_class(draw)
         self._common_fields = _draw_common_fields(draw)
         self._upgrades = upgrades(draw)
         self._is_managed = is_managed(draw)

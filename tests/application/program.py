@@ -194,8 +194,9 @@ class Program:
     """One program of one release. `field_names` has the names that it gives to fields, by their ids."""
 
     def __init__(self, declarations: str, prefix: bytes, field_names: dict[str, str] | None = None) -> None:
-        self._field_names = field_names or {}
-        self._ids = {name: id_ for id_, name in ({id_: id_ for id_ in FIELDS} | self._field_names).items()}
+        field_names = field_names or {}
+        self._field_names = {id_: name for id_, name in field_names.items() if name != id_}
+        self._ids = {name: id_ for id_, name in ({id_: id_ for id_ in FIELDS} | field_names).items()}
         self.names = globals() | {name: getattr(model, name) for name in model.__all__}
         self.names |= {"prefix": prefix, "nan": math.nan, "inf": math.inf, "UNSET": msgspec.UNSET}
         self.names |= {"or_failure": or_failure, "restarted_with_once": restarted_with_once}
