@@ -21,21 +21,36 @@ from pytikv.model.queries.running.trial_history import History
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.simulated import Outcome, SimulationOptions, play_out
 from tests.application import limits
-from tests.application.application import as_separate_processes, without_advice
-from tests.application.program import NESTED_CLASSES, RECORD_CLASSES, Program
+from tests.application.application import as_separate_processes, draw_class, without_advice
+from tests.application.program import Program
 from tests.application.query_session import Session
 from tests.application.runs import cpu_limit
 from tests.application.truth.replay import Disagreement
 from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS
 from tests.application.workload.close_values import CloseDraw
+from tests.application.workload.focus import Focus
 from tests.application.workload.query_tables import draw_query_schema, field_declarations
 from tests.application.workload.tables import declaration, is_managed
 
+_FOCUS = Focus(
+    shares={"UNSET": 0.15, "few codes": 0.3, "text keys": 0.13, "field behind the order": 0.25, "releases": 0},
+    # A drawn check could refuse the first of its two records, which the truth does not see.
+    weights={"store_twice": 0},
+)
 _PIECES_OF_WORK = 250
 _DELAYS_BYTES = (0, 2000, 20_000, 10**6, 2 * 10**6)
 _MOST_PAGES = 200
 _SHOWN_FRAMES = 6
-_LIMITED = ("model.queries", "model.r", "model.storage", "client.txn.reads", "client.txn.s")
+_LIMITED = (
+    "model.queries",
+    "model.records",
+    "model.references",
+    "model.rows",
+    "model.storage",
+    "client.txn.reads",
+    "client.txn.serializable",
+    "client.txn.state",
+)
 _IMPORTS = """
 from uuid import UUID
 from tests.application.query_runs import arrow_rows, changed_by, every_page
@@ -92,13 +107,13 @@ def run_queries(seed: int) -> QueriesOutcome:
 
 class _Run:
     def __init__(self, seed: int) -> None:
-        draw = self.draw = CloseDraw(seed, "queries")
+        draw = self.draw = CloseDraw(seed, "queries", _FOCUS)
         draw.limits = {name: value for name, value in limits.draw_limits(seed).items() if name.startswith(_LIMITED)}
         draw.now = lambda: datetime.datetime.fromtimestamp(0, datetime.UTC)
         self.session: Session | None = None
         self._seed = seed
         self._tables = list(draw_query_schema(draw).tables.values())
-        self._record_class = draw.choice(NESTED_CLASSES if draw.has("nested records", 0.3) else RECORD_CLASSES)
+        self._record_class = draw_class(draw)
         self._is_managed = is_managed(draw) and draw.chance(0.6)
         self._is_strict = draw.chance(0.8)
 
@@ -115,7 +130,6 @@ class _Run:
         rt.blocking_max_s = 0
         async with await AsyncTransactionClient._open(rt, "embedded://:memory:", {"strict": self._is_strict}) as db:
             session = self.session = Session(self.draw, self._program(with_new_indexes=False), db, rt)
-            self.draw.now = session.now
             if self._is_managed:
                 await self._migrate(session.program, db)
             await session.fill()
@@ -133,13 +147,12 @@ class _Run:
 
     def _program(self, *, with_new_indexes: bool) -> Program:
         source = "\n".join([_IMPORTS, *self._declarations(with_new_indexes=with_new_indexes)])
-        program = Program(source, b"queries%d/" % self._seed)
-        program._ids |= {field: field for field in self._tables[0].extra_fields}
-        return program
+        return Program(source, b"queries%d/" % self._seed, {field: field for field in self._tables[0].extra_fields})
 
     def _declarations(self, *, with_new_indexes: bool) -> Iterator[str]:
         yield f"Row = {self._record_class}"
-        yield f"class Row(Row): {'; '.join(field_declarations(self._tables[0]))}"
+        options = ", kw_only=True" if self._record_class == "UnsetRow" else ""
+        yield f"class Row(Row{options}): {'; '.join(field_declarations(self._tables[0]))}"
         yield "if dataclasses.is_dataclass(Row): Row = dataclasses.dataclass(Row)"
         yield "c = columns(Row)"
         yield from (declaration(table, with_new_indexes=with_new_indexes) for table in self._tables)

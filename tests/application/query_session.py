@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import datetime
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
@@ -43,16 +42,14 @@ class Session:
         self._unbuilt = [(table, index) for table in self._tables for index in table.indexes if index.is_new]
         self._truth = Database(draw.schema, empty(draw.schema), 0)
         self._rows_before, self._calls_before = self._truth.stored, 0
-
-    def now(self) -> datetime.datetime:
-        return self._truth.now
+        draw.now, draw.guess = lambda: self._truth.now, self._truth.copy
 
     def last_piece(self) -> Iterator[str]:
         """Describe the rows before the last piece of work, and its calls."""
         sources = "".join(source for source, _ in self.history[self._calls_before :])
         for table in self._tables:
             if table.name in sources:
-                yield f"the rows of {table.name} at {self.now()}:"
+                yield f"the rows of {table.name} at {self._truth.now}:"
                 yield from (f"    {writes.record(row)}," for row in self._rows_before[table.name].values())
         yield "the calls since then:"
         for source, answer in self.history[self._calls_before :]:
@@ -80,7 +77,7 @@ class Session:
         }
         table = self._draw.table()
         await self._begin_piece()
-        if len(self._truth.rows(table)) < table.ids // 2 and self._draw.chance(0.2):
+        if len(self._truth.rows(table)) < table.ids // 2 and self._draw.chance(0.1):
             await self._refill(table)
         else:
             await self._draw.choices(list(kinds), list(kinds.values()))[0](table)
@@ -158,8 +155,6 @@ class Session:
         return fruitful_read(self._draw, table, self._truth) if self._draw.chance(0.4) else self._read(table)
 
     def _write(self, table: Table) -> Call:
-        if self._draw.chance(0.07):
-            return lone_calls.exchange_values(self._draw, table, self._truth)
         kinds = {writes.draw_write: 7, writes.update_by_query: 1, lone_calls.update_by_formulas: 1}
         return self._draw.kind(kinds)(self._draw, table)
 
@@ -196,7 +191,7 @@ class Session:
 
     async def _refill(self, table: Table) -> None:
         self._draw.targets = {}
-        await self._compare(lone_calls.refill(self._draw, table, self._truth), self._db)
+        await self._compare(writes.new_rows(self._draw, self._truth.copy(), table), self._db)
 
     async def later(self, table: Table) -> None:
         """Between the first pages of some queries and their further ones, let rows expire and build an index."""

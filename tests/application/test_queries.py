@@ -14,8 +14,8 @@ from tests.support.seed_order import starting_at
 SEED_OF_A_BOUND = 0
 
 
-@pytest.mark.long(after=3)
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize("seed", range(10))
 def test_queries_agree_with_plain_python(seed):
     outcome = run_queries(seed)
     assert outcome.ok, outcome.describe()

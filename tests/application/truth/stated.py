@@ -67,7 +67,7 @@ class Leaf(Stated):
     def result(self, row: Row, *, in_check: bool) -> bool | None:
         left = value_of(row, self.field)
         right = value_of(row, self.operand.name) if isinstance(self.operand, Field) else self.operand
-        if left is None or left is UNSET or right is None:
+        if left is None or right is None:
             if in_check and not self._is_never_unknown():
                 return None
             if self.sign not in ("==", "!=", "in_"):

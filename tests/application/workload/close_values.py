@@ -13,6 +13,7 @@ from uuid import UUID
 
 from tests.application.truth.schema import Key, Row, Table, value_of
 from tests.application.workload.draw import Draw
+from tests.application.workload.focus import Focus
 
 EXPIRY_STEP_S = 60
 """Rows expire only at multiples of this, so that none expires during a call."""
@@ -73,8 +74,8 @@ def beside(draw: Draw, field: str, value: Any) -> Any:
 class CloseDraw(Draw):
     """Takes half of the values of a call from one stored row, so that several conditions together still find rows."""
 
-    def __init__(self, seed: int, part: str) -> None:
-        super().__init__(seed, part)
+    def __init__(self, seed: int, part: str, focus: Focus) -> None:
+        super().__init__(seed, part, focus)
         self.targets: dict[str, Row] = {}
         """That row for each table."""
         self._common = {field: self._few_of(ladder) for field, ladder in _LADDERS.items()}

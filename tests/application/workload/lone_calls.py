@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import copy
 import dataclasses
 from collections.abc import Callable
+from types import SimpleNamespace
 
 from tests.application.truth.answers import AnyOrder, Call, Refused
 from tests.application.truth.database import Database
@@ -68,11 +68,6 @@ _BACKFILLS = (
 )
 
 
-class _Columns:
-    def __init__(self, row: Row) -> None:
-        vars(self).update(row)
-
-
 def _formulas(draw: Draw, table: Table) -> tuple[str, Callable[[Row], Row]]:
     """Return the source of some changes, and their function. Each formula reads the row as it was before them all."""
     fields = draw.some([field for field in _FORMULAS if field not in table.key_fields], 1, 3)
@@ -81,7 +76,7 @@ def _formulas(draw: Draw, table: Table) -> tuple[str, Callable[[Row], Row]]:
 
     def changes(row):
         try:
-            return eval(code, {"c": _Columns(row)})
+            return eval(code, {"c": SimpleNamespace(**row)})
         except TypeError:
             raise Refused("RowError") from None
 
@@ -91,30 +86,6 @@ def _formulas(draw: Draw, table: Table) -> tuple[str, Callable[[Row], Row]]:
 def update_by_formulas(draw: Draw, table: Table) -> Call:
     query, (source, changes) = queries.draw_query(draw, table).but(lacks=()), _formulas(draw, table)
     return Call(f"{query}.update(txn, **{source})", lambda db: len(db.update(table, query.rows(db), changes)))
-
-
-def exchange_values(draw: Draw, table: Table, db: Database) -> Call:
-    """Let some rows pass their values on in a circle, which must not count as duplicates."""
-    old = draw.some(db.rows(table), 2, 3)
-    kept = (*table.key_fields, "revision")
-    rows = [old[at - 1] | {field: row[field] for field in kept} for at, row in enumerate(old)]
-    return _store_many(table, "put", rows)
-
-
-def refill(draw: Draw, table: Table, db: Database) -> Call:
-    """Insert as many drawn rows as the rules of the table allow."""
-    rows = []
-    for row in (draw.row(table) | {"until": None} for _ in range(table.ids)):
-        with contextlib.suppress(Refused):
-            after = copy.copy(db)
-            after.insert(table, [row])
-            db = after
-            rows.append(row)
-    return _store_many(table, "insert", rows)
-
-
-def _store_many(table: Table, method: str, rows: list[Row]) -> Call:
-    return writes._store_many(table, method, rows)
 
 
 def pages_with_writes(draw: Draw, table: Table) -> Call:
@@ -147,7 +118,7 @@ def _succeeds_in_any_order(db: Database, query: Query, change: _Change) -> bool:
     table, rows = query.table, query.rows(db)
     with contextlib.suppress(Refused):
         for step in [rows, *([row] for row in rows)]:
-            after = copy.copy(db)
+            after = db.copy()
             change(after, step)
             # A delete may reach other rows of its own table.
             if [row for row in db.rows(table) if row not in step and row != after.get(table, table.key_of(row))]:
@@ -174,7 +145,11 @@ def _update_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
         query, options = _query_of_job(draw, table)
         changes = "{" + ", ".join(draw.some(_BACKFILLS, 1, 2)) + "}"
         source = f"{query}.backfill(txn, lambda c: {changes}, {options})"
-    return query, source, lambda db, rows: db.update(table, rows, lambda row: eval(changes, {"c": _Columns(row)}))
+    return (
+        query,
+        source,
+        lambda db, rows: db.update(table, rows, lambda row: eval(changes, {"c": SimpleNamespace(**row)})),
+    )
 
 
 def _delete_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
@@ -193,19 +168,22 @@ def overtaken_update(draw: Draw, table: Table, before: Database) -> tuple[Call, 
     The update finds its rows in its snapshot. It must judge and change their newest versions.
     """
     conditions = Conditions(draw, table, with_subqueries=False)
-    query = draw.choice([queries.along_a_path, queries.named_index, queries.union])(draw, conditions)
-    functions = [conditions.function()] if draw.chance(0.3) else []
-    query = query.but(conditions=(*query.conditions, *functions), limit=draw.choice([1, 2, 99]))
+    query = Query(table, (draw.choice([conditions.function, conditions.one])(),), limit=draw.choice([1, 2, 99]))
+    if partial := [one for one in table.indexes if (one.where or one.is_partial) and not one.is_new]:
+        index = draw.choice(partial)
+        if "tags" not in index.fields and "keys" not in table.options and draw.chance(0.3):
+            query = query.but(using=index, order=table.key)
     found = list(map(table.key_of, query.matching(before)))
-    source, changes = _formulas(draw, table)
 
     def expect(db):
         matching = {table.key_of(row): row for row in query.matching(db)}
-        return AnyOrder(db.update(table, query.sliced([matching[key] for key in found if key in matching]), changes))
+        rows = query.sliced([matching[key] for key in found if key in matching])
+        return AnyOrder(db.update(table, rows, lambda row: {"note": row["status"] + "!"}))
 
-    rival = writes.delete(draw, table)
-    if found and draw.chance(0.8):
-        old = before.get(table, draw.skewed(found))
-        row = draw.row(table) | {field: old[field] for field in (*table.key_fields, "revision")}
-        rival = Call(f"{table.name}.put(txn, {writes.record(row)})", lambda db: db.put(table, [row])[0])
-    return rival, Call(f"{query}.returning().update(txn, **{source})", expect)
+    update = Call(f"{query}.returning().update(txn, note=c.status + '!')", expect)
+    if not found or draw.chance(0.15):
+        return writes.delete(draw, table), update
+    draw.targets = {}
+    kept = {field: before.get(table, found[0])[field] for field in (*table.key_fields, "parent", "owner", "revision")}
+    row = draw.row(table) | kept
+    return Call(f"{table.name}.put(txn, {writes.record(row)})", lambda db: db.put(table, [row])[0]), update

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS, Index, Schema, Table
 from tests.application.workload.close_values import TYPED_FIELDS
 from tests.application.workload.draw import Draw
-from tests.application.workload.stated import draw_stated
+from tests.application.workload.stated import draw_bound, draw_stated
 from tests.application.workload.tables import draw_schema
 
 _STATED = ("size", "size", "status", "price", "id", "tenant", "tags", "status.lower()", "tags.length()")
@@ -42,6 +42,8 @@ def _with_key(draw: Draw, table: Table, field: str) -> Table:
 
 def _with_rules(draw: Draw, table: Table) -> Table:
     stated = [*_STATED, *(field for field in table.extra_fields if field != "pair")]
+    if draw.has("UNSET"):
+        stated += ["hint"] * 8
     for index in list(_indexes(draw, table, stated)):
         # `by` and `upsert` name a unique index only by its fields.
         if set(index.fields) not in [set(table.key_fields), *(set(one.fields) for one in table.unique)]:
@@ -59,8 +61,10 @@ def _indexes(draw: Draw, table: Table, stated: list[str]) -> Iterator[Index]:
     for first in firsts:
         index = _index(draw, table, f"sorted_{first}", [first, order])
         yield dataclasses.replace(index, is_unique=True) if first == firsts[0] and draw.chance(0.3) else index
-    for number in range(draw.choice([0, 3, 4])):
-        condition = draw_stated(draw, table, stated)
+    bounded = [field for field in stated if field not in ("tags", "hint")]
+    for number in range(draw.choice([0, 4, 4])):
+        is_bound = number < 2
+        condition = draw_bound(draw, table, draw.choice(bounded)) if is_bound else draw_stated(draw, table, stated)
         INDEX_CONDITIONS[str(condition)] = condition
         index = _index(draw, table, f"partial{number}", list(draw.some(fields, 1, 2)))
         yield dataclasses.replace(index, where=str(condition))

@@ -15,7 +15,7 @@ _OTHER_BOUND = {"<": "<=", "<=": "<", ">": ">=", ">=": ">"}
 
 
 def draw_stated(draw: Draw, table: Table, fields: Sequence[str], depth: int = 0) -> Stated:
-    if depth == 2 or draw.chance(0.6):
+    if depth == 2 or draw.chance(0.75 if depth else 0.4):
         return draw_leaf(draw, table, draw.choice(fields))
     if draw.chance(0.25):
         return Negated(draw_stated(draw, table, fields, depth + 1))
@@ -33,11 +33,15 @@ def draw_leaf(draw: Draw, table: Table, field: str) -> Leaf:
     if field in TEXTS and draw.chance(0.4):
         method = draw.choice(["startswith", "startswith", "endswith", "contains"])
         return Leaf(field, method, part_of_text(draw, draw.present(table, field), method))
-    if draw.chance(0.55):
-        return Leaf(field, draw.choice(list(COMPARISONS)), draw.present(table, field))
+    if draw.chance(0.5):
+        return draw_bound(draw, table, field)
     if draw.chance(0.6):
         return Leaf(field, draw.choice(["==", "!="]), draw.value(table, field))
     return Leaf(field, "in_", [draw.value(table, field) for _ in range(draw.randint(1, 3))])
+
+
+def draw_bound(draw: Draw, table: Table, field: str) -> Leaf:
+    return Leaf(field, draw.choice(list(COMPARISONS)), draw.present(table, field))
 
 
 def part_of_text(draw: Draw, text: str | bytes, method: str) -> str | bytes:
@@ -57,7 +61,8 @@ def with_each_sign(draw: Draw, stated: Stated) -> list[Stated]:
             return list(map(Negated, with_each_sign(draw, inner)))
         case Leaf(field, _, Field(other)):
             return [Leaf(other, sign, Field(field)) for sign in SIGNS]
-        case Leaf(field, own, operand) if own in SIGNS and operand is not None:
+        # A query warns if it asks whether UNSET is less than a value.
+        case Leaf(field, own, operand) if own in SIGNS and operand is not None and field != "hint":
             return [Leaf(field, sign, operand) for sign in SIGNS if sign != own]
     return [stated]
 
