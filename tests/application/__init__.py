@@ -13,4 +13,5 @@ deployments  the operator, who applies, rolls out, rolls back and finishes
 application  the steps of one seed: first rows, clients, verdict
 runs         runs these steps in virtual time with faults, or against a URL
 restores     runs the releases on embedded stores, with backups and restores
+query_*      the kind `queries`, in which one client compares each answer with the truth at once
 """
