@@ -21,7 +21,6 @@ import pytikv
 from pytikv.client.regions.store_errors import raw_error
 from pytikv.errors import format_key
 from pytikv.model import Migrations, Ref, RowError, Table, UniqueViolation, bulk
-from pytikv.model.storage.registry import owner_of
 from pytikv.model.storage.tuples import encode
 from pytikv.observe import slow_log
 from pytikv.observe.rate_limit import RateLimit
@@ -161,6 +160,22 @@ def test_a_batch_that_only_logs_its_errors_shows_no_value(written):
     assert MARK not in written()
 
 
+def test_the_first_row_of_a_file_without_a_header_is_not_logged(written, tmp_path):
+    (tmp_path / "users.csv").write_text(f"1,{MARK}\n2,b\n")
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db, pytest.raises(ValueError, match="no header"):
+        bulk.load(db, users, tmp_path / "users.csv")
+    assert MARK not in written()
+
+
+def test_a_declaration_that_does_not_fit_is_logged_with_its_remedy(db, written, tmp_path):
+    files = Migrations(tmp_path)
+    files.make([Table("redacted_early", Salary, key="id")], "initial")
+    files.apply(db)
+    with pytest.raises(pytikv.ConfigError, match="schema apply") as caught:
+        Table("redacted_early", Card, key="id").get(db, 1)
+    assert str(caught.value) in written()
+
+
 def test_maintain_reports_failures_without_their_rows(run, url, tmp_path):
     with pytikv.connect(url) as db:
         files, table = Migrations(tmp_path / "migrations"), Table("redacted_maintained", User, key="id")
@@ -263,11 +278,11 @@ async def test_a_wait_at_an_index_names_no_entry(written, sim):
     assert MARK not in written()
 
 
-def test_an_entry_is_known_also_if_the_class_omits_its_index():
+@pytest.mark.parametrize(("parts", "index"), [(("omitted", MARK), "index 'omitted' of "), ((0, MARK), ""), ((), "")])
+def test_a_key_gives_way_to_its_table_and_index(parts, index):
     users = Table("redacted_omitting", User, key="id")
-    assert owner_of(encode((users.name, "omitted", MARK))) == (users.name, "omitted")
-    assert owner_of(encode((users.name, 0, MARK))) == (users.name, None)
-    assert owner_of(encode((users.name,))) == (users.name, None)
+    key = format_key(encode((users.name, *parts)))
+    assert without_keys(f"key {key} is locked") == f"key ? of {index}table 'redacted_omitting' is locked"
 
 
 @in_simulation

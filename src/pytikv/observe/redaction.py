@@ -10,12 +10,14 @@ or a `Quoting` text as an argument, and never format it into the message.
 
 from __future__ import annotations
 
+import codecs
 import logging
 import re
 import traceback
 from typing import Final, TypeVar
 
 from pytikv.errors import Outcome, TikvError
+from pytikv.observe.key_owners import owner_of, shown_owner
 
 E = TypeVar("E", bound=TikvError)
 
@@ -91,8 +93,14 @@ def free_of_values(error: E) -> E:
 
 
 def without_keys(text: str) -> str:
-    """Replace the keys in a text by ``?``."""
-    return _KEY.sub("?", text)
+    """Replace the keys in a text by ``?``, followed by their table and index unless the text names these."""
+
+    def replacement(found: re.Match[str]) -> str:
+        key = codecs.decode(found[0][2:-1], "unicode_escape", "ignore").encode("latin-1", "ignore")
+        owner = shown_owner(owner_of(key))
+        return "?" if owner in text else f"?{owner}"
+
+    return _KEY.sub(replacement, text)
 
 
 def redacted_error(error: BaseException, causes: int = _MAX_CAUSES) -> str:

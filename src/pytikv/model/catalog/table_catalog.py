@@ -165,15 +165,17 @@ class Catalog:
     def refuse_moved(self, change: str) -> None:
         """Raise SchemaError unless the result of `Declaration.moved` is empty."""
         if change.startswith("groups"):
-            raise SchemaError(
+            error = SchemaError(
                 f"table {self._schema.name!r} has rows that another release stored with other groups ({change}): "
                 "declare the group in this release too"
             )
+            raise free_of_values(error)
         if change:
-            raise SchemaError(
+            error = SchemaError(
                 f"table {self._schema.name!r} has rows that were stored with another key or other shards "
                 f"({change}): declare it as before, or give the new table another name or prefix and copy the rows"
             )
+            raise free_of_values(error)
 
     # --- writers ------------------------------------------------------------------------------------------------------
 

@@ -49,6 +49,7 @@ from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import Field
 from pytikv.model.records.framing import VERSION
 from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
+from pytikv.observe.redaction import with_values
 from pytikv.transfer.csv_head import Wanted
 from pytikv.transfer.csv_rows import BadRow, Note, Piece, QuotedText, null_texts
 
@@ -205,11 +206,14 @@ class TextRows(Generic[R]):
     def note_ignored(self, columns: Sequence[str]) -> None:
         """Tell `note` of each column that is no field."""
         known, table = self.wanted.known, self.records.table
+        # In a file without a header, the names are the cells of its first row.
+        may_be_cells = not any(name in known for name in columns) or not set(self.wanted.required) <= set(columns)
         for at, name in enumerate(columns, 1):
             if not name:
                 self.note_dropped("", _UNNAMED.format(at))
             elif name not in known:
-                self.note_dropped(name, f"column {name!r} is not a field of table {table!r} and is ignored")
+                note = f"column {name!r} is not a field of table {table!r} and is ignored"
+                self.note_dropped(name, with_values(note, repr(name)) if may_be_cells else note)
 
     def noting_ignored(self, columns: Sequence[str], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
         """Like `note_ignored`, for a file or sheet. A column without a name is only dropped if it has a value."""

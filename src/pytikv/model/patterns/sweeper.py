@@ -144,7 +144,7 @@ class Sweeper:
                 logger.info("another program has taken over the sweep of table %r", table.name)
             except Exception as error:
                 # Only a bug, for example in `on_sweep`, needs a traceback.
-                text = "the sweep of table %r failed and will be retried in %g s: %s"
+                text = "the sweep of table %r failed and will be retried in %g s: %s (table.sweep shows more)"
                 logger.warning(text, table.name, self._every_s, error, exc_info=not isinstance(error, TikvError))
                 # The sweeper of another release may succeed, for example with another index.
                 await self._release([self._leases[table]])

@@ -19,6 +19,7 @@ from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.types import map_records
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import IndexSchema, Part
+from pytikv.observe.redaction import free_of_values
 
 FIELD_OPTIONS: Final = ("revision", "updated", "expires")
 """The options of a table that name a field."""
@@ -162,8 +163,8 @@ class Schema:
         )
 
     def error(self, text: str) -> SchemaError:
-        """Return an error about this table."""
-        return SchemaError(f"table {self.name!r}: {text}")
+        """Return an error about this table. Logs show the text, so it must quote no row."""
+        return free_of_values(SchemaError(f"table {self.name!r}: {text}"))
 
 
 def _unannounced(record: Record) -> Record:

@@ -7,12 +7,12 @@ import weakref
 from collections.abc import Collection
 from typing import Final
 
-from pytikv.client.txn.for_tables.access import OWNER_FINDERS
 from pytikv.introspection.import_log import IMPORT_LOG
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.model.storage.text_layout import overlap
+from pytikv.observe.key_owners import OWNER_FINDERS
 
 
 class Registration:

@@ -23,7 +23,7 @@ class Truncation(TableJob):
         """Raises SchemaError, before any change, if the declaration does not fit or rows still need the table."""
         declared = self._declaration
         await self._follow_schema()
-        if not self._declaration.digest:
+        if not self._declaration.digest and self._declaration.moved(await self._db.run(self._catalog.read)):
             # With other shards, the walk may find no row, and so reach no write that would refuse the declaration.
             await self._catalog.require_table(await self._db.snapshot())
         links = await links_in_use(await self._db.snapshot(), declared)

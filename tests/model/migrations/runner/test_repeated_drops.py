@@ -125,3 +125,11 @@ def test_a_file_that_follows_the_restore_gets_the_same_refusal(shop, db, saved, 
     shop.apply(db)
     with pytest.raises(SchemaError, match=r"a second time.*To keep the data"):
         shop.write(3, steps[1]).apply(db)
+
+
+@pytest.mark.long
+def test_the_refusal_names_every_drop_that_its_advice_would_run(shop, db, saved):
+    shop.write(2, after=f'DropTable("order"), {FIELD[0]}').deploy(db)
+    restore(saved, db, tables=["user", "order"], replace=True)
+    with pytest.raises(SchemaError, match=r"order_kept.*user_kept.*cancels="):
+        shop.write(3, FIELD[1]).apply(db)

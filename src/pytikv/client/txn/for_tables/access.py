@@ -27,7 +27,6 @@ from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
 from pytikv.client.txn.retries.arguments import check_keywords as check_keywords
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
-from pytikv.client.txn.serializable.conflicts import OWNER_FINDERS as OWNER_FINDERS
 from pytikv.client.txn.serializable.parts import Part as Part
 from pytikv.client.txn.serializable.parts import existence as existence
 from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage

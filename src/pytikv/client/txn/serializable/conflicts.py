@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.errors import ReadConflict, WriteConflict, format_key
-
-Owner = tuple[str, str | None]
-"""The name of a table, and that of an index or None."""
+from pytikv.observe.key_owners import Owner, owner_of, shown_owner
 
 _RETRY: Final = ": nothing was written, so retry the transaction"
-OWNER_FINDERS: Final[list[Callable[[bytes], Owner | None]]] = []
-"""Functions that return what a key belongs to. `pytikv.model` adds its own when it is imported."""
 
 
 def key_changed(key: bytes, start_ts: int) -> ReadConflict:
@@ -72,16 +67,3 @@ def _conflict(text: str, owner: Owner | None, error: ReadConflict) -> ReadConfli
     if owner is not None:
         error.table, error.index = owner
     return error
-
-
-def owner_of(key: bytes) -> Owner | None:
-    """Return the table and the index that a key belongs to, or None."""
-    return next(filter(None, (find(key) for find in OWNER_FINDERS)), None)
-
-
-def shown_owner(owner: Owner | None) -> str:
-    """Return the words that follow a key or range to name its table."""
-    if owner is None:
-        return ""
-    table, index = owner
-    return f" of table {table!r}" if index is None else f" of index {index!r} of table {table!r}"

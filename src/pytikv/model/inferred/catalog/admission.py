@@ -49,6 +49,7 @@ from pytikv.model.inferred.description.rewording import logic_marks, rewordings,
 from pytikv.model.inferred.description.verdicts import OF_NEW_ROWS, Verdict, ignored_revision, still_needed
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import reachable
+from pytikv.observe.redaction import containing, free_of_values, quoting
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import MAX_TIMESTAMP
 
@@ -400,7 +401,9 @@ def _unreviewed(table: str, refused: list[Difference]) -> SchemaError:
     subjects = {one: f"{table}.{one.name}" if one.name else table for one in refused}
     reasons = "; ".join(f"{subject}: {one.reason}" for one, subject in subjects.items())
     names = " ".join(dict.fromkeys(subjects.values()))
-    return SchemaError(
+    error = SchemaError(
         f"table {table!r} has changed in a way that can give wrong values, so a strict client does not use it "
         f"({reasons}). Correct the declaration. If it is right, run: pytikv table accept {names} --tables MODULE"
     )
+    # A reason may quote a row.
+    return free_of_values(containing(error, quoting(reasons, "pytikv table plan shows how")))

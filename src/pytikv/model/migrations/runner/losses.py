@@ -173,28 +173,33 @@ def _was_done(state: State, task: Task) -> bool:
 
 def refuse_repeated_drops(folder: Folder, state: State, tasks: Sequence[Task]) -> None:
     """Raise SchemaError if `apply` would delete restored data. The restore may be meant to bring it back."""
-    if drops := repeated_drops(state, tasks):
-        raise _repeated_drops_error(folder, drops)
+    if repeated_drops(state, tasks):
+        raise SchemaError(_how_to_keep_restored(folder, state))
 
 
-def _repeated_drops_error(folder: Folder, drops: Sequence[Task]) -> SchemaError:
+def _how_to_keep_restored(folder: Folder, state: State) -> str:
+    # The advised --stopped also runs the drops that this call would leave out.
+    drops = repeated_drops(state, [task for task in folder.tasks if state.is_pending(task)])
     steps = " and ".join(f"{task} ({folder.names[task.file]})" for task in drops)
     tables = dict.fromkeys(task.place.name for task in drops)
     copies = " and ".join(f"`pytikv restore FOLDER --table {name} --as {name}_kept`" for name in tables)
-    return SchemaError(
-        f"apply has changed nothing, because it would {steps} a second time. That deletes what a restore has brought "
-        "back, and what was written there since. First stop all programs that use the tables. To keep the data, save "
-        f"it with `pytikv backup FOLDER` and {copies}. Then run apply with --stopped (stopped=True), which does the "
-        "drops, and copy the saved rows or values back"
+    return (
+        f"apply has changed nothing, because the files would {steps} a second time. That deletes what a restore has "
+        "brought back, and what was written there since. First stop all programs that use the tables. To keep the "
+        f"data, save it with `pytikv backup FOLDER` and {copies}. Then run apply with --stopped (stopped=True), which "
+        "does the drops, and copy the saved rows or values back"
     )
 
 
 def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> SchemaError:
     """Return the error for a file that depends on an unfinished step."""
+    name, step, caution = folder.names[waiting.file], waiting.step, ""
     # The usual advice, to run finish, would delete the restored data.
     if repeated_drops(state, [waiting]):
-        return _repeated_drops_error(folder, [waiting])
-    name, step, caution = folder.names[waiting.file], waiting.step, ""
+        text = _how_to_keep_restored(folder, state)
+        if isinstance(step, DropField):
+            text += f". To keep only this field without a stop, give cancels={name!r} to the later AddField"
+        return SchemaError(text)
     # After a rollback, the later file may only be meant to take a drop back.
     if isinstance(step, DropField):
         caution = f"That deletes its values: to keep them, give cancels={name!r} to the later AddField. "

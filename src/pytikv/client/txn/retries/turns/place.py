@@ -26,10 +26,11 @@ from pytikv.client.txn.retries.turns.queues import Queues
 from pytikv.client.txn.retries.turns.store_locks import Rivals
 from pytikv.client.txn.retries.turns.tickets import Ticket
 from pytikv.client.txn.retries.turns.waiting import Limits, Wait
-from pytikv.client.txn.serializable.conflicts import must_wait, owner_of, shown_owner
+from pytikv.client.txn.serializable.conflicts import must_wait
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state.lifecycle import Lifecycle
 from pytikv.errors import ReadConflict, WriteConflict
+from pytikv.observe.key_owners import owner_of, shown_owner
 from pytikv.observe.telemetry import as_step
 
 PATIENCE_S: Final = 1.0
