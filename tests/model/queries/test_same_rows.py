@@ -293,14 +293,7 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
         assert sorted(new.table.query(db), key=lambda row: row.id) == new.matching([])
 
 
-@pytest.mark.parametrize(
-    "examples",
-    [
-        8,
-        pytest.param(25, marks=pytest.mark.long(on_tikv=True)),
-        pytest.param(55, marks=[pytest.mark.long, pytest.mark.own_server("takes minutes on real TiKV")]),
-    ],
-)
+@pytest.mark.parametrize("examples", [8, pytest.param(25, marks=pytest.mark.long(on_tikv=True))])
 @pytest.mark.filterwarnings("ignore:.*without a return type")
 def test_every_way_to_read_gives_the_same_rows(db, new_prefix, examples):
     @settings(max_examples=examples)

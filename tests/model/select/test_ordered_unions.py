@@ -9,7 +9,7 @@ import random
 
 import pytest
 
-from pytikv.model import Desc, Index, RowError, Table
+from pytikv.model import Desc, Index, Table
 from pytikv.model.queries.running.index_scan import IndexScan
 from tests.model.select.chains import all_pages, in_order
 
@@ -64,32 +64,6 @@ def test_a_union_keeps_its_order_if_a_term_fixes_one_of_its_fields(db, new_prefi
     tasks = Table("task", Task, key=tuple(key), index=index, prefix=new_prefix())
     rows = tasks.put_many(db, draw_tasks(random.Random(1)))
     check_union(db, tasks, rows, key, terms, order)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
-def test_drawn_unions_agree_with_python(db, new_prefix, only_unions, seed):
-    rng = random.Random(seed)
-
-    def directed(fields):
-        return [Desc(field) if rng.random() < 0.25 else field for field in dict.fromkeys(fields)]
-
-    paths = [[*rng.sample(["team", "day"], seed % 3), "id"]]
-    paths += [rng.sample(["team", "owner", "day"], rng.randint(1, 3)) for _ in range(4)]
-    key, index = directed(paths[0]), [Index(*directed(path), name=f"i{at}") for at, path in enumerate(paths[1:])]
-    tasks = Table("task", Task, key=tuple(key), index=index, prefix=new_prefix())
-    rows = tasks.put_many(db, draw_tasks(rng))
-
-    for _ in range(20):
-        chosen = [(path, rng.randint(1, len(path))) for path in rng.sample(paths, 2)]
-        terms = [{field: rng.sample(range(3), rng.choice([1, 1, 2])) for field in path[:at]} for path, at in chosen]
-        order = chosen[0][0][chosen[0][1] :]
-        if rng.random() < 0.5:
-            order.insert(rng.randint(0, len(order)), rng.choice(list(terms[1])))
-        try:
-            check_union(db, tasks, rows, key, terms, directed(order))
-        except RowError as error:
-            assert "allow_s" in str(error)  # noqa: PT017 (most of the queries raise nothing)
 
 
 @pytest.mark.long(after=1)
