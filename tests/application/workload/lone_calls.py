@@ -185,5 +185,7 @@ def overtaken_update(draw: Draw, table: Table, before: Database) -> tuple[Call, 
         return writes.delete(draw, table), update
     draw.targets = {}
     kept = {field: before.get(table, found[0])[field] for field in (*table.key_fields, "parent", "owner", "revision")}
-    row = draw.row(table) | kept
+    # A version that no longer matches is preferred.
+    versions = [draw.row(table) | kept for _ in range(draw.choice([1, 6, 6]))]
+    row = min(versions, key=query.conditions[0].bind(before))
     return Call(f"{table.name}.put(txn, {writes.record(row)})", lambda db: db.put(table, [row])[0]), update

@@ -30,9 +30,9 @@ def _sorted_path(draw: Draw, table: Table) -> tuple[str, ...]:
 
 def around_a_partial_index(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
     """Prefer conditions that select a few rows which the index lacks, or leave out a few that it has."""
-    for index in draw.some([one for one in table.indexes if isinstance(INDEX_CONDITIONS.get(one.where), Stated)], 2, 2):
+    for index in draw.some([one for one in table.indexes if one.name.startswith("partial")], 2, 2):
         stated, first = INDEX_CONDITIONS[index.where], index.fields[0]
-        similar = [*with_each_sign(draw, stated), *(resembling(draw, table, stated) for _ in range(3))]
+        similar = [stated, *with_each_sign(draw, stated), *(resembling(draw, table, stated) for _ in range(3))]
         draw.shuffle(similar)
         similar.sort(key=lambda one: sum(one.selects(row) != stated(row) for row in rows) or len(rows))
         # With a search of its first field, the index is a good path.
