@@ -56,6 +56,8 @@ def owner_of(key: bytes) -> tuple[str, str | None] | None:
     heads: dict[bytes, tuple[str, str | None]] = {}
     for registration in list(_registered.values()):
         place = registration.schema.place
+        if not key.startswith(place.prefix if place.is_text else place.head):
+            continue
         heads[place.head] = place.name, None
         # A class may omit an index that its writes keep.
         indexes = filter(None, [*registration.schema.indexes, place.index_in(key)])
