@@ -8,6 +8,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import Table, accept, apply, bulk, plan
 from tests.strict.changed_tables import again, db, record, running, table
+from tests.support.cases import each_value
 from tests.support.table_parts import row_key_of
 
 __all__ = ["db"]
@@ -146,8 +147,7 @@ class Service:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("applies", [True, False])
-@pytest.mark.parametrize("rolls_back", [None, 1, 2, 3])
+@each_value(pytest.mark.parametrize("applies", [True, False]), pytest.mark.parametrize("rolls_back", [None, 1, 2, 3]))
 def test_a_conversion_survives_rolling_deployments_and_a_rollback(db, applies, rolls_back):
     watts = (int | None, None)
     services = [

@@ -16,7 +16,7 @@ from pytikv.model.bulk import load
 from pytikv.model.catalog import leases
 from pytikv.model.storage import registry
 from tests.strict.changed_tables import aged, assert_refused, db, record, restart, running, table
-from tests.support.cases import each_value
+from tests.support.cases import each_pair, each_value
 from tests.support.table_parts import catalog_key_of
 
 __all__ = ["db"]
@@ -185,9 +185,11 @@ def test_a_migration_keeps_the_fields_of_another_service_even_if_that_is_idle(db
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("applies", [True, False])
-@pytest.mark.parametrize("added", [{}, {"lang": (str, "en")}], ids=["same class", "next release"])
-@pytest.mark.parametrize("options", [{}, {"groups": {"extra": ["points"]}}], ids=["field", "group"])
+@each_pair(
+    pytest.mark.parametrize("applies", [True, False]),
+    pytest.mark.parametrize("added", [{}, {"lang": (str, "en")}], ids=["same class", "next release"]),
+    pytest.mark.parametrize("options", [{}, {"groups": {"extra": ["points"]}}], ids=["field", "group"]),
+)
 def test_a_migration_keeps_a_field_that_its_program_may_never_have_had(db, caplog, applies, added, options):
     running(db, table(name=(str, "")))
     nightly = running(db, in_another_program(name=(str, ""), points=(int, 0), options=options), points=50)

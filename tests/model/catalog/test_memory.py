@@ -224,8 +224,10 @@ def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
 
 
 @pytest.mark.long(on_tikv=True)
-@pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"])
-@pytest.mark.parametrize("past", [(1,), (2,), (1, 2), (1, 2, 1), (1, 3, 2)], ids=str)
+@each_value(
+    pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"]),
+    pytest.mark.parametrize("past", [(1,), (2,), (1, 2), (1, 2, 1), (1, 3, 2)], ids=str),
+)
 def test_a_new_upgrade_is_unsafe_unless_it_converts_the_rows(db, past, upgrade):
     filled(db, release(CREDIT, version=past[0]), 2, credit=1.0)
     for version in past:

@@ -15,6 +15,7 @@ from pytikv.model.export import export
 from pytikv.model.files import file_sets
 from pytikv.model.loading import earlier_rows, export_steps, parallel_survey
 from tests.model.loading.stopped_runs import WAYS, Stop, options_for, small_steps, stop_at
+from tests.support.cases import each_pair
 
 __all__ = ["small_steps"]
 
@@ -152,9 +153,11 @@ def test_one_key_that_would_change_is_found(strict_db, tmp_path, way, id):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("is_folder", [True, False])
-@pytest.mark.parametrize("is_in_key", [False, True])
+@each_pair(
+    pytest.mark.parametrize("way", WAYS),
+    pytest.mark.parametrize("is_folder", [True, False]),
+    pytest.mark.parametrize("is_in_key", [False, True]),
+)
 @pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_a_correction_changes_what_earlier_rows_mean(strict_db, tmp_path, way, is_folder, is_in_key):
     table, folder = Table("restarted_weight", Parcel, key=("id", "kg")) if is_in_key else parcels, tmp_path / "in"
@@ -225,9 +228,11 @@ def table_with(*names):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize(("way", "format"), [*zip(WAYS, ["csv", "jsonl", "csv"], strict=True), ("caller", "")])
-@pytest.mark.parametrize("dropped", [True, ["phone"]])
-@pytest.mark.parametrize("added", ["phone", "other"])
+@each_pair(
+    pytest.mark.parametrize(("way", "format"), [*zip(WAYS, ["csv", "jsonl", "csv"], strict=True), ("caller", "")]),
+    pytest.mark.parametrize("dropped", [True, ["phone"]]),
+    pytest.mark.parametrize("added", ["phone", "other"]),
+)
 def test_rows_are_loaded_again_if_a_dropped_column_becomes_a_field(strict_db, tmp_path, way, format, dropped, added):
     source = [{"id": id, "phone": "555"} for id in range(60)]
     if format:

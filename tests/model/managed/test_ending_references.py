@@ -14,6 +14,7 @@ from pytikv.model.references.cascade import Cascade
 from pytikv.model.upkeep.orphans import LinkCheck
 from tests.model.managed.stores import dataclass
 from tests.model.migrations.runner.shop import Folder, rows
+from tests.support.cases import each_pair
 from tests.support.table_parts import record_access_of
 
 pytestmark = pytest.mark.long(after=2)
@@ -162,9 +163,11 @@ def test_only_live_children_refuse_the_delete(db, tmp_path, old):
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("pessimistic", [False, True])
-@pytest.mark.parametrize("step", ["_guard", "_searches", "_follow", "_change"])
-@pytest.mark.parametrize(("old", "new"), [("cascade", None), ("cascade", "set_null"), ("set_null", None)])
+@each_pair(
+    pytest.mark.parametrize("pessimistic", [False, True]),
+    pytest.mark.parametrize("step", ["_guard", "_searches", "_follow", "_change"]),
+    pytest.mark.parametrize(("old", "new"), [("cascade", None), ("cascade", "set_null"), ("set_null", None)]),
+)
 def test_a_delete_that_finish_overtakes_does_not_follow_the_old_rule(
     db, tmp_path, monkeypatch, old, new, step, pessimistic
 ):
@@ -204,9 +207,11 @@ def test_a_restrict_does_not_hold_for_the_field_that_once_had_its_name(db, tmp_p
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("pessimistic", [True, False])
-@pytest.mark.parametrize("step", ["_guard", "_searches", "_change"])
-@pytest.mark.parametrize(("rule", "left"), [("cascade", [3]), ("set_null", [None, 3]), ("restrict", [1, 3])])
+@each_pair(
+    pytest.mark.parametrize("pessimistic", [True, False]),
+    pytest.mark.parametrize("step", ["_guard", "_searches", "_change"]),
+    pytest.mark.parametrize(("rule", "left"), [("cascade", [3]), ("set_null", [None, 3]), ("restrict", [1, 3])]),
+)
 def test_a_delete_finds_the_children_if_finish_replaces_their_index(
     db, tmp_path, monkeypatch, rule, left, step, pessimistic
 ):

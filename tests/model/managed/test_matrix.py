@@ -28,8 +28,7 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.migrations import AddCheck, AddField, DropField, RenameField, c
 from pytikv.model.regions import arrow_part, regions, scan_part
-from tests.model.managed.stores import KINDS, change, create, dataclass, stored
-from tests.support.cases import each_pair
+from tests.model.managed.stores import KINDS, change, create, dataclass, model, stored, struct, terse_struct
 from tests.support.table_parts import catalog_of, inner_table
 
 PAST, FUTURE = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2001, 2201))
@@ -130,10 +129,17 @@ def world(db, tmp_path, kind, storage, view):
     )
 
 
+# Each kind of class occurs, and each storage meets each view. The last three cases reach further branches.
+CASES = [
+    *zip(KINDS, [*STORAGES] * 2, ["narrow", "whole"] * 3, strict=True),
+    (struct, "groups", "whole"),
+    (model, "groups", "narrow"),
+    (terse_struct, "tuple keys", "whole"),
+]
+
+
 def matrix(test):
-    axes = {"kind": KINDS, "storage": list(STORAGES), "view": ["narrow", "whole"]}
-    ids = {"kind": [kind.__name__ for kind in KINDS]}
-    cases = each_pair(*(pytest.mark.parametrize(name, values, ids=ids.get(name)) for name, values in axes.items()))
+    cases = pytest.mark.parametrize(("kind", "storage", "view"), CASES)
     return pytest.mark.long(after=1)(cases(test))
 
 

@@ -1,6 +1,7 @@
 """A field is read only from its own stored name, whatever aliases it has."""
 
 import dataclasses
+import functools
 import json
 from typing import Annotated
 
@@ -49,16 +50,21 @@ def priced(base, alias, config):
     return model(base, {"id": (int, 1), "cents": (int, pydantic.Field(0, **alias))}, config)
 
 
+@functools.lru_cache(maxsize=8)
+def codec_for(cls):
+    return codec_of(Table("row", cls, key="id"))
+
+
 def read(cls, stored):
     """Return the record of a stored body, after checking that it survives a write."""
-    codec = codec_of(Table("row", cls, key="id"))
+    codec = codec_for(cls)
     record = codec.decode([codec.closed(json.dumps(stored).encode(), 0)])
     assert codec.settled(record)[0] == record
     return record
 
 
 def part(cls, stored, name):
-    codec = codec_of(Table("row", cls, key="id"))
+    codec = codec_for(cls)
     return codec.body.decode_fields([json.dumps(stored).encode()], {}, [name]).get(name)
 
 

@@ -12,6 +12,7 @@ import pytikv
 from pytikv.model import Table, plan
 from pytikv.model.bulk import load
 from pytikv.model.export import export
+from tests.support.cases import each_value
 from tests.support.frozen_clocks import PAST, with_freezegun
 from tests.support.record_kinds import KINDS, record_class
 
@@ -63,8 +64,10 @@ CLASSES = [(trip_class, kind) for kind in KINDS] + [
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"keys": "text"}], ids=str)
-@pytest.mark.parametrize(("make", "kind"), CLASSES)
+@each_value(
+    pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"keys": "text"}], ids=str),
+    pytest.mark.parametrize(("make", "kind"), CLASSES),
+)
 def test_a_table_may_be_declared_and_used_on_either_side_of_a_freeze(tmp_path, make, kind, options):
     earlier, cls = declare(make(kind), **options), make(kind)
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:

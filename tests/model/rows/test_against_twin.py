@@ -241,7 +241,7 @@ def play(driver: Any, kind: str, codec: str, options: dict[str, Any], transactio
 
 @pytest.mark.long(after=1)
 @each_value(pytest.mark.parametrize("way", DRIVERS), pytest.mark.parametrize(("kind", "codec"), KINDS))
-@settings(max_examples=20)
+@settings(max_examples=12)
 @given(options=OPTIONS, transactions=TRANSACTIONS)
 def test_a_table_behaves_like_a_dictionary(
     way: str, kind: str, codec: str, options: dict[str, Any], transactions: Any

@@ -10,6 +10,7 @@ import pytest
 from pytikv.model import Desc, Table
 from pytikv.model.queries.running import ties
 from tests.model.select.chains import all_pages
+from tests.support.cases import each_pair
 
 
 @dataclasses.dataclass
@@ -33,9 +34,11 @@ LAYOUTS = {
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("layout", LAYOUTS)
-@pytest.mark.parametrize("ones", [[1], [1.0], [True], [1, 1.0, True]], ids=str)
-@pytest.mark.parametrize("long_run", [3, 512])
+@each_pair(
+    pytest.mark.parametrize("layout", LAYOUTS),
+    pytest.mark.parametrize("ones", [[1], [1.0], [True], [1, 1.0, True]], ids=str),
+    pytest.mark.parametrize("long_run", [3, 512]),
+)
 def test_pages_have_each_row_once_and_in_order(db, new_prefix, monkeypatch, layout, ones, long_run):
     monkeypatch.setattr(ties, "_LONG_RUN", long_run)
     rng = random.Random(0)

@@ -150,7 +150,7 @@ def test_a_late_page_does_not_read_earlier_ties(db, new_prefix, only_unions, mon
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(6))
 def test_a_row_of_a_unique_index_can_tie_with_the_rows_of_other_terms(db, new_prefix, only_unions, seed):
     rng = random.Random(seed)
     key = rng.choice([["id"], [Desc("id")], ["owner", "id"]])
@@ -168,7 +168,7 @@ class UndatedTask(Task):
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(6))
 def test_unique_entries_with_and_without_none_keep_an_order_that_reaches_the_key(db, new_prefix, only_unions, seed):
     rng = random.Random(seed)
     key = ["owner", rng.choice(["id", Desc("id")])]

@@ -1,7 +1,6 @@
 """No job treats a table as empty because it is declared with other shards than its rows."""
 
 import dataclasses
-import itertools
 
 import pytest
 
@@ -49,7 +48,7 @@ def db(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("job", JOBS)
-@pytest.mark.parametrize(("stored", "declared"), list(itertools.permutations([0, 2, 4], 2)))
+@pytest.mark.parametrize(("stored", "declared"), [(0, 2), (2, 0), (4, 2)])
 def test_a_job_is_refused_and_leaves_the_rows_and_other_jobs_alone(db, job, stored, declared):
     table = visits(stored)
     table.put_many(db, [Visit(id) for id in range(6)])

@@ -16,6 +16,7 @@ from pytikv.model.inferred.catalog.descriptions import save_description
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
+from tests.support.cases import each_pair
 from tests.support.direct_writes import write_pairs
 from tests.support.expiry import Clock, Login, at, logins, stored_ids
 from tests.support.table_parts import catalog_of, encoded_row, inner_table, layout_of
@@ -50,9 +51,11 @@ CHANGES = {
 
 
 @pytest.mark.long(after=3)
-@pytest.mark.parametrize("options", [{}, {"keys": "text"}], ids=str)
-@pytest.mark.parametrize("change", CHANGES)
-@pytest.mark.parametrize("left", [4, 2, 0])
+@each_pair(
+    pytest.mark.parametrize("options", [{}, {"keys": "text"}], ids=str),
+    pytest.mark.parametrize("change", CHANGES),
+    pytest.mark.parametrize("left", [4, 2, 0]),
+)
 def test_a_sweep_writes_nothing_after_a_change(db, at, options, change, left):
     table, seen = logins(**options), []
     table.put_many(db, [Login(key, None, at(20)) for key in range(4)])

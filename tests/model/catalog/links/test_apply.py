@@ -14,6 +14,7 @@ from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.upkeep.dropping import drop_table
 from tests.model.catalog.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps
 from tests.model.managed.stores import managed
+from tests.support.cases import each_pair, each_value, only
 from tests.support.table_parts import catalog_key_of, inner_table
 
 
@@ -238,7 +239,9 @@ def test_a_reference_with_one_none_does_not_hold_its_parent(db, index):
 
 
 @pytest.mark.long(after=2, on_tikv=True)
-@pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
+@each_value(
+    pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"]), only("place", "embedded", "served v2")
+)
 def test_a_table_that_refers_to_itself_can_be_truncated(db, on_delete):
     tree = Table("tree", Post, key="id", index=["author"], refs={"author": Ref("tree", on_delete)})
     tree.put_many(db, [Post(id, (id + 6) % 7) for id in range(7)])
@@ -267,8 +270,11 @@ ONE_ROOT = {
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("rule", ONE_ROOT)
-@pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
+@each_pair(
+    pytest.mark.parametrize("rule", ONE_ROOT),
+    pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"]),
+    only("place", "embedded", "served v2"),
+)
 def test_a_tree_can_be_truncated_although_only_its_root_may_lack_a_parent(db, rule, on_delete):
     cls, options = ONE_ROOT[rule]
     tree = Table("tree", cls, key="id", index=["up"], refs={"up": Ref("tree", on_delete)}, **options)

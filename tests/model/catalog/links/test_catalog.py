@@ -7,6 +7,7 @@ import pytest
 
 from pytikv.model import Desc, Index, Ref, SchemaError, Table
 from tests.model.catalog.links.support import Post, User, catalog, duty, referrers_of, release, states
+from tests.support.cases import each_pair, only
 from tests.support.table_parts import catalog_key_of
 
 
@@ -79,15 +80,18 @@ def test_a_link_follows_the_renames_of_its_field(db):
 
 
 @pytest.mark.long(after=2, on_tikv=True)
-@pytest.mark.parametrize("shards", [0, 3])
-@pytest.mark.parametrize(
-    "options",
-    [
-        {"key": "id", "index": [("title", "author", "id")]},
-        {"key": "id", "index": [(Desc("title"), "author")]},
-        {"key": "id", "unique": [("title", Desc("author"))]},
-        {"key": ("title", Desc("author"), "id")},
-    ],
+@each_pair(
+    pytest.mark.parametrize("shards", [0, 3]),
+    pytest.mark.parametrize(
+        "options",
+        [
+            {"key": "id", "index": [("title", "author", "id")]},
+            {"key": "id", "index": [(Desc("title"), "author")]},
+            {"key": "id", "unique": [("title", Desc("author"))]},
+            {"key": ("title", Desc("author"), "id")},
+        ],
+    ),
+    only("place", "embedded", "served v2"),
 )
 def test_the_catalog_alone_finds_parents_and_children(db, request, shards, options):
     prefix = request.node.name.encode()

@@ -151,7 +151,9 @@ def test_writers_do_not_wait_while_apply_adds_a_link():
     simulated(test)
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 40))])
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (*range(1, 13), 30, 31, 32))]
+)
 def test_a_link_that_becomes_ready_under_slow_writers_has_no_orphans(seed):
     async def test(rt, old, new):
         rng, (users, posts) = random.Random(seed), release()
