@@ -37,7 +37,7 @@ _FOCUS = Focus(
     # A drawn check could refuse the first of its two records, which the truth does not see.
     weights={"store_twice": 0},
 )
-_PIECES_OF_WORK = 250
+_PIECES_OF_WORK = 300
 _DELAYS_BYTES = (0, 2000, 20_000, 10**6, 2 * 10**6)
 _MOST_PAGES = 200
 _SHOWN_FRAMES = 6

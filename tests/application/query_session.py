@@ -63,8 +63,8 @@ class Session:
     async def work(self) -> None:
         """Do one drawn piece of work, and then compare the tables that it has changed."""
         kinds = {
-            self.single_read: 75,
-            self.probe: 25,
+            self.single_read: 80,
+            self.probe: 40,
             self.similar_reads: 10,
             self.arrow_read: 1,
             self.single_write: 7,

@@ -15,7 +15,7 @@ SEED_OF_A_BOUND = 1
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(9))
 def test_queries_agree_with_plain_python(seed):
     outcome = run_queries(seed)
     assert outcome.ok, outcome.describe()

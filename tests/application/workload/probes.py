@@ -97,9 +97,9 @@ def totals_of_an_index(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Ca
 
 PROBES = {
     around_a_partial_index: 6,
-    ranges_of_a_path: 4,
-    pages_of_a_union: 2.5,
-    rows_that_change_their_range: 1.2,
+    ranges_of_a_path: 5,
+    pages_of_a_union: 1.6,
+    rows_that_change_their_range: 0.8,
     nearby_values: 1,
     totals_of_an_index: 1,
 }
