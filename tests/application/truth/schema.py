@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -84,7 +85,7 @@ class Index:
     where: str = ""
     """One of `INDEX_CONDITIONS`. Unlike the function of `is_partial`, it is stored."""
 
-    @property
+    @functools.cached_property
     def fields(self) -> tuple[str, ...]:
         return names_in(self.parts)
 
@@ -123,7 +124,7 @@ class Table:
     omitted_values: Row = dataclasses.field(default_factory=dict)
     """What a new row gets in the fields that its class omits."""
 
-    @property
+    @functools.cached_property
     def key_fields(self) -> tuple[str, ...]:
         return names_in(self.key)
 
