@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import contextvars
 import dataclasses
 import functools
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Any, NamedTuple, Protocol
 
 from pytikv import AsyncTransaction, AsyncTransactionClient, errors
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
 from pytikv.model.catalog import leases
 from pytikv.model.patterns import GroupCommit
@@ -20,16 +22,17 @@ from tests.application.truth.database import Database
 from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, Rules, rules_of
 from tests.application.truth.schema import Key, Table
-from tests.application.witness import Activity, Witness
+from tests.application.witness import Activity, Overtake, Witness
 from tests.application.workload.aiming import fruitful_read
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, can_old_release_write, draw_job
 from tests.application.workload.pairs import change_pairs, read_pairs
 from tests.application.workload.reads import all_of, draw_read, overlapping_reads, without_class
-from tests.application.workload.rivals import rival_of
+from tests.application.workload.rivals import reads_of_parts, rival_of
 from tests.application.workload.writes import (
     change_all,
+    change_row,
     delete,
     draw_write,
     draw_write_by_key,
@@ -254,19 +257,51 @@ class Client:
             pause_s = draw.choice([0.005, 0.02, 0.05])
             if waits_for_leases:
                 await self.rt.sleep(draw.choice([0, 0.95, 1]) * leases.LEASE_S)
-            for _ in range(8):
+            for _ in range(5):
                 await self.rt.sleep(draw.uniform(0, pause_s))
                 if job in self.witness.running_jobs:
                     await writer.single(draw_write_by_key(draw, job.table if draw.chance(0.7) else draw.table()))
 
-        await self._at_once(self.job(job), write())
+        async with writer._overtaking(job.table) as overtake:
+            await self._at_once(self.job(job, overtake), write())
 
-    async def job(self, job: Job) -> None:
+    @contextlib.asynccontextmanager
+    async def _overtaking(self, table: Table) -> AsyncIterator[Overtake]:
+        """Yield a function that changes a row of a step before that step commits. Chance would seldom do that."""
+        rt, context = backend_of(self.db).rt, contextvars.copy_context()
+        running, failures = [], []
+
+        async def write(call: Call) -> None:
+            try:
+                with self.surviving():
+                    await self.single(call)
+            except Exception as error:
+                failures.append(error)
+            running.clear()
+
+        async def overtake(keys: list[Key]) -> None:
+            if keys and not running and self.draw.chance(0.4):
+                running.append(change_row(self.draw, table, self.draw.choice(keys)))
+                # In the step's own context, the write would be a nested transaction.
+                context.run(rt.spawn, write(*running), name="overtaking write")
+                await rt.sleep(0.02)
+
+        try:
+            yield overtake
+        except Exception as error:
+            failures.append(error)
+        while running:
+            await rt.sleep(0.003)
+        if failures:
+            raise failures[0]
+
+    async def job(self, job: Job, overtake: Overtake | None = None) -> None:
         running = self.witness.running_jobs
         # The truth could not tell at which row a truncation ends another job.
         while running and any(one.ends_other_jobs for one in (job, *running)):
             await self.rt.sleep(0.05)
         activity = self.witness.begin(f"{self.name}: {job.source}", self.rules, job)
+        activity.overtake = overtake
         running.append(job)
         try:
             with self.witness.following(activity):
@@ -353,6 +388,9 @@ class Client:
         """Commit transactions at once, each of which writes what the next has read. Their checks meet locks."""
         subject = self._table_or_pairs(table)
         reads = self._draw_reads(subject, self.draw.choice([2, 2, 3]))
+        # A check may pass the lock of a row of which only other fields were read.
+        if subject and self.draw.chance(0.4):
+            reads = [reads_of_parts(self.draw, subject)[0] for _ in reads]
         writes = [rival_of([read], self.draw, subject) for read in reads[1:] + reads[:1]]
         ready = []
 
@@ -516,8 +554,8 @@ class Client:
     def _draw_opening(self, table: Table | None, *, may_write: bool) -> list[Call | _Savepoint]:
         """Draw the calls before a rival's write. Reads count also if their savepoint is rolled back."""
         draw = self.draw
-        if table and draw.chance(0.2):
-            steps = [*overlapping_reads(draw, table)]
+        if table and draw.chance(0.4):
+            steps = [*draw.choice([overlapping_reads, reads_of_parts])(draw, table)]
         else:
             steps = [*self._draw_reads(table, draw.choice([1, 1, 1, 2] if table else [1, 2, 3, 4]))]
         if may_write and draw.chance(0.5):

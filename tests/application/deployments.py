@@ -19,7 +19,7 @@ from tests.application.truth.answers import Call
 from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, Rule, Rules, Unique
 from tests.application.workload.draw import Draw
-from tests.application.workload.operations import backfill_job, broken, other_steps, repairs
+from tests.application.workload.operations import backfill_job, broken, other_steps, repairs, write_that_breaks
 from tests.application.workload.reads import all_of
 from tests.application.workload.releases import Release, View
 
@@ -53,6 +53,8 @@ class Operator:
 
     async def deploy(self, target: int) -> None:
         draw, previous = self._draw, self.applied
+        if draw.chance(0.7):
+            await self._break_coming_rule(target)
         if draw.chance(0.08) or not self._can_run_beside(target):
             await self._deploy_stopped(target)
         elif not await self._apply(target):
@@ -234,6 +236,13 @@ class Operator:
         return command
 
     # --- rows ---------------------------------------------------------------------------------------------------------
+
+    async def _break_coming_rule(self, target: int) -> None:
+        """A scan that skips some rows passes only if few rows break its rule, and is noticed only if one does."""
+        coming = [rule for rule in self._releases.rules_at(target) if rule not in self._fleet.rules.is_certain]
+        client = self._client(self._fleet.views["billing"])
+        if call := write_that_breaks([rule for rule in coming if not isinstance(rule, Excluded)], client.draw):
+            await self._retried(functools.partial(client.single, call))
 
     async def _retire_values(self) -> None:
         """Remove the values that a narrower class cannot read, before it is deployed."""

@@ -31,7 +31,6 @@ URL = "embedded://:memory:"
 _TRIP_S = 0.002
 _SLOW_TRIP_S = 0.04
 _STALL_S = 3.0
-_OUTAGE_S = 0.03
 
 
 class DirectStore:
@@ -43,7 +42,8 @@ class DirectStore:
         self._draw = draw
         self._has_faults = has_faults
         self._store = EmbeddedStore(engine, ApiVersion(version), rt.time, rt.rng.getrandbits)
-        self._cut_off_until: dict[SimRuntime, float] = {}
+        self._failing: set[SimRuntime] = set()
+        self._lost_share = draw.choice([0.02, 0.08])
 
     @contextlib.contextmanager
     def installed(self) -> Iterator[None]:
@@ -73,16 +73,21 @@ class DirectStore:
         if self._has_faults and luck < 0.002:
             longest_s = _STALL_S
         await rt.sleep(longest_s * self._draw.random())
-        if rt.now() < self._cut_off_until.get(rt, 0):
+
+    def check_connection(self, rt: SimRuntime) -> None:
+        if rt in self._failing:
+            if self._draw.chance(0.7):
+                self._failing.remove(rt)
             raise ConnectionFailed("the simulated connection is cut")
 
     def loses_commit(self, rt: SimRuntime) -> bool:
-        """Perhaps cut a client off for a while, so that it cannot ask for the outcome of its commit."""
+        """Tell whether to lose a commit. The next request, which asks for the outcome, then mostly fails too."""
         # The first rows and the last reads are those of the main process.
-        if not self._has_faults or rt.name == "main" or not self._draw.chance(0.03):
+        if not self._has_faults or rt.name == "main" or not self._draw.chance(self._lost_share):
             return False
         self.lost_commits += 1
-        self._cut_off_until[rt] = rt.now() + _OUTAGE_S * self._draw.random()
+        if self._draw.chance(0.8):
+            self._failing.add(rt)
         return True
 
 
@@ -109,6 +114,7 @@ class _Backend(EmbeddedTxn):
     async def send(self, rpc: Any, region: bytes, request: Any, call: Call, *more: Any, **options: Any) -> Any:
         if rpc is SPLIT_REGION and not self.direct.is_embedded:
             self.direct.borders = sorted({*self.direct.borders, *request.split_keys})
+        self.direct.check_connection(self.rt)
         may_commit = is_commit_point(rpc.name, request)
         if not (may_commit and self.direct.loses_commit(self.rt)):
             response = await super().send(rpc, region, request, call, *more, **options)

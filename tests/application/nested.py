@@ -66,7 +66,7 @@ def without_record(value: Any) -> Any:
 
 
 def with_columns(source: str) -> str:
-    """Indexes, orders and groups take a nested field only as a column."""
+    """An index takes a nested field only as a column."""
     return re.sub(rf"'({NESTED}\w+)'(?!:)", r"c.\1", source)
 
 

@@ -1,4 +1,4 @@
-"""Gives the events of a history their timestamps. Only this module looks inside the client, and it changes nothing.
+"""Gives the events of a history their timestamps. Only this module looks inside the client, and it only delays steps.
 
 A job, or a call that is given the client, does not show its transactions. So the witness notes each transaction that is
 made, with the `Activity` in whose context that happens.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import dataclasses
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any
 from unittest import mock
 
@@ -19,6 +19,7 @@ from pytikv.client.txn.for_tables.lending import SharedTransaction
 from pytikv.client.txn.state.buffer import DELETED, UNCHANGED
 from pytikv.model import Table
 from pytikv.model.migrations.runner.backfills import BackfillJob
+from pytikv.model.storage.passes import Stepping
 from tests.application.truth.answers import Call
 from tests.application.truth.database import Database, empty
 from tests.application.truth.replay import Disagreement, Event, after
@@ -26,6 +27,9 @@ from tests.application.truth.rules import Rules, rules_of
 from tests.application.truth.schema import Key, Schema
 from tests.application.workload.jobs import Job
 from tests.support.table_parts import layout_of
+
+Overtake = Callable[[list[Key]], Awaitable[None]]
+"""Is awaited before an optimistic step of a job commits. It gets the keys of the rows that the step has walked."""
 
 _NEVER = 1 << 62
 _current: contextvars.ContextVar[Activity | None] = contextvars.ContextVar("activity", default=None)
@@ -44,6 +48,7 @@ class Activity:
     """How many transactions had been made when it succeeded. None if it did not."""
     is_not_applied: bool = False
     """Whether an error has said that nothing was written."""
+    overtake: Overtake | None = None
 
 
 class Witness:
@@ -78,8 +83,23 @@ class Witness:
             with self.following(self._backfills[function.__name__]):
                 return await backfill(job, schema, function, *arguments)
 
-        with mock.patch.object(AsyncTransaction, "__init__", noting), mock.patch.object(BackfillJob, "run", following):
+        with (
+            mock.patch.object(AsyncTransaction, "__init__", noting),
+            mock.patch.object(BackfillJob, "run", following),
+            mock.patch.object(Stepping, "_step", self._overtaken(Stepping._step)),
+        ):
             yield
+
+    def _overtaken(self, step: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+        async def overtaken(work: Stepping, turn: Any, txn: AsyncTransaction, batch: Any) -> Any:
+            result, activity = await step(work, turn, txn, batch), _current.get()
+            if activity and activity.overtake and not txn.is_pessimistic:
+                name = activity.job.table.name
+                walked = self._rows_among(name, dict(batch.found)).values()
+                await activity.overtake([*walked, *self._written(txn)[name]])
+            return result
+
+        return overtaken
 
     @contextlib.contextmanager
     def expecting_backfills(self, jobs: Mapping[str, Job], rules: Rules) -> Iterator[None]:
@@ -172,11 +192,16 @@ class Witness:
     def _written(self, txn: AsyncTransaction) -> dict[str, dict[Key, bool]]:
         entries = {key: txn._buffer.written(key) for key in txn._buffer.sorted_keys()}
         flags = {key: entry.flags for key, entry in entries.items() if entry and not entry.flags & UNCHANGED}
-        written = {}
-        for name, layout in self._layouts.items():
-            keys = [key for start, end in layout.ranges(None) for key in flags if start <= key < end]
-            written[name] = {layout.key_of_row(key): not flags[key] & DELETED for key in keys}
-        return written
+        return {
+            name: {key: not flags[stored] & DELETED for stored, key in self._rows_among(name, flags).items()}
+            for name in self._layouts
+        }
+
+    def _rows_among(self, table: str, pairs: Mapping[bytes, object]) -> dict[bytes, Key]:
+        layout = self._layouts[table]
+        return {
+            key: layout.key_of_row(key) for start, end in layout.ranges(None) for key in pairs if start <= key < end
+        }
 
 
 def _is_of_program(txn: AsyncTransaction) -> bool:

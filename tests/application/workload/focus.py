@@ -25,7 +25,7 @@ NO_FOCUS = Focus()
 # These features need the history or the classes of an application.
 APPLICATION = Focus({"updated": 0.3, "sequences": 0.2, "UNSET": 0.2, "versions": 0.3, "plain tables": 0.3})
 
-_MANY_RULES = {**APPLICATION.shares, "checks": 0.7, "few codes": 0.7, "releases": 0}
+_MANY_RULES = {**APPLICATION.shares, "checks": 0.6, "few codes": 0.7, "releases": 0}
 _FEW_READS = dict.fromkeys(["snapshot", "single_read", "reflected_read", "draw_read"], 0.3)
 _FEW_TRANSACTIONS = dict.fromkeys(
     ["overtaken_transaction", "crossed_transactions", "explicit_transaction", "lone_transaction", "grouped_calls"], 0.5
@@ -68,7 +68,7 @@ JOBS = Focus(
     | {
         "few codes": 0.3,
         "new indexes": 0.5,
-        "plain tables": 0.5,
+        "plain tables": 0.45,
         "checks": 0.6,
         "any_job": 1,
         "repairs": 0.6,

@@ -74,7 +74,7 @@ def draw_stop(draw: Draw, *further_ways: str) -> tuple[str, float]:
 
 
 def _pace(draw: Draw) -> dict[str, int]:
-    return {"batch": draw.choice([1, 2, 3, 3, 8, 256]), "jobs": draw.choice([1, 1, 3])}
+    return {"batch": draw.choice([1, 2, 2, 2, 3, 3, 8, 256]), "jobs": draw.choice([1, 1, 3])}
 
 
 def _name(draw: Draw) -> str:
@@ -88,7 +88,8 @@ def _continued(draw: Draw, call: str, *further_ways: str) -> str:
 
 
 def _perhaps_named(draw: Draw, call: str) -> str:
-    if draw.chance(0.4):
+    # Only a job without a name walks an index.
+    if draw.chance(0.7 if ".using(" in call else 0.35):
         return f"partial({call})(**{_pace(draw)})"
     calls, once = [], False
     for _ in range(draw.randint(1, 3)):
@@ -123,7 +124,10 @@ def _along_an_index(draw: Draw, conditions: Conditions) -> Query:
     indexes = [one for one in table.indexes if not one.is_new]
     if not indexes:
         return Query(table)
-    index = draw.choice(indexes + [one for one in indexes if one.fields[0] in ("tags", *dict(_ADDITIONS))] * 3)
+    for index in indexes:
+        if "tags" in index.fields and draw.chance(0.5):
+            return Query(table, using=index, lacks=("allow_sort",))
+    index = draw.choice(indexes + [one for one in indexes if one.fields[0] in dict(_ADDITIONS)] * 3)
     search = conditions.in_list if index.fields[0] == "tags" else conditions.comparison
     return Query(table, (search(index.fields[0]),), using=draw.choice([None, index]), lacks=("allow_sort",))
 
@@ -141,8 +145,10 @@ def _ruled_fields(table: Table) -> dict[str, list[str]]:
 
 def _risky_change(draw: Draw, table: Table, ruled: list[str]) -> Row:
     """Draw a value for a field, and often draw again if a row could take it."""
-    for _ in range(draw.choice([1, 12])):
-        db, field = draw.guess(), draw.choice(ruled * 5 + changeable(table))
+    # A change that needs no index takes a shorter way, on which a rule is easier to forget.
+    unindexed = [field for field in ruled if not any(field in index.fields for index in table.indexes)]
+    for _ in range(draw.choice([1, 12, 12])):
+        db, field = draw.guess(), draw.choice(unindexed * 20 + ruled * 5 + changeable(table))
         change = {field: draw.value(table, field)}
         try:
             db.update(table, db.rows(table)[-1:], setting(change).of)
@@ -159,20 +165,21 @@ def _function(draw: Draw, query: Query) -> tuple[Changes, set[str]]:
     """
     table = query.table
     searched = [one for one in _ADDITIONS if f"c.{one[0]}" in str(query)]
-    field, added = draw.choice(searched * 3 + _ADDITIONS)
+    field, added = draw.choice(searched * 3 + _ADDITIONS + [("weight", 1), ("note", "!")])
     usual = f"dict({field}={draw.choice(['row', 'row', 'c'])}.{field} + {added!r})"
     ruled = [field for fields in _ruled_fields(table).values() for field in fields]
-    remainder = draw.randrange(5)
-    constants = _risky_change(draw, table, ruled) if draw.chance(0.7) else {}
+    rows = query.rows(draw.guess())
+    rare_ids = [row["id"] for row in draw.some(rows[draw.choice([0, 2, 3]) :], 1, 2)]
+    constants = _risky_change(draw, table, ruled) if draw.chance(0.6) else {}
     rare = f"{usual} | {setting(constants).source}" if constants else None
 
     def changes(row):
-        is_rare = row["id"] % 4 == remainder
+        is_rare = row["id"] in rare_ids
         if row[field] is None or (is_rare and not constants):
             return None
         return {field: row[field] + added} | (constants if is_rare else {})
 
-    result = f"None if row.{field} in (None, UNSET) else {rare} if row.id % 4 == {remainder} else {usual}"
+    result = f"None if row.{field} in (None, UNSET) else {rare} if row.id in {rare_ids} else {usual}"
     return Changes(f"lambda row: or_failure({result})", changes), {field, *constants}
 
 

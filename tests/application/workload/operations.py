@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
+import re
 from collections.abc import Iterator
 
-from tests.application.truth.answers import Call
+from tests.application.truth.answers import Call, Refused
 from tests.application.truth.database import Database
 from tests.application.truth.rules import Excluded, HasParent, Rule, Stored
 from tests.application.truth.schema import Key, Row, Schema, Table
-from tests.application.workload.draw import nested_fields_of
+from tests.application.workload.draw import Draw, nested_fields_of
 from tests.application.workload.jobs import Job, always
 from tests.application.workload.reads import given
 from tests.application.workload.releases import Backfill, View
-from tests.application.workload.writes import arguments
+from tests.application.workload.writes import arguments, update_one_field
+
+_TRIES = 40
 
 
 def backfill_job(backfill: Backfill, table: Table) -> Job:
@@ -46,6 +50,20 @@ def other_steps(command: str, schema: Schema) -> Job:
 
 def broken(db: Database, rules: list[Rule]) -> list[Rule]:
     return [rule for rule in rules if rule.broken_by(db.rows(db.schema.tables[rule.table]), db.stored)]
+
+
+def write_that_breaks(rules: list[Rule], draw: Draw) -> Call | None:
+    """Draw an update after which a row breaks one of some rules, unless one does already."""
+    if not rules or broken(draw.guess(), rules):
+        return None
+    table, words = draw.schema.tables[draw.choice(rules).table], re.findall(r"\w+", str(rules))
+    for _ in range(_TRIES):
+        db, call = draw.guess(), update_one_field(draw, table, words)
+        with contextlib.suppress(Refused):
+            call.expect(db)
+            if broken(db, rules):
+                return call
+    return None
 
 
 def repairs(view: View, stored: Stored, rules: list[Rule]) -> Iterator[Call]:

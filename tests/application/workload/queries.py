@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from tests.application.truth.query import PERMISSIONS, RECORDS, Query, RowFunction
 from tests.application.truth.schema import Reference, Table, names_in, values_of
 from tests.application.workload.conditions import Conditions, joined
-from tests.application.workload.draw import SORTABLE, Draw, fields_of
+from tests.application.workload.draw import SORTABLE, Draw, fields_of, flat_extras_of
 
 
 def draw_query(draw: Draw, table: Table) -> Query:
@@ -174,7 +174,7 @@ def _order(draw: Draw, table: Table) -> tuple[str, ...]:
 
 
 def sortable(table: Table) -> tuple[str, ...]:
-    return *SORTABLE, *table.extra_fields
+    return *SORTABLE, *flat_extras_of(table)
 
 
 def _either_direction(draw: Draw, table: Table, parts: Sequence[str]) -> tuple[str, ...]:

@@ -96,7 +96,7 @@ def _with_conditions(draw: Draw, indexes: Iterable[Index]) -> Iterator[Index]:
 
 
 def _checks(draw: Draw) -> tuple[str, ...]:
-    return draw.some(list(CHECKS), 0, 3) if draw.has("checks", 0.4) else ()
+    return draw.some(list(CHECKS), 1, 3) if draw.has("checks", 0.4) else ()
 
 
 def _scope(draw: Draw) -> tuple[str, ...]:

@@ -6,7 +6,7 @@ import contextlib
 import dataclasses
 import itertools
 import types
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import NamedTuple
 
 from tests.application.truth.answers import UNKNOWN, AnyOrder, Call, Refused
@@ -163,8 +163,8 @@ def _found(db: Database, table: Table, keys: list[Key]) -> list[Row]:
     return [row for key in dict.fromkeys(keys) if (row := db.get(table, key))]
 
 
-def delete(draw: Draw, table: Table) -> Call:
-    key = draw.likely_key(table)
+def delete(draw: Draw, table: Table, key: Key = ()) -> Call:
+    key = key or draw.likely_key(table)
     return Call(f"{table.name}.delete(txn, {given(key)})", lambda db: bool(db.delete(table, _found(db, table, [key]))))
 
 
@@ -221,9 +221,18 @@ def update(draw: Draw, table: Table, key: Key = ()) -> Call:
     return _update(table, key or draw.likely_key(table), _changes(draw, table))
 
 
-def update_one_field(draw: Draw, table: Table) -> Call:
-    field = draw_fields(draw, table, changeable(table))[0]
+def update_one_field(draw: Draw, table: Table, preferred: Container[str] = ()) -> Call:
+    fields = [field for field in changeable(table) if field in preferred]
+    field = draw.choice(fields if fields and draw.chance(0.7) else draw_fields(draw, table, changeable(table)))
     return _update(table, draw.likely_key(table), setting({field: draw.value(table, field)}))
+
+
+def change_row(draw: Draw, table: Table, key: Key) -> Call:
+    """Delete a row, or give most of its fields new values."""
+    if draw.chance(0.25):
+        return delete(draw, table, key)
+    row = _likely_row(draw, table, "put")
+    return _update(table, key, setting({field: row[field] for field in changeable(table)}))
 
 
 def _update(table: Table, key: Key, changes: Changes) -> Call:
