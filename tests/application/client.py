@@ -103,7 +103,8 @@ class Client:
         if self.draw.has("GroupCommit", 0.4):
             kinds[self.grouped_calls] = 3
         # With several releases, the store may have other names for the fields than the program.
-        if self.rules is None and self.draw.has("reflection", 0.4):
+        # Only a class has UNSET.
+        if self.rules is None and self.draw.has("reflection", 0.4) and not self.draw.has("UNSET", 0):
             kinds[self.reflected_read] = 3
         if self.rules is not None:
             # It is mostly writes that can break a migration.

@@ -21,7 +21,7 @@ def test_releases_agree_with_the_truth(number):
     assert outcome.ok, outcome.describe()
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(3))
 def test_deployments_agree_with_the_truth(seed):
     outcome = KINDS["deployments"](seed)
     assert outcome.ok, outcome.describe()

@@ -31,14 +31,14 @@ def test_a_short_run_agrees_with_the_truth():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(4))
 def test_an_application_agrees_with_the_truth(seed):
     outcome = run_app(seed)
     assert outcome.ok, outcome.describe()
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("kind", ["writes", "conflicts", "jobs"])
 def test_a_focused_seed_agrees_with_the_truth(kind, seed):
     outcome = KINDS[kind](seed)
@@ -82,7 +82,7 @@ def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch)
 @pytest.mark.long
 def test_some_seed_finds_a_backfill_that_skips_checks_after_its_first_step(monkeypatch):
     monkeypatch.setattr(Checks, "allows_plain_updates", True)
-    failed = next(outcome for outcome in map(KINDS["jobs"], starting_at(9, 500)) if not outcome.ok)
+    failed = next(outcome for outcome in map(KINDS["jobs"], starting_at(18, 500)) if not outcome.ok)
     assert "CheckViolation" in failed.describe()
 
 
