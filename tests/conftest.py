@@ -108,6 +108,22 @@ def pytest_runtestloop(session: pytest.Session) -> None:
     session.gethookproxy = functools.cache(session.gethookproxy)
 
 
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, object, object]:
+    """Free the garbage of a test file at its end, and hide what survives from the cycle collector.
+
+    Reports and imported libraries pile up, until each `gc.collect` of a test would take half a second.
+    """
+    result = yield
+    if nextitem is None:
+        # The last collection of pytest must see all objects, because it reports those that were never closed.
+        gc.unfreeze()
+    elif nextitem.path != item.path:
+        gc.collect()
+        gc.freeze()
+    return result
+
+
 def _import_own_share(config: pytest.Config) -> None:
     """Let each worker begin with other test modules, so that the rest is compiled by the time it needs them.
 
