@@ -26,6 +26,7 @@ from pytikv.model.queries.planning.projection import may_drop_rows
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import SemiJoin
 from pytikv.model.rows.by_key import NewRow, Rows
+from pytikv.model.storage.table_schema import IndexSchema
 
 R = TypeVar("R")
 
@@ -42,6 +43,7 @@ class Judge(Generic[R]):
         conditions = plan.conditions if plan.pending is None else query.conditions
         self._conditions = watched(conditions, rows.records, query, strict=is_strict(txn))
         self._where = query.where
+        self._is_named = query.named is not None
         asks = plan.pending is not None or plan.asks_subqueries
         self._semi_join = SemiJoin(Reads(txn), query, results) if asks else None
         # If the ranges of the key alone decide, even a row that cannot be read is changed.
@@ -67,8 +69,17 @@ class Judge(Generic[R]):
                 return False
         if self._where is not None and not self._where(record):
             return False
-        # A named index may be partial.
-        return index is None or self._rows.layout.is_wanted(index, record)
+        return index is None or self._is_in(index, record)
+
+    def _is_in(self, index: IndexSchema, record: R) -> bool:
+        """A named index may be partial. It also has no entry for an empty list, or with text keys for None."""
+        layout = self._rows.layout
+        if not layout.is_wanted(index, record):
+            return False
+        if not self._is_named or (index.each is None and not layout.schema.is_text):
+            return True
+        key = layout.key_of(record)
+        return bool(layout.entry_keys(index.name, record, layout.encoded_key(key), key))
 
     async def accepted(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[bytes, int]:
         """Return the encoded keys of those rows that exist and meet the conditions, each with its stored bytes."""

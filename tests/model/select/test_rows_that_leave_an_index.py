@@ -1,0 +1,34 @@
+"""A change through a named index leaves alone a row that has lost its entries since the search."""
+
+import dataclasses
+
+import pytest
+
+from pytikv.model import Index, Table
+
+
+@dataclasses.dataclass
+class Post:
+    id: int
+    tags: list[str]
+    topic: str | None = "news"
+    views: int = 0
+
+
+@pytest.mark.parametrize(
+    ("index", "keys", "change"),
+    [
+        (Index("tags", each="tags", name="i"), "tuple", {"tags": []}),
+        (Index("topic", name="i"), "text", {"topic": None}),
+    ],
+)
+def test_an_update_skips_a_row_without_entries(strict_db, index, keys, change):
+    posts = Table("post", Post, key="id", index=[index], keys=keys)
+    posts.put_many(strict_db, [Post(1, ["a"]), Post(2, ["b"])])
+    txn = strict_db.begin(isolation="SI", pessimistic=True)
+    posts.update(strict_db, 2, **change)
+
+    with txn:
+        posts.select().using("i").allow_scan().update(txn, views=1)
+
+    assert [post.views for post in posts.get_many(strict_db, [1, 2])] == [1, 0]
