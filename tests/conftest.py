@@ -22,7 +22,7 @@ from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import ports
 from pytikv.model.queries.language import formatted_columns
 from pytikv.model.storage import registry
-from tests.support import memory_files, missing_packages, older_tikv, selection, watch_witness
+from tests.support import memory_files, missing_packages, older_tikv, packed_reports, selection, watch_witness
 from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
 from tests.support.places import db, new_module_place, new_place, real_binaries, strict_db
@@ -69,6 +69,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(older_tikv)
     pluginmanager.register(missing_packages)
     pluginmanager.register(memory_files)
+    pluginmanager.register(packed_reports)
 
 
 def pytest_configure(config: pytest.Config) -> None:

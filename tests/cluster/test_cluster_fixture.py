@@ -9,9 +9,13 @@ import pytest
 import pytikv
 from pytikv.cluster import ClusterError
 from pytikv.cluster.running import perform
+from pytikv.testing import pytest_plugin
 from pytikv.tools.demo import outage
 
 pytestmark = pytest.mark.process
+
+# Only these tests use the cluster, and its idle servers would take CPU time until the end of the session.
+_session_cluster = pytest.fixture(pytest_plugin._session_cluster.__wrapped__, scope="module")
 
 
 @pytest.mark.long
