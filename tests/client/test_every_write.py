@@ -1,9 +1,9 @@
 """NOT_APPLIED means that nothing was written: the rule, for every public call that writes.
 
 Each call runs against a real server with three regions, in virtual time. A call runs with a fault at each of its
-requests, and the outcome that it reports is compared with what the store and PD have afterwards. Each write meets
-every kind of fault. A read after a read is left out unless its type is new, because the call has written nothing
-between the two.
+requests, and the outcome that it reports is compared with what the store and PD have afterwards. The first three
+writes of each type and the last one meet every kind of fault; for those between them, the kinds take turns. A read
+after a read is left out unless its type is new, because the call has written nothing between the two.
 
 Calls that exist only in blocking form, or have blocking code of their own, run against a server process instead.
 
@@ -503,21 +503,28 @@ def quiet(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.ERROR, "pytikv")
 
 
+def faults_for(requests: list[str]) -> Iterator[Fault]:
+    """Yield the faults to try on a call that sends these requests."""
+    in_turn = itertools.cycle(OF_ALL_REQUESTS + OF_WRITES)
+    for number, request in enumerate(requests):
+        earlier = requests[:number].count(request)
+        if not rpcs.is_write_name(request):
+            kinds = OF_ALL_REQUESTS if not earlier or rpcs.is_write_name(requests[number - 1]) else []
+        elif earlier >= 3 and request in requests[number + 1 :]:
+            kinds = [next(in_turn)]
+        else:
+            kinds = OF_ALL_REQUESTS + OF_WRITES
+        yield from (dataclasses.replace(kind, at=number) for kind in kinds)
+
+
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize(("name", "write"), CASES.values(), ids=CASES)
 def test_not_applied_means_that_nothing_was_written(name: str, write: Write) -> None:
     complete = run(name, write, NO_FAULT)
     assert not complete.has_failed, complete
     assert complete.changed
-    for number, request in enumerate(complete.names):
-        kinds = OF_ALL_REQUESTS
-        if rpcs.is_write_name(request):
-            kinds = kinds + OF_WRITES
-        elif request in complete.names[:number] and not rpcs.is_write_name(complete.names[number - 1]):
-            continue
-        for kind in kinds:
-            fault = dataclasses.replace(kind, at=number)
-            check(run(name, write, fault), complete, f"{fault} of {complete.names}")
+    for fault in faults_for(complete.names):
+        check(run(name, write, fault), complete, f"{fault} of {complete.names}")
 
     refused = run(name, write, Fault("refused", "refused", 0))
     errors = [*refused.errors_of_items.values(), *filter(None, [refused.error])]

@@ -75,8 +75,9 @@ async def settle(db, history):
 def test_every_read_agrees_with_the_replay(real_binaries, record_property, monkeypatch):
     with LocalCluster(3, 1, real_binaries, timeout=PATIENCE_S) as cluster:
         faults = Faults(cluster, KEYS)
-        twice = (faults.split, faults.move_leader, faults.kill_leader, cluster.heal) * 2
-        history, last = asyncio.run(play(cluster, (*twice, faults.split, faults.kill_everything)))
+        # Our own servers also get these faults in the simulations.
+        rounds = (faults.split, faults.move_leader, faults.kill_leader, cluster.heal) * (2 if real_binaries else 1)
+        history, last = asyncio.run(play(cluster, (*rounds, faults.split, faults.kill_everything)))
         assert replay(history, last) == []
         errors = Counter(txn.error or "none" for txn in history if txn.is_serializable)
         record_property("errors of serializable transactions", dict(errors))

@@ -192,11 +192,12 @@ COLLISIONS = {
     **{"fault_every_seconds": 1.5, "max_delay_seconds": 0.002, "disk_seconds": 0.001},
 }
 FIRST_SEEDS: dict[Plant | None, int] = {
-    max_ts_not_pushed: 2,
+    None: 2,
+    max_ts_not_pushed: 3,
     locks_ignored_by_reads: 3,
     committed_primary_rolled_back: 23,
     missing_secondary_taken_for_committed: 4,
-    prewritten_called_not_applied: 7,
+    prewritten_called_not_applied: 8,
     overlapped_rollback_ignored: 3,
     no_protected_rollback: 1,
     undetermined_called_not_applied: 3,
