@@ -33,7 +33,7 @@ from tests.application.truth.replay import Disagreement, Event
 from tests.application.workload import focus as focuses
 from tests.application.workload.draw import Draw
 from tests.application.workload.focus import APPLICATION, Focus
-from tests.application.workload.tables import has_releases
+from tests.application.workload.tables import has_faults, has_releases
 
 PATIENT_S = 120.0
 _MOST_CPU_S = 100
@@ -121,8 +121,7 @@ class _AppRun(TxnRun):
     def __init__(self, seed: int, focus: Focus) -> None:
         draw = Draw(seed, "world", focus)
         self._mains: dict[str, Main] = {}
-        # Faults excuse many errors, so most seeds have none.
-        self._has_faults = draw.has("faults", 0.35)
+        self._has_faults = has_faults(draw)
         self.app = Application(seed, b"app%d/" % seed, CONFLICTS + OUTAGES if self._has_faults else CONFLICTS, focus)
         # With tiny pages a query takes hundreds of round trips, which must fit into its timeout.
         fixed = {"max_delay_seconds": draw.choice([0.002, 0.01]), "disk_seconds": draw.choice([0.001, 0.01])}

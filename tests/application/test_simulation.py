@@ -1,7 +1,6 @@
 """The fixed seeds of the simulation, and proof that it notices faults."""
 
 import asyncio
-import dataclasses
 import json
 import re
 from pathlib import Path
@@ -14,13 +13,14 @@ from pytikv.model.rows.row_checks import Checks
 from pytikv.tools.simulation import simulate
 from tests.application import runs
 from tests.application.runs import run_app, run_at
+from tests.application.workload.focus import Focus
 from tests.simulate import KINDS
 from tests.support.seed_order import starting_at
 
 
 @pytest.fixture
 def short_runs(monkeypatch):
-    monkeypatch.setattr(runs, "APPLICATION", dataclasses.replace(runs.APPLICATION, pieces_of_work=5))
+    monkeypatch.setattr(runs, "APPLICATION", Focus({"releases": 0}, pieces_of_work=5))
 
 
 @pytest.mark.usefixtures("short_runs")
@@ -72,7 +72,7 @@ def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch)
         page._folded = page.fold(room._folded)
 
     monkeypatch.setattr(read_log._Room, "_fold_oldest", fold_into_the_page)
-    outcomes = map(KINDS["conflicts"], starting_at(12, 500))
+    outcomes = map(KINDS["conflicts"], starting_at(20, 500))
     failed = next(outcome for outcome in outcomes if not outcome.ok)
     text = failed.describe()
     assert re.search(r"(?s)^seed \d+.*KEPT_BYTES.* = Table\(.*commit_ts.*found: .*expected: ", text)

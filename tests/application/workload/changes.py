@@ -97,6 +97,9 @@ class _Changes:
         count = self._draw.randint(1, 4)
         while len(self._release.changes) < count:
             self.make_one()
+        # Checks are the cheapest rules that rows can break, so that a step fails.
+        if "change_check" not in self._release.changes and self._draw.chance(0.35):
+            self._make(self.change_check)
         # `make` notices none of the following.
         for id_, field in self._old.fields.items():
             if self._release.fields.get(id_) == field and len(field.family) > 1 and self._draw.chance(0.4):

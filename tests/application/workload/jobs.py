@@ -19,7 +19,7 @@ from tests.application.truth.schema import Key, Row, Schema, Table
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw, nested_fields_of
 from tests.application.workload.reads import given
-from tests.application.workload.tables import has_releases
+from tests.application.workload.tables import has_faults, has_releases
 from tests.application.workload.writes import Changes, accepted, changeable, record, setting
 
 Step = Callable[[Database, dict[Key, bool]], list[Key]]
@@ -241,7 +241,10 @@ def _changed_by_delete(schema: Schema, table: Table) -> set[str]:
 
 def truncate(draw: Draw, table: Table) -> Job:
     references = draw.schema.references_to(table)
-    if has_releases(draw) or not can_be_truncated(table) or any(one.child != table.name for one in references):
+    # A client that is killed in a truncation leaves an asynchronous generator, whose finalizer prints an error.
+    if has_releases(draw) or has_faults(draw):
+        return delete_in_steps(draw, table)
+    if not can_be_truncated(table) or any(one.child != table.name for one in references):
         return delete_in_steps(draw, table)
 
     def step(db, written):

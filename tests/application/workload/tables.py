@@ -40,6 +40,11 @@ def has_releases(draw: Draw) -> bool:
     return is_managed(draw) and draw.has("releases", 0.4)
 
 
+def has_faults(draw: Draw) -> bool:
+    """Faults excuse many errors, so most seeds have none."""
+    return draw.has("faults", 0.35)
+
+
 def draw_schema(draw: Draw) -> Schema:
     if draw.has("text keys", 0.1):
         return Schema({_NAMES[0]: _table_with_text_keys(draw)})
