@@ -20,6 +20,12 @@ CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 V1 = ("tidbclusters", "tidbmonitors")
 
 
+def pytest_itemcollected(item: pytest.Function) -> None:
+    """The API server needs many seconds to start, so all tests that use it are long."""
+    if "api" in item.fixturenames:
+        item.add_marker(pytest.mark.long, append=False)
+
+
 # The servers use CPU time even when they are idle, so they must not outlive the tests of this package.
 @pytest.fixture(scope="package")
 def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
