@@ -44,7 +44,7 @@ def commands(heading, replacements=()):
     return [shlex.split(line)[1:] for line in text.splitlines()]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_a_wrong_delete(db):
     users = fill(db, declare("user"))
     save, beside, replace = commands("A wrong delete", {"10m": db.current_timestamp()})

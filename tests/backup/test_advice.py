@@ -73,7 +73,7 @@ def test_run_it_again(data, words, source, target, tmp_path):
     succeeds(*later)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @restore_v2_and_copy_v1
 def test_start_over_after_a_change(data, words, source, target, tmp_path):
     interrupt(data, words, target)
@@ -84,7 +84,7 @@ def test_start_over_after_a_change(data, words, source, target, tmp_path):
     succeeds("backup", tmp_path / "later", "--url", target, "--kind", "txn")
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @restore_v1_and_copy_v2
 def test_start_over_for_another_run(data, words, source, target):
     interrupt(data, ["copy", data.filled(txn=40, raw=0)], target)
@@ -202,7 +202,7 @@ def test_replace_deletes_nothing_for_a_damaged_backup(data, source, folder, targ
     assert data.txn(target) == {b"live": b"1"}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("target", "flag"), [("v1", "--allow-old"), ("v2", "--start-over")], indirect=["target"])
 def test_an_old_copy_needs_a_flag(data, source, target, ahead, flag):
     words, before = ["copy", source, target], data.txn(source)

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.usefixtures("small_parts")
 PAIRS, STEP = 202, 16
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("executor", [None, Elsewhere()], ids=["threads", "workers"])
 def test_a_continued_backup_reads_neither_its_files_nor_their_pairs(data, keyspaces, folder, read_parts, executor):
     source, counts = data.filled(keyspaces(), raw=0), []
@@ -126,6 +126,7 @@ def reserved(url):
         return [key for key, _ in db.snapshot().scan_prefix(MARKER_PREFIX + b"running/")]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_killed_run_repeats_no_step_and_reads_few_pairs_again(data, run, kill, monkeypatch):
     target, written, read = data.new(), [], []
     kill(target)
@@ -142,7 +143,7 @@ def test_a_killed_run_repeats_no_step_and_reads_few_pairs_again(data, run, kill,
     assert reserved(target) == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("run", "change"),
     [("restore", "value"), ("copy", "new key"), ("restore", "collected delete"), ("copy", "range delete")],

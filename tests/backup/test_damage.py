@@ -56,6 +56,7 @@ def test_the_segments_restore_without_their_head(data, folder, how):
     assert "whether there were commits after" in result["unknown"][0]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_changes_after_a_damaged_segment_are_restored_and_the_gap_is_named(data, folder):
     source, target = with_log(data, folder, days=(b"monday", b"tuesday", b"wednesday")), data.new()
     first, second, _ = segments(folder)
@@ -167,6 +168,7 @@ def test_a_log_with_a_bad_segment_pushes_out_no_other(data, tmp_path, how):
     assert prune_backups(tmp_path, keep=1) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("start_over", [False, True])
 @pytest.mark.parametrize("recipient", [None, str(KEY.to_public())], ids=["plain", "encrypted"])
 def test_no_backup_changes_a_folder_whose_log_has_lost_its_manifest(data, folder, recipient, start_over):
@@ -216,7 +218,7 @@ def test_a_damaged_part_costs_no_key_that_the_log_has(data, folder, seed):
     assert (data.txn(target), caught.value.pairs) == (expected, len(expected))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("is_repaired", [False, True])
 def test_a_continued_restore_does_not_take_the_range_of_a_damaged_part_for_done(data, folder, monkeypatch, is_repaired):
     def interrupt(*_):

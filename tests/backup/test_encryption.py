@@ -57,7 +57,7 @@ def test_each_recipient_can_read_it(data, folder, tmp_path):
     assert not isinstance(caught.value, BackupDamaged)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("is_finished", [False, True])
 def test_no_file_shows_a_key_or_a_value(data, keyspaces, folder, is_finished):
     source = keyspaces()

@@ -78,7 +78,7 @@ def test_turns_that_run_twice_amid_splits_and_writes(data, keyspaces, source, fo
     assert data.both(restored) == data.both(copied) == before
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.usefixtures("short_turns")
 @pytest.mark.parametrize("first", ["threads", "workers"])
 def test_a_run_continues_with_another_executor(data, keyspaces, source, folder, first):
@@ -208,6 +208,7 @@ def test_the_rate_limits_all_threads_together(data, folder, monkeypatch, operati
     assert operation is not backup or report.parts == 2, "short turns must not make small files"
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_restore_is_listed_limited_and_cancelled_and_then_continues(data, folder, monkeypatch):
     def steer(report):
         if len(seen) == 4:

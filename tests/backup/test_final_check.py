@@ -69,6 +69,7 @@ def test_reading_the_target_with_another_index_does_not_make_that_ready(
             list(indexed.query(new.snapshot(), city="Oslo"))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_reader_of_the_target_does_not_rely_on_notes_of_the_writers(data, monkeypatch):
     monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
     monkeypatch.setattr("pytikv.model.inferred.catalog.upgrade_proofs._PAGE", 2)

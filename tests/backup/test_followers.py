@@ -79,6 +79,7 @@ def notes(url):
         return list(db.snapshot().scan_prefix(NOTE_PREFIX))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_copy_is_a_past_state_of_its_source_and_ready_after_the_stop(data):
     source, target = data.filled(txn=30, raw=0), data.new()
     with pytikv.TransactionClient.connect(source) as db, pytikv.TransactionClient.connect(target) as other:
@@ -106,6 +107,7 @@ def test_a_copy_is_a_past_state_of_its_source_and_ready_after_the_stop(data):
     ]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_service_follows_from_its_open_client_into_a_keyspace_with_old_data(keyspaces, data):
     target = data.filled(keyspaces(), txn=5, raw=0)
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
@@ -196,6 +198,7 @@ def test_a_range_delete_stops_the_follower(data, either, how):
     assert either.pairs() == data.txn(source)
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.breaks_watches
 @only("either", "backup")
 def test_a_range_delete_beside_the_followed_range_does_not_matter(data, either):
@@ -213,7 +216,7 @@ def test_a_range_delete_during_the_snapshot_is_noticed(data, either):
         either.catch_up(source, jobs=1, on_progress=lambda _: deletes and db.delete_range(*deletes.pop()))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_garbage_collection_waits_for_a_dead_follower_until_the_barrier_is_gone(data, either):
     source = data.filled(txn=5, raw=0)
     with pytikv.TransactionClient.connect(source) as db:
@@ -247,6 +250,7 @@ def test_a_paused_follower_leaves_at_once_and_keeps_its_history(data, either, in
     assert either.pairs() == data.txn(source)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_copy_that_starts_over_stops_the_running_follower(data):
     source, target = data.filled(txn=5, raw=0), data.new()
     with running(copy, source, target) as first:
@@ -284,7 +288,7 @@ def test_raw_data_is_refused_unless_only_transactions_are_wanted(data, either):
     assert either.pairs() == data.txn(source)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.own_server("a watch can crash a TiKV with API v1")
 def test_api_v1_is_followed_only_where_a_watch_is_safe(data, either):
     source = data.filled(data.new("?api_version=1"), txn=5, raw=0)
@@ -474,6 +478,7 @@ def test_bad_arguments_are_refused_before_anything_is_written(data, folder):
     assert not notes(source)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_fail_over_ends_the_positions_of_watches(data):
     source, standby = data.filled(txn=20, raw=0), data.new()
     with pytikv.TransactionClient.connect(standby) as db:

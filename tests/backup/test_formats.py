@@ -170,6 +170,7 @@ def test_optional_fields_are_left_out():
     assert "catalogs" not in content["parts"][0]
 
 
+@pytest.mark.long
 def test_the_bounds_of_a_label_are_the_documented_hash():
     expected = hashlib.scrypt(b'["YQ==",""]', salt=b"7/DEFAULT", n=16384, r=8, p=1, dklen=16).hex()
     assert manifests.bounds_of(Span("txn", b"a", b""), ORIGIN) == expected

@@ -25,7 +25,7 @@ def interrupt(function, *args, on_progress, **options):
         function(*args, on_progress=on_progress, **options)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("pairs", [1, 100, 262])
 def test_a_backup_continues_at_its_timestamp(data, folder, pairs):
     source, target = data.filled(), data.new()
@@ -178,6 +178,7 @@ def test_an_earlier_run_that_is_still_alive_stops(data, folder):
     assert data.both(target) == data.both(source)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_commit_with_an_unknown_outcome_is_repeated(data, folder, monkeypatch):
     source, target = data.filled(), data.new()
     backup(source, folder)
@@ -233,6 +234,7 @@ def test_an_export_of_a_table_holds_the_same_barrier(data, tmp_path, monkeypatch
             )
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "step", ["marking.Markers.change", "marking.Markers.remove", "reader.HeldBarrier.__exit__", "writer.Writer.write"]
 )

@@ -121,12 +121,14 @@ def test_pruning_keeps_the_newest_of_each_series(data, source, save, tmp_path):
     assert not list(tmp_path.rglob("*-3"))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_keyspaces_of_one_cluster_are_separate_series(data, keyspaces, save, tmp_path):
     for name in ("one", "two"):
         save(name, url=data.filled(keyspaces(), txn=1, raw=0))
     assert prune_backups(tmp_path, keep=1) == []
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_copied_directory_is_another_store(data, save, tmp_path):
     data.filled(f"embedded://{tmp_path}/live", txn=1, raw=0)
     shutil.copytree(tmp_path / "live", tmp_path / "staging")

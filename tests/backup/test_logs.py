@@ -99,6 +99,7 @@ def test_each_moment_is_the_snapshot_of_the_source(data, folder, keys):
         verify(folder, source, to=moments[2])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_moment_outside_the_log_is_refused_with_the_span(data, folder, tmp_path):
     source, states = logged(data, folder, rounds=1)
     [info], target = list_backups(folder), data.new()
@@ -165,6 +166,7 @@ def test_a_dropped_table_is_gone_after_that_moment_only(data, folder):
         restored(folder, "latest", tables=["user"])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_interrupted_restore_continues_at_its_moment_although_the_log_has_grown(data, folder):
     source, target = data.filled(txn=80, raw=0), data.new()
     first = backup(source, folder, follow=at_once()).position
@@ -233,6 +235,7 @@ def test_a_log_without_its_head_is_damaged_but_the_full_backup_restores(data, fo
     assert len(restored(folder, None)) == 22
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_encrypted_log_needs_only_the_public_key(data, folder):
     public = str(KEY.to_public())
     source, states = logged(data, folder, rounds=1, encrypt_to=public, prefix=b"r")
@@ -284,6 +287,7 @@ def test_max_age_counts_the_log(data, folder, monkeypatch):
     command("backups", folder, "--max-age", "3599s", code=1)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_new_backup_takes_over_without_a_gap_and_the_old_one_is_pruned(data, tmp_path):
     source, old, new = data.filled(txn=5, raw=0), tmp_path / "week-1", tmp_path / "week-2"
     with running(backup, source, old) as first, running(backup, source, new) as second:
@@ -341,6 +345,7 @@ def test_changes_that_have_arrived_are_saved_although_the_source(data, folder, m
     assert restored(folder, "latest") == data.txn(source)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_followed_store_is_replaced_only_with_a_named_moment(data, folder):
     source, _ = logged(data, folder, rounds=1)
     words = ("restore", folder, "--url", source, "--replace", "--yes", "--to")

@@ -69,7 +69,7 @@ def test_a_change_between_two_runs_is_refused_before_any_write(data, run, kind, 
     assert getattr(data, kind)(target) == before
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("run", "kind"), [("restore", "txn"), ("copy", "raw")], indirect=["run"])
 def test_a_change_during_a_run_stays_and_fails_the_run(data, run, kind):
     for change in CHANGES.values():
@@ -85,7 +85,7 @@ def test_a_change_during_a_run_stays_and_fails_the_run(data, run, kind):
         assert unfinished(target)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("run", "query", "flag"),
     [
@@ -183,7 +183,7 @@ def test_a_marker_of_the_first_format_is_continued(data, run, kind):
     assert len(getattr(data, kind)(target)) == 40
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.needs(OWN_REGIONS)
 def test_a_run_that_was_killed_while_it_deleted_is_not_continued(data, run, monkeypatch):
     target = data.filled(raw=0)

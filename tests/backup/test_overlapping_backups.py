@@ -201,6 +201,7 @@ def test_a_server_without_conditional_writes(monkeypatch):
     assert [folder.write_new("file", text) for text in (b"one", b"two")] == [True, False]
 
 
+@pytest.mark.long
 @pytest.mark.own_server("raw data in another column family can crash TiKV")
 def test_a_run_continues_only_in_its_column_family(data, tmp_path):
     store = data.new("?api_version=1")

@@ -91,7 +91,7 @@ def test_the_store_that_was_saved_still_has_the_sequence(data, folder, caplog):
     assert "sequence" not in caplog.text
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.usefixtures("small_parts", "no_waits")
 @pytest.mark.parametrize("tables", [None, ["invoice"]])
 def test_an_unfinished_restore_of_one_firm_is_not_in_the_way_of_another(data, folder, tables):
@@ -108,6 +108,7 @@ def test_an_unfinished_restore_of_one_firm_is_not_in_the_way_of_another(data, fo
     assert (data.txn(target), unfinished(target)) == (data.txn(source), [])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_advice_after_a_lost_part_names_each_firm(data, folder):
     source, target, older = data.new(unsplit=True), data.new(), folder.with_name("older")
     with pytikv.TransactionClient.connect(source) as db:

@@ -54,6 +54,7 @@ def refused(data, folder, message):
     return target
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_flipped_bit_in_a_part(data, saved):
     part = sorted(saved.glob("txn-*"))[1]
     good = part.read_bytes()

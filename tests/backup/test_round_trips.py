@@ -40,6 +40,7 @@ def move(request, folder):
     return through_files if request.param == "files" else copy
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_backup_holds_both_kinds(data, folder):
     source, target = data.filled(), data.new()
     report = backup(source, folder)
@@ -56,7 +57,7 @@ def test_a_backup_holds_both_kinds(data, folder):
 @pytest.mark.parametrize(
     "way", ["to the server", "from the server", pytest.param("between keyspaces", marks=pytest.mark.needs(OWN_REGIONS))]
 )
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_between_embedded_stores_and_keyspaces(data, keyspaces, move, way):
     source = data.filled(data.new() if way == "to the server" else keyspaces(), txn=20, raw=6)
     target = data.new() if way == "from the server" else keyspaces()
@@ -106,7 +107,7 @@ def test_tables_indexes_and_sequences_move_together(data, move):
         assert list(users.query(txn, email=f"{taken[3]}@example.org")) == [User(taken[3], f"{taken[3]}@example.org")]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("options", "first", "count"),
     [({"prefix": b"key_001"}, 10, 10), ({"start": b"key_0007", "end": b"key_0051"}, 7, 44)],
@@ -145,6 +146,7 @@ def test_any_pairs_and_any_prefix(tmp_path_factory, pairs, prefix):
 spans = st.tuples(*[st.sampled_from([b"", b"b", b"d", b"f", b"h"])] * 2).filter(lambda s: not s[1] or s[0] < s[1])
 
 
+@pytest.mark.long
 @given(spans, st.lists(spans, max_size=4))
 def test_spans_behave_like_sets_of_keys(whole, holes):
     def members(*some):
@@ -259,7 +261,7 @@ def test_a_key_that_vanishes_before_its_ttl_is_read_does_not_live_for_ever(data,
     assert data.raw(target) == {}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_large_values_are_read_and_written_few_at_a_time(data, move):
     source, target = data.new(), data.new()
     small, large = [b"a%d" % n for n in range(7)], [b"b%d" % n for n in range(4)]

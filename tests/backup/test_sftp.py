@@ -32,7 +32,7 @@ def remote(server, folder):
         yield made
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("identity", [None, str(KEY)], ids=["plain", "encrypted"])
 def test_each_command_uses_one_connection_from_one_thread(server, data, small_parts, monkeypatch, identity):
     users, open_file = {}, SFTPFileSystem._open
@@ -53,6 +53,7 @@ def test_each_command_uses_one_connection_from_one_thread(server, data, small_pa
     assert [client.get_transport() for client in users] == [None] * 6
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_follower_connects_again(server, data, folder, no_waits):
     source = data.filled(txn=1, raw=0)
     with running(backup, source, f"{server.url}/{folder.name}", storage_options=OPTIONS) as follower:
@@ -91,7 +92,7 @@ def cut_off(server, numbers):
     server.before = before
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("can_rename", "cuts"), [(True, [0]), (True, [1]), (False, [0]), (False, [1]), (False, [2]), (False, [2, 3])]
 )

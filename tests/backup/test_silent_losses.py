@@ -14,7 +14,7 @@ from tests.support.older_tikv import KEYSPACES
 V1 = "?api_version=1"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("operation", "change"),
     [

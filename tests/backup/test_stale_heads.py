@@ -102,6 +102,7 @@ def test_later_segments_without_any_head_are_reported_and_can_be_restored(diary,
     assert days_in(data.txn(target)) == [1, 2, 3]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_new_run_repeats_what_no_head_counts_and_never_shortens_the_log(diary):
     diary.begin_run()
     write_behind_the_head(diary, 3)

@@ -34,7 +34,7 @@ def is_refused(store, prefix, position):
     return False
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("earlier", ["standby", "restore"])
 def test_starting_over_ends_positions_before_it_deletes(data, folder, monkeypatch, earlier):
     source, target = data.filled(txn=40, raw=0), data.new()

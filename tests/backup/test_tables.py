@@ -40,7 +40,7 @@ def db(target):
         yield client
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_table_takes_all_its_keys_and_no_others(data, db, folder, shape):
     source = data.new()
@@ -73,7 +73,7 @@ def test_the_description_comes_with_a_table(db, folder, shape):
         assert reflected.get(db, 7) == dataclasses.asdict(ROWS[6])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("target", "shape", "accident"),
     [("v1", "plain", "truncate"), ("v2", "text", "truncate"), ("v2", "plain", "delete"), ("v1", "text", "delete")],
@@ -99,7 +99,7 @@ def test_a_table_comes_back_into_a_store_in_use(data, db, target, folder, shape,
     assert_whole(db, table)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("shape", ["plain", "prefix", "everything"])
 def test_a_table_comes_back_beside_the_live_one(data, db, target, folder, shape):
     table = fill(db, declare(shape=shape))
@@ -159,6 +159,7 @@ def test_dropping_an_index_of_a_copy_with_text_keys_leaves_the_live_table_alone(
     assert list(live.query(db.snapshot(), email=ROWS[1].email)) == [ROWS[1]]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_build_that_was_half_done_begins_again_under_the_new_name(db, folder):
     fill(db, declare())
 
@@ -176,6 +177,7 @@ def test_a_build_that_was_half_done_begins_again_under_the_new_name(db, folder):
     assert len(list(before.query(db.snapshot(), bio="b" * 20))) == len(ROWS)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_sequence_moves_forward_and_never_back(data, db, folder):
     fill(db, declare())
     saved = Sequence("ids", block=1).next_many(db, 20)
@@ -213,6 +215,7 @@ def test_a_range_that_separates_rows_from_their_indexes_is_refused(data, db, fol
         assert_whole(restored, table)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_ranges_that_do_no_harm_are_restored(data, db, folder):
     fill(db, declare())
     fill(db, declare("note", "text", unique=[]))
@@ -264,7 +267,7 @@ def test_the_table_that_a_damaged_part_belongs_to_is_named_and_can_be_repaired(d
         assert len(rows_of(db, table)) == 100
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("target", "shape"), [("v1", "plain"), ("v2", "text")], indirect=["target"])
 def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db, target, folder, shape):
     older = folder.with_name("older")
@@ -303,6 +306,7 @@ def test_tables_that_lay_wholly_in_a_lost_part_are_named(data, folder, monkeypat
         assert caught.value.tables == lost
 
 
+@pytest.mark.long(on_tikv=True)
 def test_tables_are_found_in_a_backup_whose_manifest_lists_none(data, folder):
     with pytikv.TransactionClient.connect(data.filled(txn=5, raw=0)) as db:
         fill(db, declare("a", "text", unique=[]))
@@ -326,6 +330,7 @@ def test_the_index_of_another_table_with_the_same_text_keys_is_not_replaced(data
     assert restore(folder, db, tables=["member"], rename={"member": "before"}).pairs == len(ROWS) + 2
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_backup_of_rows_without_their_indexes_warns(data, db, folder, caplog):
     table = fill(db, declare(shape="text"))
     backup(db, folder, prefix=b"member_")

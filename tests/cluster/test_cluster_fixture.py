@@ -31,6 +31,7 @@ def test_writes_go_on_while_a_leader_is_cut_off(tikv_cluster):
         assert client.get(b"cut") == b"2"
 
 
+@pytest.mark.long
 @pytest.mark.own_server("a fault that only our stores can simulate")
 def test_the_next_test_finds_all_servers_running(tikv_cluster):
     assert perform(tikv_cluster, {"command": "kill", "server": "1"}) == "store-1 is killed"

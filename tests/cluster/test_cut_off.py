@@ -41,6 +41,7 @@ def responds(store, *, through=None, timeout=30.0):
     return asyncio.run(ask())
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_store_is_cut_off_from_clients_but_not_from_other_stores(real_binaries):
     with LocalCluster(2, binaries=real_binaries, proxies=True) as cluster:
         store, other = cluster.stores

@@ -23,6 +23,7 @@ from tests.support.waiting import until_async
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.long
 def test_a_cluster_survives_the_loss_of_servers(binaries, home_of_clusters):
     with LocalCluster(3, binaries=str(binaries)) as cluster:
         with pytikv.RawClient.connect(cluster.url) as client:

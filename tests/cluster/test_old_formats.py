@@ -18,6 +18,7 @@ from pytikv.cluster import LocalCluster
 SAMPLES = Path(__file__).with_name("samples")
 
 
+@pytest.mark.long
 @pytest.mark.process
 def test_a_cluster_of_format_1_starts(home_of_clusters):
     with tarfile.open(SAMPLES / "format-1.tar.gz") as sample:

@@ -18,6 +18,7 @@ bodies = st.binary(max_size=40) | st.sampled_from([b"", b"x" * 127, b"x" * 128, 
 SLOTS = {13: "RawGet", 15: "RawPut", 17: "RawDelete", 255: "Empty"}
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from([13, 15, 17]), bodies, ids), max_size=6))
 def test_protobuf_reads_what_we_encode(items: list[tuple[int, bytes, int]]) -> None:
     commands = []
@@ -72,6 +73,7 @@ def test_a_single_command_is_decoded(slot: int, body: bytes, ident: int, damage:
         assert read(envelope.decode, bytes(data[:cut])) == read(envelope._decode_any, bytes(data[:cut]))
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(st.sampled_from([0, 13, 15, 255]), st.binary(max_size=30), ids), max_size=6),
     st.booleans(),
@@ -152,6 +154,7 @@ def test_every_truncation_is_an_error(cut: int) -> None:
             envelope.decode(whole[:-cut])
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(bodies, ids), max_size=5), bodies)
 def test_commands_with_the_same_tail(commands: list[tuple[bytes, int]], tail: bytes) -> None:
     alike = envelope.encode([(25, body, ident) for body, ident in commands], tail)

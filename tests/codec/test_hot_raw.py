@@ -31,6 +31,7 @@ def test_get(key: bytes, cf: str) -> None:
     assert encode_get(key, cf.encode()) == kvrpcpb.RawGetRequest(key=key, cf=cf).SerializeToString()
 
 
+@pytest.mark.long
 @given(keys, values, ttls, st.booleans(), cfs)
 def test_put(key: bytes, value: bytes, ttl: int, for_cas: bool, cf: str) -> None:
     expected = kvrpcpb.RawPutRequest(key=key, value=value, ttl=ttl, for_cas=for_cas, cf=cf)

@@ -48,6 +48,7 @@ def test_an_empty_border_stays_empty() -> None:
         memcomparable.decode_border(memcomparable.encode(b"a") + b"x")
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(max_size=20), min_size=1, max_size=4), st.integers(0, 26), st.binary(max_size=10))
 def test_decoding_many_at_once_accepts_the_same_as_decoding_each(keys, at, damage):
     encodings = [memcomparable.encode(key) for key in keys]

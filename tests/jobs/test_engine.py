@@ -59,6 +59,7 @@ def test_an_interrupted_job_continues_with_other_workers_and_leaves_no_keys(plac
         assert [key for key, _ in db.snapshot().scan(None, None)] == keys
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_asyncio_client_lends_threads_a_blocking_one(served):
     async def main():
         async with pytikv.AsyncTransactionClient.connect(served) as db:
@@ -70,12 +71,14 @@ def test_an_asyncio_client_lends_threads_a_blocking_one(served):
     assert counters(served) == [1] * 60
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_turn_that_runs_twice_repeats_no_step(served):
     fill(served)
     run(served, executor=Elsewhere(times=2), turn_s=0)
     assert counters(served) == [1] * 60
 
 
+@pytest.mark.long(on_tikv=True)
 def test_two_callers_share_a_job_and_one_finishes_it(served):
     db = served
     fill(db)

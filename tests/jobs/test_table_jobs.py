@@ -64,7 +64,7 @@ def test_a_build_starts_again_if_its_condition_was_corrected(filled, is_correcte
     assert (report.found, report.entries) == (0, ROWS // 3)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("strict", "reads"), [(True, ROWS - 110), (False, ROWS)])
 def test_a_continued_build_reads_its_earlier_rows_only_if_version_0_1_may_write(filled, strict, reads):
     seen = []
@@ -79,6 +79,7 @@ def test_a_continued_build_reads_its_earlier_rows_only_if_version_0_1_may_write(
     assert (table.check(db).problems, stored_jobs(db)) == ([], [])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_parts_of_a_build_are_void_if_its_index_was_out_of_use(filled):
     table, db = orders(index=["customer"]), filled.with_options(strict=True)
     interrupted(functools.partial(table.build_index, db, "customer"), 50)
@@ -93,7 +94,7 @@ def test_the_parts_of_a_build_are_void_if_its_index_was_out_of_use(filled):
     assert table.check(db).problems == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("strict", [True, False])
 def test_a_build_and_a_migration_of_version_0_3_continue(filled, strict):
     table, db = orders(index=["customer"], version=1), filled.with_options(strict=strict)
@@ -162,7 +163,7 @@ def test_the_check_of_a_new_reference_continues_and_counts_only_the_orphans_that
 # --- backfills --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("how", ["jobs", "threads", "repeated turns"])
 def test_a_named_backfill_changes_each_row_once_despite_splits_and_writers(place, served, how):
     table = orders(index=["customer"])
@@ -240,6 +241,7 @@ def test_an_error_in_the_last_report_does_not_let_a_named_job_start_again(filled
     assert stored_jobs(filled) == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("is_lost", "is_applied"), [(True, True), (True, False), (False, False)])
 def test_an_error_in_freeing_a_name_leads_to_no_second_change(filled, monkeypatch, caplog, is_lost, is_applied):
     errors = [CommitUndetermined("lost")] * is_lost + [DeadlineExceeded("the store is gone")]
@@ -316,7 +318,7 @@ def test_a_backfill_by_an_index_outlasts_a_collection(new_place):
         assert not db.gc(0.001).blocker
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("executor", [None, Elsewhere()], ids=["caller", "pickled"])
 def test_the_error_of_a_function_names_its_row_and_keeps_the_finished_steps(served, executor):
     query = orders().select().allow_scan()
@@ -331,6 +333,7 @@ def test_the_error_of_a_function_names_its_row_and_keeps_the_finished_steps(serv
 # --- other processes --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_job_that_workers_cannot_get_leaves_the_catalog_alone(served, filled):
     table = orders(index=[Index("customer", where=lambda order: True)], version=1)
     with process_pool() as pool:
@@ -349,6 +352,7 @@ def test_a_job_that_workers_cannot_get_leaves_the_catalog_alone(served, filled):
             assert list(db.snapshot().scan(None, None)) == before
 
 
+@pytest.mark.long
 def test_pickled_rows_bring_the_tables_that_refer_to_them():
     customers, table = with_reference()
     pickled = pickle.dumps(inner_table(customers))

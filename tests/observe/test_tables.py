@@ -114,6 +114,7 @@ def test_the_endings_of_select_are_counted_with_their_table(db, registry):
     assert found == {(name, "ok", sales.name): 1 for name in ("all", "one", "count", "exists", "update", "delete")}
 
 
+@pytest.mark.long
 def test_every_operation_is_counted_once_with_its_table(db, registry):
     with db.begin() as txn:
         for name, (arguments, options) in IN_TRANSACTION.items():

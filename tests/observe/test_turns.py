@@ -69,6 +69,7 @@ def redacted():
     pytikv.redact_keys(False)
 
 
+@pytest.mark.long
 @in_simulation
 async def test_the_histogram_names_the_table_and_index_or_else_the_range(sim, registry):
     db, bookings = await connect(sim)
@@ -92,6 +93,7 @@ def few_labels(monkeypatch):
     monkeypatch.setattr(sink, "MAX_TABLES", 0)
 
 
+@pytest.mark.long
 @in_simulation
 async def test_the_histogram_has_a_limited_number_of_series(few_labels, sim, registry):
     db, bookings = await connect(sim)
@@ -115,6 +117,7 @@ async def test_redacted_keys_appear_nowhere(redacted, sim, registry):
     assert "seat" not in f"{report}{report.to_dict()}{report.to_html()}"
 
 
+@pytest.mark.long
 @in_simulation
 async def test_a_wait_is_a_span_without_keys(sim, exporter):
     db, bookings = await connect(sim)

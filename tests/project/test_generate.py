@@ -37,6 +37,7 @@ def package(tmp_path: Path) -> Path:
     return shutil.copytree(ROOT / "src" / "pytikv", tmp_path / "src" / "pytikv", ignore=unused)
 
 
+@pytest.mark.long
 def test_the_generated_code_is_up_to_date():
     done = generate("--check")
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")

@@ -225,6 +225,7 @@ def test_any_bytes_are_a_request_or_an_error(data):
     assert 200 <= status < 600
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(min_size=1, max_size=6).filter(lambda s: s not in (b".", b"..")), min_size=1))
 def test_escaped_segments_are_decoded(segments):
     path = "".join("/" + "".join(f"%{byte:02X}" for byte in segment) for segment in segments)

@@ -23,6 +23,7 @@ def show(*words: str, **environment: str) -> Any:
     return done.stdout
 
 
+@pytest.mark.long
 def test_each_option_with_its_source(tmp_path: Path) -> None:
     file = tmp_path / "pytikv.toml"
     file.write_text('grpc-concurrency = 16\n\n[tls]\nca = "ca.pem"\ncert = "c.pem"\n')

@@ -21,6 +21,7 @@ def applied(db, **fields):
     return one
 
 
+@pytest.mark.long
 def test_a_new_default_needs_apply_before_migrate(db, caplog):
     running(db, table())
     deployed, following = table(tier=(str, "free")), table(tier=(str, "trial"))
@@ -49,7 +50,7 @@ def test_an_indexed_field_becomes_required_after_a_backfill_and_a_review(db):
     assert new.get(db, 1).code == "a"
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("strict", [True, False])
 @pytest.mark.parametrize(
     ("options", "groups"),

@@ -58,6 +58,7 @@ def test_a_member_may_go_if_each_search_reads_the_field(db):
         searched({}, RESPELT).select(state=RESPELT.cancelled).allow_scan().count(db)
 
 
+@pytest.mark.long
 def test_an_upgrade_cannot_go_while_an_index_has_the_values_before_it(db):
     def release(**options):
         return table(kw=int, options={"index": ["kw"], **options})
@@ -76,6 +77,7 @@ def test_an_upgrade_cannot_go_while_an_index_has_the_values_before_it(db):
 # --- writes that wait for apply ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_plan_announces_a_unique_index_that_cannot_check_writes_during_the_deployment(db):
     old = running(db, table())
     new = table(handle=(str | None, None), options={"unique": ["handle"]})
@@ -182,6 +184,7 @@ def test_allowing_none_is_unsafe_for_the_old_release_and_not_refused(db, options
         old.get(db, 2)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", [(str | None, None), (int | None, 0), (str | int | None, "")], ids=str)
 def test_allowing_none_hides_no_other_change(db, name):
     running(db, table())

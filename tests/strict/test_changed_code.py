@@ -216,7 +216,7 @@ HELPERS = {
 }
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("way", HELPERS)
 def test_a_changed_helper_is_noticed_however_it_is_reached(db, release, compared, way):
     body, helpers, base = HELPERS[way]
@@ -256,6 +256,7 @@ def test_code_that_cannot_be_compared_counts_as_changed(db, release, monkeypatch
     assert release(STRIP).get(db, 1).name == "Ann"
 
 
+@pytest.mark.long
 def test_code_may_fill_a_new_field_but_not_change_the_default_of_an_old_one(db, release):
     filled(db, release("pass"))
     derived = release("self.slug = self.name.lower()", field="slug: str = ''")
@@ -266,7 +267,7 @@ def test_code_may_fill_a_new_field_but_not_change_the_default_of_an_old_one(db, 
         release("self.tier = 'trial'", field="tier: str = 'free'").get(db, 1)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "value", ["uuid.uuid4().hex", "str(next(numbers))", "datetime.date.today().isoformat()", "str(int(time.time()))"]
 )
@@ -286,7 +287,7 @@ def test_code_must_not_fill_a_new_field_with_a_value_that_differs_between_reads(
     assert new.get(db, 1).token == release("pass", field="token: str = ''").get(db, 1).token != ""
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("options", [*OPTIONS, "updated='at'"])
 def test_accepted_code_may_go_when_a_migration_has_stored_its_values(db, release, options):
     def with_hook(body, more=""):
@@ -305,6 +306,7 @@ def test_accepted_code_may_go_when_a_migration_has_stored_its_values(db, release
     assert hooked.migrate(db).changed == 0
 
 
+@pytest.mark.long
 def test_a_migration_does_not_store_values_that_the_code_would_change_again(db):
     running(db, model(), n=1)
     accept(db, [doubling := model(lambda value: value * 2)], ["t.n"])
@@ -378,6 +380,7 @@ def model(validator=None, serializer=None, **options):
     return table(pydantic.create_model("Row", id=int, n=(int, 0), __validators__=decorated), options=options)
 
 
+@pytest.mark.long
 def test_a_validator_and_a_serializer_that_change_together_need_a_review(db):
     def read(value):
         return int(value, 16) if isinstance(value, str) else value
@@ -505,6 +508,7 @@ def test_a_review_does_not_cover_a_change_that_appears_after_it(db):
 # --- pytikv 0.3.0 -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_release_in_doubt_is_stored_as_not_run_and_still_known_for_a_rollback(db, release):
     filled(db, release(STRIP))
     doubted = release(SPLIT, field="tier: str = 'free'")

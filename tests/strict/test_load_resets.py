@@ -118,7 +118,7 @@ def assert_protected(db, table, stored, rows, name, **options):
     assert table.get(db, 1) != stored
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_fields_within_fields(db, source):
     oslo, given = Address("Oslo", "0150"), {"city": "Oslo"}
     for stored, row, name in [

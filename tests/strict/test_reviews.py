@@ -115,6 +115,7 @@ def test_programs_on_a_server_learn_of_a_review_and_of_each_other(clean_tikv_ser
         running(rollback, first())
 
 
+@pytest.mark.long
 def test_asyncio_tasks_share_the_review():
     async def main():
         async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:", strict=True) as db:
@@ -186,6 +187,7 @@ def test_the_running_release_and_a_rollback_need_no_review(db, applies):
     running(db, table(plan=(str, "trial"), age=(int, 0)))
 
 
+@pytest.mark.long
 def test_a_review_holds_only_for_its_declaration_and_its_steps(db):
     aged(db, table(plan=(str, "free"), age=(int, 0)))
     new = table(plan=(str, "trial"), age=(int, 1))
@@ -241,6 +243,7 @@ def test_a_running_release_can_become_strict(db):
     running(db, again(db, old))
 
 
+@pytest.mark.long
 def test_a_program_that_only_reads_stays_in_and_changes_no_comparison(db):
     aged(db, first())
     report = table(plan=(str, "free"), total=(int, 0))
@@ -275,6 +278,7 @@ def test_an_upgrade_of_python_locks_out_neither_release(db, monkeypatch):
         running(db, release())
 
 
+@pytest.mark.long
 def test_a_rollback_may_also_upgrade_python(db, monkeypatch):
     aged(db, trimming())
     new = table(name=(str, "?"))
@@ -341,6 +345,7 @@ def test_accept_stores_nothing_if_a_name_is_wrong(db):
     assert_refused(db, second(), "t.plan")
 
 
+@pytest.mark.long
 def test_the_advice_for_an_upgrade_works(db):
     plain = db.with_options(strict=False, isolation="SI")
     old = table(kw=(int, 0), options={"version": 1})

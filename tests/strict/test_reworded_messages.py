@@ -60,7 +60,7 @@ def release(tmp_path, monkeypatch):
     return make
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "before", "after"), WORDINGS)
 def test_another_wording_stops_nothing(db, release, kind, before, after):
     old, new = running(db, release(kind, before), mail="a@b"), release(kind, after)

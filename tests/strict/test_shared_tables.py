@@ -66,6 +66,7 @@ def test_a_migration_stores_the_defaults_so_that_they_may_change(db, options):
     assert new.get(db, 1).quota == 3
 
 
+@pytest.mark.long
 def test_the_default_in_a_nested_record_follows_the_same_rule(db):
     def release(**fields):
         line = record("Line", sku=str, **fields)
@@ -128,7 +129,7 @@ def test_none_may_go_unless_an_index_would_pass_over_its_rows(db):
 # --- who wrote last ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("applies", [True, False])
 def test_a_script_is_never_the_class_to_compare_with(db, applies):
     running(db, table(name=(str, "")))
@@ -205,6 +206,7 @@ def test_a_migration_keeps_a_field_that_its_program_may_never_have_had(db, caplo
     assert "migrate deletes" not in caplog.text
 
 
+@pytest.mark.long
 def test_plan_lists_the_fields_that_a_migration_deletes_and_the_migration_logs_them(db, caplog):
     running(db, table())
     home = record("Home", city=(str, ""), floor=(int, 0))
@@ -258,7 +260,7 @@ def test_programs_whose_default_differs_at_each_start_leave_the_catalog_alone_af
     assert len(set(seen[15:])) == 1
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack", "compress": True}, {"keys": "text"}], ids=str)
 @pytest.mark.parametrize("version", [0, 1])
 def test_a_migration_deletes_a_field_only_if_nobody_has_written_it_since_apply(db, options, version):

@@ -33,6 +33,7 @@ def dumped(cells: list[str]) -> str:
     return "\t".join("".join(ESCAPES.get(one, one) for one in cell) for cell in cells) + "\n"
 
 
+@pytest.mark.long
 @given(st.lists(st.lists(TEXTS, min_size=2, max_size=2), min_size=1, max_size=4))
 def test_every_text_is_read_as_it_was(rows: list[list[str]]) -> None:
     lines = list(csv_lines(map(dumped, rows)))
@@ -56,6 +57,7 @@ def read(path: Path, text: str, delimiter: str | None = None, **options: Any) ->
         return "".join(source.lines()), notes
 
 
+@pytest.mark.long
 @given(st.lists(st.lists(TEXTS, min_size=2, max_size=2), min_size=1, max_size=4), st.sampled_from(["", END]))
 @example([["a\nb", '"Great"']], "")
 @example([["a\nb", ""]], END)
@@ -69,6 +71,7 @@ def test_a_dump_is_read_as_one_or_refused(tmp_path_factory, rows, end):
         assert records(text)[1:] == rows
 
 
+@pytest.mark.long
 @given(st.lists(st.lists(TEXTS, min_size=2, max_size=2), min_size=1, max_size=4), st.sampled_from(["", END]))
 @example([["a\nb", '"Great"']], "")
 def test_a_dump_without_null_is_read_if_it_is_named_and_never_misread_in_silence(tmp_path_factory, rows, end):

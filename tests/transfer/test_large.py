@@ -14,6 +14,7 @@ short = st.sampled_from([b"", b"\0", b"1", b"1\0", b"a", b"\xff"])
 limits = st.sampled_from([0, 250, 1 << 20])
 
 
+@pytest.mark.long
 @given(limits, st.lists(st.dictionaries(short, short, max_size=3)), st.sets(short))
 def test_a_map_is_like_a_dict(memory_bytes, updates, asked):
     with pytest.MonkeyPatch.context() as patch, contextlib.closing(LargeMap()) as pairs:

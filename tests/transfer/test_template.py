@@ -58,6 +58,7 @@ def test_columns_of_a_spec() -> None:
     assert spec_columns("{a}/{{x}}/{b:02}") == ["a", "b"]
 
 
+@pytest.mark.long
 @given(st.dictionaries(st.text(min_size=1), st.text(), min_size=1))
 def test_whole_row_is_the_json_of_the_row(row: dict[str, str]) -> None:
     assert json.loads(json_object(list(row))(list(row.values()))) == row

@@ -56,6 +56,7 @@ def test_region_lookups(fakes, with_pd) -> None:
     with_pd(cluster.endpoints, main)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("has_query_region", [True, False])
 def test_region_lookups_joined_on_a_stream(fakes, with_pd, has_query_region) -> None:
     cluster = fakes.cluster(2)

@@ -75,6 +75,7 @@ def test_batches_and_scans(kv) -> None:
     assert list(kv.scan()) == []
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_swaps(kv) -> None:
     assert kv.compare_and_swap(b"k", None, b"1") == (True, None)
     assert kv.compare_and_swap(b"k", b"0", b"2") == (False, b"1")
@@ -103,6 +104,7 @@ def test_reports(kv) -> None:
         kv.coprocessor("x", "1", [(b"a", b"b")], b"")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @only("kv", *backends("memory-1", "served-2"))
 def test_a_batch_larger_than_one_entry(kv) -> None:
     kv.batch_put({b"%02d" % n: b"x" * 1_000_000 for n in range(9)})
@@ -231,6 +233,7 @@ def has_ttl(kv) -> bool:
     return True
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_increment(kv) -> None:
     assert [kv.increment(b"n", by) for by in (1, 41, 0, -50)] == [1, 42, 42, -8]
     assert kv.get(b"n") == b"-8"
@@ -246,6 +249,7 @@ def test_increment(kv) -> None:
     assert 80 < kv.get_ttl(b"n") <= 102
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 def test_expire(kv) -> None:
     assert kv.expire(b"k", 100) is False
     assert kv.get(b"k") is None

@@ -97,6 +97,7 @@ def test_threads_get_distinct_sums(kv):
         assert sorted(pool.map(lambda _: kv.increment(b"n"), range(400))) == list(range(1, 401))
 
 
+@pytest.mark.long
 def test_clients_get_distinct_sums():
     async def scenario(rt, connect):
         clients = [await connect() for _ in range(8)]
@@ -125,6 +126,7 @@ def test_the_calls_of_one_client_take_turns():
     simulate(scenario)
 
 
+@pytest.mark.long
 def test_calls_keep_their_turns_in_a_queue_that_is_too_long_for_their_time():
     async def scenario(rt, connect):
         swaps, outcomes = [], []
@@ -187,6 +189,7 @@ def test_a_lost_response_never_counts_twice():
     simulate(scenario)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("call", [lambda kv: kv.increment(b"n", 10**6), lambda kv: kv.expire(b"n", 100)])
 def test_endless_contention_ends_at_the_deadline_without_a_write(call):
     async def scenario(rt, connect):
@@ -210,7 +213,7 @@ def test_endless_contention_ends_at_the_deadline_without_a_write(call):
     simulate(scenario)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("clock_skew", [0.0, 0.43])
 def test_a_counter_expires_although_it_is_incremented_all_the_time(clock_skew):
     async def scenario(rt, connect):
@@ -246,7 +249,7 @@ def test_a_key_that_expires_during_the_call_starts_again(before):
     simulate(scenario)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("clock_skew", [0.0, 0.43])
 def test_the_errors_of_many_increments_do_not_add_up(clock_skew):
     async def scenario(rt, connect):
@@ -264,6 +267,7 @@ def test_the_errors_of_many_increments_do_not_add_up(clock_skew):
     simulate(scenario, clock_skew=clock_skew)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("refused", ["RawGet", "RawGetKeyTTL", "RawCompareAndSwap"])
 @pytest.mark.parametrize(
     "update",

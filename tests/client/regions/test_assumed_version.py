@@ -48,6 +48,7 @@ def test_a_write_is_not_acknowledged_outside_the_keyspace(new_place, caplog):
             db.snapshot().get(b"mail")
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("client", [pytikv.RawClient, pytikv.TransactionClient])
 @pytest.mark.parametrize(("mode", "options"), [("2", {}), ("1", {"api_version": 2})])
 def test_gc_neither_reports_nor_moves_a_safe_point_with_the_wrong_version(serving, mode, options, client):
@@ -72,7 +73,7 @@ async def watch(clients):
         await done(changes.poll(30))
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("is_async", [False, True], ids=["blocking", "asyncio"])
 @pytest.mark.parametrize(("mode", "options"), [("2", {}), ("1", {"api_version": 2})])
 def test_no_call_sends_a_request_with_the_wrong_version(serving, mode, options, is_async):

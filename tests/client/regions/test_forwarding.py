@@ -59,6 +59,7 @@ def test_without_the_option_the_call_fails(play):
     play(script)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("cut", [refuse, drop])
 @pytest.mark.parametrize("own_stream", [False, True])
 def test_every_rpc_for_a_region_reaches_its_store(play, cut, own_stream, monkeypatch):
@@ -313,6 +314,7 @@ def test_a_call_goes_on_after_waiting_for_the_connection_of_a_more_patient_call(
     play(script)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.breaks_connections
 @pytest.mark.parametrize("is_reset", [False, True], ids=["silent", "reset"])
 def test_no_write_is_sent_to_a_proxy_that_only_accepts_the_connection(play, is_reset):

@@ -48,6 +48,7 @@ def test_closest_learns_of_a_new_local_replica_on_a_new_store(play):
     play(script)
 
 
+@pytest.mark.long
 def test_only_regions_in_use_are_reloaded_and_an_idle_client_asks_nothing(play):
     async def script(scene):
         kv = await scene.connect()

@@ -124,6 +124,7 @@ def test_reads_leave_a_slow_leader_and_come_back(play, read, options, is_slow_at
     play(script)
 
 
+@pytest.mark.long
 def test_reads_leave_a_loaded_leader(play):
     async def script(scene):
         writer, reader = await scene.connect(), await scene.connect(replica_read="prefer_leader")

@@ -164,6 +164,7 @@ def test_only_the_store_that_gets_the_request_decides(mode: str, down: int, is_s
         assert ("RawGetKeyTTL" in names) is has_ttl
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("mode", ["1", "1ttl", "2"])
 def test_clients_adopt_the_version_of_the_stores(serving, mode: str) -> None:
     async def main(url: str) -> None:

@@ -39,7 +39,7 @@ def test_only_reads_and_writes_with_a_version_are_always_repeated(rpc):
     assert rpc.may_repeat(retry_lost_writes=True, is_forwarded=True) is not can_harm(rpc)
 
 
-@pytest.mark.long(after=4)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("rpc", "is_reset"), [*in_turn(TO_A_REGION.values(), [False]), *in_turn(ONE_OF_EACH_KIND, [True])], ids=name_of
 )

@@ -22,7 +22,7 @@ def far_away(scene, seconds=0.05):
     scene.world.network.set_link(Link(seconds, seconds), store_name(1), "client")
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("name", "options"),
     [

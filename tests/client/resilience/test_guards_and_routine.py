@@ -74,13 +74,14 @@ async def commit_during_an_outage(fleet, rt, db, protocol, down_s):
     await rt.gather(restart(), *(txn.commit() for txn in txns))
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @breaker_and_others
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_a_commit_that_is_under_way_outlasts_a_restart(fleet, rt, options, protocol):
     run(fleet, rt, AsyncTransactionClient, options, lambda db: commit_during_an_outage(fleet, rt, db, protocol, 3))
 
 
+@pytest.mark.long
 def test_such_a_commit_ends_at_its_deadline_and_new_calls_still_fail_at_once(fleet, rt):
     async def use(db):
         began = rt.now()
@@ -122,6 +123,7 @@ def test_locks_of_a_rollback_during_an_outage_go_soon_after_it(fleet, rt, option
     run(fleet, rt, AsyncTransactionClient, options, use)
 
 
+@pytest.mark.long(after=2)
 @each_guard
 def test_an_own_async_commit_does_not_refuse_a_lock_without_waiting(fleet, rt, options):
     async def slow_commits(rpc, proceed):

@@ -22,7 +22,7 @@ async def client_after_outage(scene, probes, options):
     return kv
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("probes", [3, 1, 50])
 @pytest.mark.parametrize("options", LIMITS)
 def test_batches_close_the_breaker_of_a_store_that_has_recovered(play, options, probes):

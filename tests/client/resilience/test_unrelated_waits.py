@@ -262,7 +262,7 @@ def split_fleet(world, stores, borders) -> None:
     start_fleet(world, stores=stores, borders=[memcomparable.encode(border) for border in borders])
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("stores", "silent_regions", "most"),
     [(1, 1, 4), (1, 3, 12), (1, 20, 20 + 24), (1, 100, 100), (2, 20, 20 + 24)],

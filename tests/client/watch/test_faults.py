@@ -48,6 +48,7 @@ def test_nothing_is_missed_through_splits_errors_and_cut_streams(play, ordered):
     play(test)
 
 
+@pytest.mark.long(after=1)
 @both_orders
 @pytest.mark.parametrize("first", ["source", "target"])
 def test_nothing_is_missed_or_repeated_through_a_merge(play, ordered, first):
@@ -306,7 +307,7 @@ def test_a_slow_reader_is_unsubscribed_and_catches_up_within_its_buffer(play, or
     play(test)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @both_orders
 @pytest.mark.parametrize("has_disk", [True, False])
 def test_the_stores_send_a_backlog_once_if_there_is_a_temporary_file(play, monkeypatch, tmp_path, ordered, has_disk):

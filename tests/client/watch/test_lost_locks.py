@@ -61,7 +61,7 @@ def keys_up_to(watch, ts):
     return [change.key for change in read_up_to(watch, ts)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("commit", "ordered"), in_turn([after_put, after_delete, after_lock], [True, False]))
 def test_a_watch_that_begins_later_goes_on(db, commit, ordered):
     fail_at(db, commit(db, b"order_1"), b"order_1")

@@ -49,6 +49,7 @@ def test_events_of_other_kinds_are_ignored(play, monkeypatch, unknown):
     play(test)
 
 
+@pytest.mark.long
 def test_an_ordered_watch_reads_a_steady_trickle_ten_times_a_second(play, monkeypatch):
     rest, rests = remote._Link._rest, []
 

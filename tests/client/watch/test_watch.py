@@ -121,6 +121,7 @@ def test_a_backlog_over_the_buffer_comes_whole(db, watcher, ordered):
         assert len(read_up_to(changes, last)) == 30
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("place", "connect", "one_pc"), in_turn(PLACES, TWINS, [True, False]), indirect=["place", "connect"]
 )
@@ -136,6 +137,7 @@ def test_an_ordered_watch_delivers_transactions_of_several_buffers_whole(db, wat
                 assert [[change.key for change in txn.changes] for txn in found] == [keys] * 3
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_once
 def test_a_transaction_over_eight_buffers_ends_the_watch_after_all_earlier_changes(db, watcher):
     with watcher.watch(buffer_bytes=4096) as changes:
@@ -154,7 +156,7 @@ def test_a_transaction_over_eight_buffers_ends_the_watch_after_all_earlier_chang
         assert len(read_up_to(changes, large)) == 20
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("place", "connect", "one_pc"), in_turn(PLACES, TWINS[::-1], [False, True]), indirect=["place", "connect"]
 )
@@ -215,6 +217,7 @@ def test_the_lock_of_a_dead_client_is_resolved(db, watcher):
         until(lambda: not db.list_locks())
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("ordered", [True, False])
 @pytest.mark.own_server("the witness reads our store's engine")
 def test_the_witness_notices_a_lost_row(db, witness, monkeypatch, ordered):

@@ -135,6 +135,7 @@ def test_a_closed_client_has_no_gauges(registry: CollectorRegistry, server: Serv
     assert counts(registry, "tikv_request_duration_seconds") == {("raw_get", "ok"): 3}
 
 
+@pytest.mark.long
 def test_transactions(registry: CollectorRegistry, server: Serving) -> None:
     with pytikv.TransactionClient.connect(server.url) as db:
         with db.begin() as txn:

@@ -141,7 +141,7 @@ def test_damage_before_durable_writes_is_an_error(
     assert not caplog.text
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("sync", [True, False])
 def test_a_truncated_log_is_reported(
     image: StoreCopy, tmp_path: Path, caplog: pytest.LogCaptureFixture, sync: bool
@@ -156,6 +156,7 @@ def test_a_truncated_log_is_reported(
         assert caplog.text.count("durable writes are lost") == 1
 
 
+@pytest.mark.long
 def test_stores_of_earlier_versions(image: StoreCopy, tmp_path: Path) -> None:
     """They do not record the flushed size: a truncated end is dropped, other damage is an error."""
     for number, (how, at) in enumerate([(cut, -5), (garbage, -5), (garbage, 5000)]):

@@ -82,6 +82,7 @@ def test_open_twice_in_one_process(tmp_path: Path) -> None:
     RocksEngine(str(tmp_path / "db")).close()
 
 
+@pytest.mark.long
 def test_open_in_another_process_names_the_owner(tmp_path: Path) -> None:
     engine = RocksEngine(str(tmp_path / "db"))
     child = run_child(
@@ -272,7 +273,7 @@ def test_a_truncated_end_of_the_log_is_dropped(tmp_path: Path) -> None:
     engine.close()
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("pattern", ["MANIFEST-*", "CURRENT", "*.sst"])
 def test_damaged_or_missing_rocksdb_files(tmp_path: Path, pattern: str) -> None:
     fill(tmp_path / "db", compact=True)

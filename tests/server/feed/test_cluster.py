@@ -112,6 +112,7 @@ async def test_a_leader_that_is_cut_off_resolves_nothing_that_its_successor_comm
     assert errors_of(late.messages) == [(1, "server_is_busy")]
 
 
+@pytest.mark.long
 @in_cluster
 async def test_a_split_names_the_new_regions(stores):
     call = await stores.watch()
@@ -144,6 +145,7 @@ async def test_a_removed_replica_ends_its_subscriptions(stores):
     assert errors_of(call.messages) == [(1, "region_not_found")]
 
 
+@pytest.mark.long
 @in_cluster
 async def test_an_idle_region_resolves_and_hibernates_again_after_its_watcher(stores):
     server, peer = stores.leader()

@@ -102,6 +102,7 @@ def test_lock_records_have_the_bytes_of_tikv(lock: Lock, data: bytes) -> None:
     assert decode_lock(data + b"unknown") == lock
 
 
+@pytest.mark.long
 @given(writes())
 def test_write_records_round_trip(write: Write) -> None:
     assert decode_write(write.encode()) == write

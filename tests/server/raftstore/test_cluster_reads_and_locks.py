@@ -32,6 +32,7 @@ from tests.support.served_stores import Cluster, calls, run
 from tests.support.waiting import until_async
 
 
+@pytest.mark.long
 def test_a_deadlock_across_stores_is_found_at_once(tmp_path: Path) -> None:
     async def test(cluster: Cluster) -> None:
         async with await pytikv.AsyncTransactionClient.connect(cluster.url) as db:
@@ -97,6 +98,7 @@ def test_each_raw_read_asks_one_follower_and_at_most_the_leader(tmp_path, monkey
     run(test, tmp_path)
 
 
+@pytest.mark.long
 def test_followers_respond_to_stale_reads_by_themselves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # On a loaded machine, the client might avoid a follower as slow.
     monkeypatch.setattr("pytikv.client.regions.slowness.is_suspicious", lambda pace: False)

@@ -75,6 +75,7 @@ def run(test: Callable[[AioRuntime], Awaitable[None]]) -> None:
     loop_clock.run(main())
 
 
+@pytest.mark.long
 def test_regions_are_replicated_and_survive_their_leader(tmp_path: Path) -> None:
     async def test(rt: AioRuntime) -> None:
         async with running_pd(rt, tmp_path) as pd:
@@ -126,6 +127,7 @@ def test_a_range_is_removed_from_the_disks_of_all_stores(tmp_path: Path) -> None
     run(test)
 
 
+@pytest.mark.long
 def test_pd_splits_and_scatters_regions(tmp_path: Path) -> None:
     async def test(rt: AioRuntime) -> None:
         async with running_pd(rt, tmp_path) as pd:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -64,6 +65,7 @@ def test_an_edge_expires_unless_the_wait_is_repeated() -> None:
 txns = st.integers(1, 6)
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.booleans(), txns, txns), max_size=40))
 def test_exactly_the_cycles_are_found(steps: list[tuple[bool, int, int]]) -> None:
     detector = Detector(1e9)

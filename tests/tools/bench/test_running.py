@@ -192,6 +192,7 @@ def test_an_error_not_from_the_store_ends_the_run(url: str, use_asyncio: bool) -
     assert everything(url) == []
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("use_asyncio", RUNTIMES)
 @pytest.mark.parametrize("rate", [None, 0.5])
 def test_interrupted(url: str, use_asyncio: bool, rate: float | None) -> None:

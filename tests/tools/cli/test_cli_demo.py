@@ -272,7 +272,7 @@ def _lose_entry(db: pytikv.TransactionClient) -> None:
         txn.delete(key)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @needs_data
 @pytest.mark.parametrize("fault", [_lose, _change, _add, _lose_entry])
 def test_demo_finds_damage_in_the_store(

@@ -98,7 +98,7 @@ def test_the_last_good_row_of_a_key_is_kept_in_waves_of_any_size(db, max_bytes):
     assert members.get(db, "2") == rows[1]
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("stream", ["stdout", "stderr"])
 def test_an_export_does_not_replace_the_file_of_its_own_output(folder, stream):
     log = saved(folder, "earlier\n", "log.csv")

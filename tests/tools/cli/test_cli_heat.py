@@ -60,7 +60,7 @@ def write(db, table, ids):
 
 
 @OWN
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["served v2", "served v1"])
 def test_following_the_advice_spreads_a_hot_end(run, new_place, kind):
     place, prefix = new_place(kind), b"-my app's `\xff/"

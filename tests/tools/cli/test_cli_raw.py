@@ -39,6 +39,7 @@ def test_any_other_backslash_is_text(run: Run) -> None:
     assert run("get", "home", "--encoding", "text").out == "C:\\x41\n"
 
 
+@pytest.mark.long
 @on_disk
 def test_reading_creates_no_store(run: Run) -> None:
     run("put", "é", "ü")

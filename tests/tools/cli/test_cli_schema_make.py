@@ -49,6 +49,7 @@ def test_apply_refuses_files_with_another_prefix_than_the_tables(run, module):
     assert "create the table guest" in run("schema", "apply").out
 
 
+@pytest.mark.long
 def test_finish_refuses_to_stop_the_tables_of_the_project(run, module):
     run("schema", "apply")
     declare(module, "email: str; fax: str")
@@ -65,6 +66,7 @@ def test_finish_refuses_to_stop_the_tables_of_the_project(run, module):
         assert done.code == 0, done.err
 
 
+@pytest.mark.long
 def test_finish_accepts_the_tables_of_a_later_release(run, module):
     run("schema", "apply")
     declare(module, "mail: str")

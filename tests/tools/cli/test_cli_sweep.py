@@ -41,6 +41,7 @@ def table(run, tmp_path, monkeypatch):
     sys.modules.pop("ticket_tables", None)
 
 
+@pytest.mark.long
 def test_sweep_deletes_the_expired_rows(table):
     assert [table("get", "ticket", key).code for key in "12"] == [1, 0]
     assert "expires\tuntil\n" in table("show", "ticket").out

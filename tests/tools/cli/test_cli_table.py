@@ -102,6 +102,7 @@ def test_show(loaded: Run) -> None:
     assert shown["indexes"][2]["state"] == "ready"
 
 
+@pytest.mark.long
 def test_get(loaded: Run) -> None:
     done = loaded("table", "get", "user", "3")
     assert (done.code, done.err) == (0, "")
@@ -125,7 +126,7 @@ def ids(done: Any) -> list[int]:
     return [row["id"] for row in done.json_lines()]
 
 
-@pytest.mark.long(after=2)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("words", "found"),
     [
@@ -152,6 +153,7 @@ def test_query(loaded: Run, words: list[str], found: list[int]) -> None:
     assert ids(loaded("table", "query", "user", *words, "--json")) == found
 
 
+@pytest.mark.long
 def test_query_with_an_order_and_an_exclusion(loaded: Run) -> None:
     def found(*words: str) -> list[int]:
         return ids(loaded("table", "query", "user", *words, "--json"))
@@ -179,6 +181,7 @@ def test_query_in_other_forms(loaded: Run) -> None:
         assert loaded("table", "query", "user", *words).code == 2
 
 
+@pytest.mark.long
 def test_check_finds_and_repairs(loaded: Run, url: str) -> None:
     done = loaded("table", "check", "user")
     assert (done.code, done.out) == (0, "10 rows, 40 entries, 0 wrong, 0 repaired\n")
@@ -411,6 +414,7 @@ def test_plan_fails_only_on_the_chosen_steps(loaded: Run, tables: str) -> None:
     assert plan("--fail-on", "all").code == 2
 
 
+@pytest.mark.long
 def test_a_note_fails_plan_unless_only_unsafe_steps_do(loaded: Run, tables: str) -> None:
     option = later(tables, '    HIGH = "high"\n', '    TOP = "high"\n')
     assert [loaded("table", "plan", *option, "--fail-on", level).code for level in ("unsafe", "note")] == [0, 1]

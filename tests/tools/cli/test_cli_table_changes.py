@@ -29,6 +29,7 @@ def stored(url):
         return dict(db.snapshot().scan())
 
 
+@pytest.mark.long
 def test_update_converts_values_and_keeps_the_indexes(shop):
     done = shop("table", "update", "user", "1", "--set", "age=41", "--set", 'tags=["a=b"]', "--set", "bio=", "--json")
     assert done.json() == {"id": 1, "email": "1@x", "age": 41, "bio": "", "tags": ["a=b"]}
@@ -37,7 +38,7 @@ def test_update_converts_values_and_keeps_the_indexes(shop):
     assert shop("table", "check", "user").code == 0
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("words", "says"),
     [
@@ -68,13 +69,14 @@ def test_deleting_everything_needs_a_confirmation(shop, url, command):
     assert stored(url) == before
 
 
+@pytest.mark.long
 def test_truncate_leaves_a_usable_table(shop):
     assert shop("table", "truncate", "user", "--yes", "--json").json() == {"table": "user", "deleted": 5}
     assert shop("table", "query", "user", "age=30", "--count").out == "0\n"
     assert shop("table", "query", "user2", "--count").out == "5\n"
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "head"), [("user", b"\x02user\0"), ("text", b"app/")])
 def test_drop_deletes_every_key_of_the_table_and_no_other(shop, url, name, head):
     others = {key: value for key, value in stored(url).items() if not key.startswith(head)}
@@ -95,6 +97,7 @@ def test_drop_frees_the_name_for_a_declaration_that_does_not_fit_the_rows(shop, 
     assert shop("table", "query", "user", "email=a", "--count").out == "1\n"
 
 
+@pytest.mark.long
 def test_a_table_whose_class_is_gone_can_be_dropped(shop):
     without = {"env": {"PYTIKV_TABLES": ""}}
     assert shop("table", "drop", "user", "--yes", "--json", **without).json() == {"table": "user", "deleted": 5}
@@ -170,7 +173,7 @@ def test_drop_refuses_text_entries_that_another_table_shares(db):
     assert people.first(db, email="a") == Person(1, "a")
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("env", [{}, {"PYTIKV_TABLES": ""}], ids=["declared", "stored"])
 def test_sizes_are_those_of_the_stored_pairs(shop, url, monkeypatch, env):
     monkeypatch.setattr(sizes, "_PAIRS_IN_SNAPSHOT", 2)

@@ -3,6 +3,8 @@
 import re
 import sys
 
+import pytest
+
 import pytikv
 from pytikv import model
 from pytikv.model.upkeep.checks import Check
@@ -13,6 +15,7 @@ from tests.tools.cli.shop import MODULE, shop
 __all__ = ["shop"]
 
 
+@pytest.mark.long
 def test_an_interrupted_check_says_how_to_continue(shop, monkeypatch):
     tell = Check._tell
 
@@ -39,6 +42,7 @@ def test_plan_reports_progress_while_it_reads(shop, monkeypatch):
     assert [line.partition(" after")[0] for line in lines] == ["compare:"]
 
 
+@pytest.mark.long
 def test_check_without_a_name_repairs_all_tables_as_restore_advises(shop, url):
     with pytikv.TransactionClient.connect(url) as db:
         for table in (sys.modules["changed_tables"].users, sys.modules["changed_tables"].others):

@@ -133,6 +133,7 @@ def test_mvcc_checks_a_store(run: Run, url: str) -> None:
     assert len(done.json()["problems"]) == 1
 
 
+@pytest.mark.long
 @on_disk
 def test_gc(run: Run) -> None:
     for value in ("1", "2"):

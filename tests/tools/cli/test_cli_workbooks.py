@@ -11,7 +11,7 @@ import pytest
 from tests.support.workbooks import ERROR, FORMATS, Formatted, write_workbook
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("format", FORMATS)
 def test_cells_become_texts_without_a_spreadsheets_formats(run, tmp_path, format):
     rows = [["Flights"], [], ["No", "day", "share", "late"], [7.0, datetime.date(2026, 3, 4), 0.25, True]]

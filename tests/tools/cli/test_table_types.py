@@ -132,6 +132,7 @@ def test_the_column_of_a_type(run: Run, out: Path, hint: str, column: str) -> No
     assert f"age: {column}\n" in ast.unparse(ast.parse(out.read_text()))
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("hint", "change"),
     [
@@ -164,6 +165,7 @@ def test_the_project_names_the_modules(run: Run, out: Path, monkeypatch: pytest.
     assert (typed.users.name, typed.staff.name) == ("user_with_types", "staff_with_types")
 
 
+@pytest.mark.long
 def test_two_tables_cannot_share_a_variable(run: Run, out: Path) -> None:
     declare_second_module("users")
     done = run("table", "types", "--out", str(out))

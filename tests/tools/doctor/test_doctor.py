@@ -103,6 +103,7 @@ def fast_store(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
         monkeypatch.setattr("pytikv.tools.doctor.examine.CHECKS", checks)
 
 
+@pytest.mark.long
 def test_stores_that_a_watch_can_crash_are_named() -> None:
     with Serving("2") as served:
         assert "watch" not in Seen(served.url).words("versions")
@@ -136,6 +137,7 @@ def test_text_output(server: ServerProcess) -> None:
     assert done.stdout.splitlines()[-1].startswith(f"{server.url}: 0 critical, 1 warning;")
 
 
+@pytest.mark.long
 def test_large_values_of_transactions(server: ServerProcess) -> None:
     with pytikv.TransactionClient.connect(server.url) as db:
         with db.begin() as txn:
@@ -170,6 +172,7 @@ def test_a_lock_whose_owner_has_died(server: ServerProcess) -> None:
     assert Seen(server.url).severity("locks") == "ok"
 
 
+@pytest.mark.long
 def test_garbage_collection(server: ServerProcess) -> None:
     assert "never collected" in Seen(server.url).words("gc")
     with pytikv.TransactionClient.connect(server.url) as db:
@@ -445,6 +448,7 @@ def test_stores_without_transactions() -> None:
     assert seen.severity("values") == "ok"
 
 
+@pytest.mark.long
 def test_values_at_both_ends_are_sampled(server: ServerProcess) -> None:
     with server.client() as client:
         client.batch_put({b"%05d" % number: b"v" for number in range(3000)})

@@ -48,6 +48,7 @@ def test_an_embedded_store(tables, run, tmp_path):
     assert "1 expired row deleted from table 'login'" in done.out
 
 
+@pytest.mark.long
 def test_a_failing_sweep_does_not_stop_the_other_duties(store):
     Table("login", store.tables.Login, key="id").put(store.db, store.tables.Login(1, PAST))
     declared = catalog_of(store.tables.logins).inferred.comparisons.declared
@@ -69,6 +70,7 @@ def test_a_table_with_another_stored_expiry_is_reported_and_not_swept(store):
     assert (store.findings(), "1 expired row deleted" in store.run(*ONCE).out) == ([], True)
 
 
+@pytest.mark.long
 def test_nothing_is_written_until_a_row_has_expired(store):
     store.add_logins([1], PAST.replace(year=2500))
     before = list(store.db.snapshot().scan())
@@ -146,6 +148,7 @@ def test_the_service_of_the_page_serves_its_endpoints_and_ends_on_sigterm(server
     assert server.server.pd.gc_states.barriers(0) == []
 
 
+@pytest.mark.long
 def test_the_cron_job_of_the_page(store):
     write_titled_blocks(PAGE, store.folder)
     (words,) = commands_of_the_page(once=True)

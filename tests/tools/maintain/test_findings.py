@@ -144,7 +144,7 @@ def test_a_declaration_that_does_not_fit_hides_no_other_table(store):
     assert kinds(store.findings()) == ["table_mismatch", "expired_rows"]
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"prefix": b"\x01/"}], ids=str)
 def test_a_table_that_the_module_lacks_is_examined_whatever_other_data_there_is(store, options):
     store.monkeypatch.setattr(doctor_tables, "PILE", 3)
@@ -182,7 +182,7 @@ def test_a_broken_module_in_the_environment_does_not_stop_the_doctor(run):
     assert "needs --backups" in run(*memory, "--backup-age", "1h").err
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"shards": 4}, {"keys": "text"}, {"prefix": b"p/"}], ids=str)
 def test_overdue_rows_are_counted_up_to_a_limit(store, options):
     db, login = store.db, store.tables.Login

@@ -88,7 +88,7 @@ def test_one_copy_works_and_another_takes_over(play, tables):
     play(scenario)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_of_copies_that_cron_starts_at_once_exactly_one_works(play, seed):
     async def scenario(cluster, new):
@@ -112,6 +112,7 @@ def test_copies_with_other_tables_or_keyspaces_all_work(play, tables):
     play(scenario)
 
 
+@pytest.mark.long
 def test_a_copy_that_is_cut_off_stops_before_another_begins(play):
     async def scenario(cluster, new):
         first = new("x", []).start()

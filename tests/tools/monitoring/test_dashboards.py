@@ -36,6 +36,7 @@ def test_the_files_are_up_to_date() -> None:
     assert sorted(path.stem for path in DATA.glob("pytikv-*.json")) == sorted(BOARDS)
 
 
+@pytest.mark.long
 @needs_sdk
 @BOTH
 def test_grafanas_types_accept_the_dashboard_unchanged(board: Board) -> None:

@@ -35,7 +35,7 @@ def checked_run(seed: int) -> RawOutcome:
     return outcome
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(20, 23))
 def test_histories_are_linearizable(seed: int) -> None:
     checked_run(seed)
@@ -154,6 +154,7 @@ def test_repeated_puts_are_not_linearizable_as_documented() -> None:
     first_violation(42, retry_lost_writes=True)
 
 
+@pytest.mark.long
 def test_client_that_reports_a_lost_write_as_not_applied_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def careless(self: Any, request: Any, cause: str, *, is_timeout: bool = False) -> None:
         if request.rpc.is_write:
@@ -179,6 +180,7 @@ def test_command_passes(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.
     assert "1 seeds in" in capsys.readouterr().out
 
 
+@pytest.mark.long
 def test_command_can_be_interrupted_and_continued(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

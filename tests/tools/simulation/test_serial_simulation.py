@@ -21,6 +21,7 @@ def crowded_run(seed, **fixed):
     return run_serial(seed, TxnRunOptions.draw(seed, **(CROWDED | fixed)))
 
 
+@pytest.mark.long
 def test_a_history_with_faults_passes():
     outcome = crowded_run(0, operations=10)
     assert outcome.ok, outcome.describe()

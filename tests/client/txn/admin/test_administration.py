@@ -205,7 +205,7 @@ def test_locks_are_listed_and_resolved(db: pytikv.TransactionClient, leave_locks
     assert db.list_locks() == []
 
 
-@pytest.mark.long(after=2, on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 def test_many_locks_take_many_pages(
     db: pytikv.TransactionClient, monkeypatch: pytest.MonkeyPatch, leave_locks: LeaveLocks
 ) -> None:
@@ -317,6 +317,7 @@ def test_all_versions_of_a_key(db: pytikv.TransactionClient) -> None:
         db.mvcc("k")  # type: ignore[arg-type]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_lock_is_shown_with_its_purpose(db: pytikv.TransactionClient, leave_locks: LeaveLocks) -> None:
     put(db, {b"k": b"old"})
     # Without a new timestamp, the rollback might share a record with the commit.

@@ -58,7 +58,7 @@ async def collect(cluster: Cluster, collector: str) -> Any:
 # --- barriers and readers ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.tikv("8.5", None)
 @pytest.mark.parametrize(("keyspace", "collector"), [("a", "b"), ("a", "own"), ("own", "own"), ("own", "raw")])
 def test_a_barrier_keeps_its_data_and_reads_fail_without_the_barrier(
@@ -91,7 +91,7 @@ def test_a_barrier_keeps_its_data_and_reads_fail_without_the_barrier(
     play(scenario)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("is_published", [False, True])
 def test_gc_stops_at_a_barrier_that_only_the_keyspace_has(play: Any, is_published: bool) -> None:
     """client-go sets such barriers. `is_published`: a collector that ignores them has begun a collection."""
@@ -238,6 +238,7 @@ def test_a_limit_returns_the_first_locks_of_several_regions(
 # --- raw clients ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_raw_client_collects_like_a_transactional_client(
     place: Any, db: pytikv.TransactionClient, leave_locks: Any
 ) -> None:

@@ -50,6 +50,7 @@ def test_all_left_locks_are_removed(
     assert db.list_locks() == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_request_that_came_late(db: pytikv.TransactionClient) -> None:
     """A late request locked the primary again after the commit. This client knows of the commit."""
     txn = db.begin()

@@ -203,6 +203,7 @@ def test_a_commit_that_was_rolled_back_says_so(url: str, db: pytikv.TransactionC
 # --- PD ---------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.tikv("8.5")
 def test_a_barrier_holds_or_its_name_is_refused(db: pytikv.TransactionClient) -> None:
     refused = ["..", ".", "../backup", "a/../..", "a/./b", "/", "/gc_worker", "gc_worker/"]
@@ -218,6 +219,7 @@ def test_a_barrier_holds_or_its_name_is_refused(db: pytikv.TransactionClient) ->
         db.delete_gc_barrier(name)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.tikv("8.5", None)
 def test_a_barrier_is_too_late_only_below_the_safe_point(db: pytikv.TransactionClient) -> None:
     earlier, first, second = (db.current_timestamp() for _ in range(3))

@@ -371,6 +371,7 @@ def test_identical_status_requests_are_sent_once(world: Any, store: Any) -> None
     world.run(body())
 
 
+@pytest.mark.long
 def test_ten_thousand_locks_of_one_transaction(world: Any, store: Any) -> None:
     async def body() -> None:
         store.split(*(b"k%05d" % n for n in range(1000, 10_000, 1000)))

@@ -96,7 +96,7 @@ READS = [
 
 
 # Each protocol meets each kind of reader, and each way to read.
-@pytest.mark.long(after=4)
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("read", "protocol"), [*in_turn(READS[:1], PROTOCOLS), *in_turn(READS[1:], PROTOCOLS)], ids=str
 )

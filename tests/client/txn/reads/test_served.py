@@ -218,7 +218,7 @@ def test_snapshots_read_any_history_correctly(db: Db) -> None:
         )[:3]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_splits_under_a_scan(db: Db) -> None:
     pairs = {b"k%04d" % n: b"v%d" % n for n in range(160)}
     db.put(dict(pairs))
@@ -232,6 +232,7 @@ def test_splits_under_a_scan(db: Db) -> None:
     assert db.client.snapshot().batch_get(list(pairs)) == pairs
 
 
+@pytest.mark.long(on_tikv=True)
 @only("db", "2")
 def test_asyncio_with_many_in_flight(db: Db) -> None:
     db.put({b"%03d" % n: b"v%d" % n for n in range(300)})
@@ -483,7 +484,7 @@ def test_a_short_life_is_waited_for(db: Db) -> None:
 
 
 @only("db", "1")
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_many_leftover_locks(db: Db) -> None:
     """The locks of a large transaction are resolved by region, not by key."""
     names = [b"k%04d" % n for n in range(400)]

@@ -58,7 +58,7 @@ async def crowd(rt, db, count):
     return took_s
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @each_limit
 def test_a_crowd_at_one_key_is_served_and_does_not_delay_the_owner(fleet, rt, options):
     assert run(fleet, rt, options, lambda db: crowd(rt, db, 80)) < 0.4

@@ -75,6 +75,7 @@ def test_pessimistic_actions_follow_the_locks() -> None:
     assert planned(locked) == [mutation(kvrpcpb.Put, b"xk", b"v", 0, P.SKIP_PESSIMISTIC_CHECK)]
 
 
+@pytest.mark.long
 @given(st.lists(st.sampled_from([0, LOCKED, UNWRITTEN, DELETED, ASSERT_EXIST])), st.sets(st.integers(0, 9)))
 def test_a_mutation_does_not_depend_on_its_neighbours(flags: list[int], forced: set[int]) -> None:
     items = [(b"%03d" % number, b"", one) for number, one in enumerate(flags)]

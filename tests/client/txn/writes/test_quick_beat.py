@@ -91,6 +91,7 @@ def test_locks_without_the_promise_keep_their_ttl(store, monkeypatch, how):
     assert waited_s > 19
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("pessimistic", "shape"), [(False, "large check"), (False, "large writes"), (True, "small check")]
 )

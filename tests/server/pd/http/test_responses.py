@@ -60,6 +60,7 @@ async def check(cluster, expected) -> None:
         assert (found[0], json.loads(found[2])) == (status, value), request
 
 
+@pytest.mark.long
 def test_errors(run):
     """No request changes anything."""
     expected = [
@@ -163,6 +164,7 @@ def test_long_lists_do_not_stop_pd(run, monkeypatch):
     run(body)
 
 
+@pytest.mark.long
 def test_changes_of_the_configuration(run):
     type_error = "json: cannot unmarshal {} into Go struct field ScheduleConfig.leader-schedule-limit of type uint64"
     bool_error = "json: invalid use of ,string struct tag, trying to unmarshal {} into bool"

@@ -227,6 +227,7 @@ def test_a_learner_on_a_silent_store_makes_room_for_another(stores):
     assert orders == ([(Step.REMOVE, 4)] if stores == 5 else [])
 
 
+@pytest.mark.long
 @given(
     homes=st.lists(st.permutations([1, 2, 3, 4, 5]), min_size=1, max_size=12),
     lost=st.sampled_from([None, 1, 4]),

@@ -119,6 +119,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(STEPS)
 def test_timestamps_increase_over_crashes_and_clock_jumps(steps):
