@@ -42,6 +42,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         # start several clusters first.
         if (is_on_tikv or item.get_closest_marker("long")) and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(_LONG_TIMEOUT_S))
+    # One of these tests waits 100 s for a garbage collection. At the end of a run, all cores would wait with it.
+    items.sort(key=lambda item: not item.nodeid.startswith("tests/k8s/"))
     if is_on_tikv:
         items.sort(key=_api_version)
 
