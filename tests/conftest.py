@@ -38,6 +38,8 @@ __all__ = [
     "strict_db",
 ]
 
+_ENDS_FILE = pytest.StashKey[bool]()
+
 # Containers often set this. It would hide output that a command does not flush.
 os.environ.pop("PYTHONUNBUFFERED", None)
 
@@ -115,11 +117,12 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
     Reports and imported libraries pile up, until each `gc.collect` of a test would take half a second.
     """
+    item.stash[_ENDS_FILE] = nextitem is None or nextitem.path != item.path
     result = yield
     if nextitem is None:
         # The last collection of pytest must see all objects, because it reports those that were never closed.
         gc.unfreeze()
-    elif nextitem.path != item.path:
+    elif item.stash[_ENDS_FILE]:
         gc.collect()
         gc.freeze()
     return result
@@ -174,6 +177,9 @@ def guarded(request: pytest.FixtureRequest, wire_guard: WireGuard, witness: watc
         patch.setattr(Visibility, "notice_s", 0.0)
         patch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.2)
     yield
+    # The leak guard hears of a lost task only if that is collected during a test.
+    if request.node.stash[_ENDS_FILE]:
+        gc.collect()
     _fail_on_findings(request.node, wire_guard, witness)
 
 

@@ -26,6 +26,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -123,7 +124,8 @@ def pytest(arguments: list[str], timeout: float | None = None, **variables: str)
 
 def python(arguments: list[str], timeout: float | None = None, **variables: str) -> tuple[int, str]:
     """Run Python in the copy. Return the exit code and the output, or raise TimeoutExpired."""
-    environment = {**os.environ, "PYTHONPATH": str(COPY / "src"), **variables}
+    # Without TMPDIR, each killed run would leave its files in memory.
+    environment = {**os.environ, "PYTHONPATH": str(COPY / "src"), "TMPDIR": tempfile.gettempdir(), **variables}
     command = [sys.executable, *arguments]
     options: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "start_new_session": True}
     with subprocess.Popen(command, cwd=COPY, env=environment, text=True, **options) as process:

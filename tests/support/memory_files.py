@@ -25,7 +25,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # The workers of xdist inherit the variable.
     if "TMPDIR" in os.environ or not _is_usable(_MEMORY):
         return
-    folder, patch = tempfile.mkdtemp(dir=_MEMORY), pytest.MonkeyPatch()
+    folder, patch = tempfile.mkdtemp(prefix="pytikv-", dir=_MEMORY), pytest.MonkeyPatch()
     config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
     config.add_cleanup(patch.undo)
     patch.setenv("TMPDIR", folder)

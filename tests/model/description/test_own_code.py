@@ -17,7 +17,6 @@ from pytikv.model.description.stored_form import digest_of
 from pytikv.model.inferred.description.fingerprints import fingerprint
 from pytikv.tools.cli.table.modules import find_table
 from tests.strict.changed_tables import assert_refused, db, running
-from tests.support.cases import each_value
 from tests.support.releases import environment_of
 
 __all__ = ["db"]
@@ -220,16 +219,14 @@ VALIDATOR = "m: str = ''\n    @pydantic.field_validator('m')\n    @classmethod\n
 
 
 @pytest.mark.long(after=1)
-@each_value(
-    pytest.mark.parametrize("library", ["sqlalchemy", "sqlmodel", "pydantic", "msgspec", "pytikv._version"]),
-    pytest.mark.parametrize(
-        "declared",
-        [
-            lambda how: with_field(VALIDATOR.format(how)),
-            lambda how: with_field(f"m: Annotated[str, pydantic.AfterValidator(lambda v: v.{how}())] = ''"),
-            lambda how: with_field(f"m: str = ''\n    model_config = dict(str_to_{how}=True)"),
-        ],
-    ),
+@pytest.mark.parametrize("library", ["sqlalchemy", "sqlmodel", "pydantic", "msgspec", "pytikv._version"])
+@pytest.mark.parametrize(
+    "declared",
+    [
+        lambda how: with_field(VALIDATOR.format(how)),
+        lambda how: with_field(f"m: Annotated[str, pydantic.AfterValidator(lambda v: v.{how}())] = ''"),
+        lambda how: with_field(f"m: str = ''\n    model_config = dict(str_to_{how}=True)"),
+    ],
 )
 def test_a_validator_is_reviewed_in_the_release_that_upgrades_a_library(db, release, monkeypatch, library, declared):
     running(db, release(declared("lower")))

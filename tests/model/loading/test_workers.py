@@ -31,7 +31,6 @@ from tests.jobs.counting import call, stored_jobs
 from tests.model.loading.item_files import FORMATS, ITEMS, exported, save, stored
 from tests.model.loading.stopped_runs import OneByOne, Stop, stop_at
 from tests.model.loading.worked_items import Item, items
-from tests.support.cases import each_value
 from tests.support.executors import Elsewhere
 from tests.support.paths import ROOT
 from tests.support.table_parts import inner_table
@@ -94,10 +93,8 @@ def test_an_asyncio_client_loads_and_exports_with_workers(served, pool, tmp_path
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@each_value(
-    pytest.mark.parametrize("format", FORMATS),
-    pytest.mark.parametrize(("first", "second"), [(True, True), (True, False), (False, True), (False, False)]),
-)
+@pytest.mark.parametrize("format", FORMATS)
+@pytest.mark.parametrize(("first", "second"), [(True, True), (True, False), (False, True), (False, False)])
 def test_a_progress_file_serves_loads_with_and_without_workers(db, pool, tmp_path, format, first, second):
     folder, state = save(tmp_path / "in", format), tmp_path / "state"
     with pytest.raises(Stop):

@@ -16,7 +16,6 @@ import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Desc, Ref, RowError, SchemaError, Table
 from tests.model.queries.conftest import db, new_prefix
-from tests.support.cases import each_value
 from tests.support.round_trips import simulate, trips_of
 from tests.support.table_parts import inner_table
 
@@ -106,10 +105,8 @@ KINDS = [{}, {"shards": 3}, {"groups": {"text": ["text"]}}, {"expires": "until"}
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@each_value(
-    pytest.mark.parametrize("options", KINDS, ids=lambda options: next(iter(options), "plain")),
-    pytest.mark.parametrize("reader", ["client", "optimistic", "pessimistic"]),
-)
+@pytest.mark.parametrize("options", KINDS, ids=lambda options: next(iter(options), "plain"))
+@pytest.mark.parametrize("reader", ["client", "optimistic", "pessimistic"])
 def test_related_rows_are_those_that_plain_python_finds(db, new_prefix, options, reader):
     users, topics, posts = tables = declare(new_prefix(), **options)
     all_users, all_topics, stored = drawn_rows(1)
