@@ -263,6 +263,7 @@ def test_invalid_changes(txn: Any) -> None:
     assert dict(txn.scan()) == before
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic", "protobuf"])
 def test_updates_of_every_class(txn: Any, kind: str) -> None:
     table = make_table(kind)
@@ -590,6 +591,7 @@ def test_damaged_entries_are_an_error(layout: Any, data: bytes, key: bytes) -> N
 # --- secrets ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(on_tikv=True)
 def test_values_are_hidden_when_keys_are_redacted(txn: Any) -> None:
     table = make_table("dataclass")
     model = Table("model", Model, key="id", unique=["name"])

@@ -330,6 +330,7 @@ def test_a_keyword_on_a_repeated_field_of_a_message_warns(db):
     assert files.count(db, files.c.dependency.contains("b"), scan=True) == 1
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", [[], [Index("colours", each="colours")]], ids=["bare", "indexed"])
 @pytest.mark.parametrize("wanted", [Colour.RED, "red"])
 def test_contains_finds_an_enum_in_an_untyped_property(db, index, wanted):

@@ -128,6 +128,7 @@ def test_a_transaction_that_runs_alone_never_conflicts(db, kind):
         assert conflict_of(txn) is None, number
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_first_of_a_queue_does_not_conflict_with_an_append(db, kind):
     jobs = jobs_of(kind)

@@ -54,7 +54,7 @@ def conflict_after(db, at, table, call, seconds, pessimistic):
     return None
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @BOTH
 @pytest.mark.parametrize("options", [{}, {"groups": {"user": ["user"]}}], ids=str)
 def test_a_row_must_be_live_at_the_commit(db, at, options, pessimistic):

@@ -177,6 +177,7 @@ QUERIES = {
 }
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("query", QUERIES)
 def test_a_query_has_read_the_fields_that_it_judges_rows_by(db, query):
     shops, _ = shops_of("plain")
@@ -224,6 +225,7 @@ def store_sales(db, table):
     db.run(lambda txn: txn.put(key, txn.get(key).replace(b'"sales":0', b'"sales":9')))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("cls", [Capped, Validated])
 @pytest.mark.parametrize("by_query", [False, True])
 def test_code_of_the_class_reads_the_whole_row(db, cls, by_query):

@@ -51,7 +51,7 @@ def loose(codec: str) -> Table[Loose]:
     )  # fmt: skip
 
 
-@pytest.mark.long(after=2, on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 @each_value(
     pytest.mark.parametrize(
@@ -120,6 +120,7 @@ def test_every_kind_of_transaction(driver: Any, options: dict[str, Any]) -> None
     assert driver.do(table.check(driver.db)).is_sound
 
 
+@pytest.mark.long(on_tikv=True)
 @only("driver", "blocking")
 def test_tables_are_separate(driver: Any) -> None:
     names = ["a", "a.b", "ab", "a-b", "A"]
@@ -156,6 +157,7 @@ def decade(user: Any) -> float:
     return user.age // 10  # type: ignore[no-any-return]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("groups", [False, True]),
     pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"]),

@@ -125,6 +125,7 @@ def test_generated_classes_and_pages(data):
     event(str(is_decoded_alike(table, data.draw(st.sampled_from([None, ["a"]])), bodies)))
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("block_bytes", [1, 100, 1000])
 def test_a_page_of_many_blocks_keeps_its_order_and_takes_rows_longer_than_a_block(monkeypatch, block_bytes):
     monkeypatch.setattr("pytikv.model.arrow.json_pages._BLOCK_BYTES", block_bytes)

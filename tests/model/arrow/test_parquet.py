@@ -66,6 +66,7 @@ def test_generated_records_come_back_equal(shared_db, tmp_path_factory, data):
     assert loosely(exposed(copy.get(db.snapshot(), 1))) == loosely(exposed(record)), pq.read_table(file)
 
 
+@pytest.mark.long(on_tikv=True)
 @only("driver", "blocking")
 def test_parts_are_joined_in_row_groups_of_limited_size(driver, tmp_path, monkeypatch):
     monkeypatch.setattr(parquet, "_GROUP_BYTES", 2000)

@@ -41,7 +41,7 @@ def as_dicts(rows):
     return [row if isinstance(row, dict) else dataclasses.asdict(row) for row in rows]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_the_rows_are_those_of_the_query(driver):
     driver.do(load(driver.db, flights, made(200)))
     driver.do(load(driver.db, sharded, made(200)))
@@ -65,6 +65,7 @@ def test_the_small_pages_of_shards_are_joined_up_to_a_size(db, monkeypatch, limi
     assert max(map(len, source.batches())) <= 1024 < max(map(len, found))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_pandas_polars_and_duckdb_read_the_same_timestamp(db):
     load(db, flights, made(100))
     source = flights.arrow(db.snapshot())

@@ -101,6 +101,7 @@ def test_apply_repairs_an_index_whose_part_changes_between_field_and_property(db
         assert (new.check(db).problems, plan(db, [new])) == ([], [])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_write_of_other_code_during_a_repair_needs_another_one(db):
     old, new = filled(db, with_property(str.strip), ROWS), with_property(str.lower)
     waiting = [5]
@@ -116,6 +117,7 @@ def test_a_write_of_other_code_during_a_repair_needs_another_one(db):
     assert (new.count(db, login="ann"), plan(db, [new])) == (1, [])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_index_still_needs_its_repair_after_a_release_that_did_not_declare_it(db):
     old, new = with_post_init(str.strip), with_post_init(str.lower)
     write(db, filled(db, old, ROWS), 5)

@@ -96,6 +96,7 @@ def test_the_value_of_an_abandoned_member_keeps_its_meaning(db, applied, later):
 # --- renames ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_old_name_may_stay_as_a_property_for_good(db):
     filled(db, release(NAME, unique=["name"]), 1, name="Ann")
     options = {"members": {"name": property(lambda row: row.legal)}, "unique": [Index("legal", name="name")]}
@@ -141,7 +142,7 @@ def test_a_class_with_extra_fields_must_keep_its_rename(db):
     assert warnings(db, Table("user", cls, key="id")) == [("unsafe", "legal", "later")]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("unique", [False, True])
 def test_a_migration_stores_the_new_name_in_covering_entries(db, unique):
     def covered(*names, version):
@@ -200,7 +201,7 @@ READS = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("is_applied", [True, False])
 def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
     first = filled(db, release(CREDIT, index=["credit"]), credit=1.0)
@@ -269,7 +270,7 @@ def test_an_upgrade_that_overwrites_a_value_converts_in_place(db, first, cents):
     assert warnings(db, release(CREDIT, CENTS, version=2, upgrade=TO_CENTS)) == [("unsafe", "cents", "stopped")]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("applied", ["", "2", "1", "21", "211"])
 def test_a_corrected_upgrade_gets_a_note_also_after_a_rollback(db, applied):
     def has_note(table):

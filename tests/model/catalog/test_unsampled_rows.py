@@ -13,6 +13,7 @@ from tests.support.user_releases import CENTS, CREDIT, NAME, filled, named, rele
 # --- proofs for the rows outside the sample ---------------------------------------------------------------------------
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_default_may_change_once_all_rows_store_the_field(db):
     def with_size(default, version):
         return release(("size", int, default), version=version)
@@ -27,7 +28,7 @@ def test_a_default_may_change_once_all_rows_store_the_field(db):
     assert warnings(db, with_size(50, 2), sample=4) == warnings(db, with_size(50, 2)) == unsafe
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("computed", [0, 1, 2], ids=["outer", "inner", "neither"])
 def test_a_row_lacks_the_fields_of_a_record_that_a_computed_default_builds(db, computed):
     def with_days(days, version=1):
@@ -45,7 +46,7 @@ def test_a_row_lacks_the_fields_of_a_record_that_a_computed_default_builds(db, c
     assert warnings(db, with_days(7, 2)) == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(pytest.mark.parametrize("grouped", [False, True]), pytest.mark.parametrize("write", ["update", "put"]))
 def test_a_migration_stores_the_new_name_again_after_a_write_from_before_the_rename(db, write, grouped):
     def of(*names, version):
@@ -64,6 +65,7 @@ def test_a_migration_stores_the_new_name_again_after_a_write_from_before_the_ren
     assert (warnings(db, last, sample=4), last.get(db, 20).b) == ([], "new")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_rename_may_go_once_all_rows_have_the_new_name(db):
     filled(db, release(NAME))
     legal = ("legal", str, "")
@@ -82,7 +84,7 @@ NEED_ALL_ROWS = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize("keys", ["tuple", "text"]),
     pytest.mark.parametrize(("fields", "options", "later"), NEED_ALL_ROWS.values(), ids=NEED_ALL_ROWS),
@@ -156,7 +158,7 @@ def test_no_build_is_due_early_if_the_writes_of_the_new_release_harm_the_old_one
 UPGRADING = {"version": 2, "upgrade": {1: lambda row: row | {"name": "Ann"}}}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("options", [{}, UPGRADING], ids=["alone", "with an upgrade"])
 def test_a_changed_condition_is_repaired_also_outside_the_sample(db, options):
     filled(db, release(NAME, index=[Index("name", where=lambda row: row.id != 20)]))
@@ -172,6 +174,7 @@ def test_a_changed_condition_is_repaired_also_outside_the_sample(db, options):
     assert (new.check(db).is_sound, plan(db, [new])) == (True, [])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", [[], ["name"]], ids=["new", "made unique"])
 def test_writers_warn_of_a_unique_index_until_it_is_built(db, caplog, index):
     filled(db, release(NAME, index=index), 1, name="Ann")

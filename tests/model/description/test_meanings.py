@@ -135,6 +135,7 @@ def test_a_release_that_would_read_another_member_is_refused(db, options):
     assert old.get(db, 1).value is OLD.PAID
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("upgrade", [shifted, Upgrade(shifted, changes=["value"])], ids=["bare", "declared"])
 def test_an_upgrade_may_renumber_members_and_then_the_old_release_is_refused(db, upgrade):
     old, new = table(OLD), table(MOVED, version=1, upgrade={0: upgrade})
@@ -203,6 +204,7 @@ def test_a_nested_text_is_not_read_as_bytes(db):
         table(list[Box[bytes]]).get(db, 1)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 def test_apply_stores_computed_defaults_at_any_depth(db, codec):
     before, after = record(("a", int)), record(("a", int), ("b", uuid.UUID, factory(uuid.uuid4)))
@@ -214,6 +216,7 @@ def test_apply_stores_computed_defaults_at_any_depth(db, codec):
     assert new.get(db, 1) == new.get(db, 1)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "rewrite",
     [lambda db, new: apply(db, [new]), lambda db, new: new.migrate(db), lambda db, new: new.put(db, new.get(db, 1))],

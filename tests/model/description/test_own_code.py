@@ -97,7 +97,7 @@ def sources(layout, utils=UTILS):
     return {models: MODELS.format(top=top, inner=inner, call=call), helpers: utils}
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_a_changed_helper_needs_a_review(db, release, layout):
     running(db, release(sources(layout)), name="McKay")
@@ -160,6 +160,7 @@ def test_a_module_that_a_function_imports_is_not_run(release):
     assert "utils" not in sys.modules
 
 
+@pytest.mark.long
 def test_a_setting_that_a_helper_imports_counts_by_its_source(db, release, monkeypatch):
     def with_width(width, default):
         monkeypatch.setenv("WIDTH", width)
@@ -171,7 +172,7 @@ def test_a_setting_that_a_helper_imports_counts_by_its_source(db, release, monke
     assert_refused(db, with_width("20", 2), "t.name")
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "layout", [*LAYOUTS, ("common.models", "common.utils", "from .utils import clean", "", "clean")]
 )
@@ -218,7 +219,7 @@ def test_options_for_sql_are_no_change(db, release, hint):
 VALIDATOR = "m: str = ''\n    @pydantic.field_validator('m')\n    @classmethod\n    def f(cls, v): return v.{}()"
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("library", ["sqlalchemy", "sqlmodel", "pydantic", "msgspec", "pytikv._version"])
 @pytest.mark.parametrize(
     "declared",
@@ -236,6 +237,7 @@ def test_a_validator_is_reviewed_in_the_release_that_upgrades_a_library(db, rele
     running(db, release(declared("lower")))
 
 
+@pytest.mark.long
 def test_what_a_new_library_describes_otherwise_locks_out_no_release(db, release, monkeypatch):
     field = "m: Annotated[str, pydantic.StringConstraints(to_lower=True), pydantic.AfterValidator(str.strip)] = ''"
     field += "\n    @pydantic.model_validator(mode='after')"

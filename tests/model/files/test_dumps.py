@@ -173,6 +173,7 @@ CLASSES = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("name", ["pg-typed-text.txt", "pg-typed-csv.txt"])
 @pytest.mark.parametrize("kind", CLASSES)
 def test_bytea_intervals_and_arrays(db, kind, name):
@@ -220,6 +221,7 @@ ALIKE = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("case", ALIKE)
 @pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_a_later_file_shows_how_the_first_is_written(db, notes, tmp_path, case):
@@ -254,6 +256,7 @@ APART = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("case", APART)
 def test_files_of_different_programs_are_read_as_they_are_alone(db, notes, tmp_path, case):
     for name, text in APART[case].items():

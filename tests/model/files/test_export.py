@@ -84,6 +84,7 @@ def test_many_regions_give_one_ordered_file_of_one_snapshot(remote: Any, tmp_pat
     assert len(numbers(Path(export(remote, flights, target).files[0]).read_bytes())) == 199
 
 
+@pytest.mark.long(on_tikv=True)
 def test_several_files(remote: Any, tmp_path: Path) -> None:
     report = export(remote, flights, tmp_path, format="csv")
     assert len(report.files) == report.parts >= 5
@@ -91,6 +92,7 @@ def test_several_files(remote: Any, tmp_path: Path) -> None:
     assert found == BY_KEY
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_killed_export_is_resumed(remote: Any, tmp_path: Path) -> None:
     target = tmp_path / "out.jsonl"
     told = 0
@@ -118,6 +120,7 @@ def test_a_killed_export_is_resumed(remote: Any, tmp_path: Path) -> None:
     assert numbers(target.read_bytes()) == BY_KEY
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_export_is_not_resumed_from_another_store(remote: Any, db: Any, tmp_path: Path) -> None:
     with pytest.raises(ZeroDivisionError):
         export(remote, flights, tmp_path / "out.jsonl", on_progress=lambda report: 1 / 0)
@@ -125,6 +128,7 @@ def test_an_export_is_not_resumed_from_another_store(remote: Any, db: Any, tmp_p
         export(db, flights, tmp_path / "out.jsonl")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_parts_contain_every_row_once(remote: Any) -> None:
     load(remote, sharded, made(40))
     for table, count in ((flights, 200), (sharded, 40)):
@@ -156,6 +160,7 @@ def test_processes_read_in_parallel_at_one_timestamp(remote: Any, server_url: st
     assert sorted(number for one in found for number in one) == list(range(200))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_parts_with_asyncio(remote: Any, server_url: str) -> None:
     driver = DRIVERS["asyncio"](server_url)
     parts = driver.do(regions(driver.db, flights))

@@ -86,6 +86,7 @@ def test_generated_records_load_back_unless_the_export_is_refused(db, tmp_path_f
         assert exposed(back) == exposed(record) or (is_widened and is_kept(record, back)), suffix
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_format
 def test_urls_and_secrets_load_back(db, name, tmp_path, suffix):
     cls = class_of("pydantic", site=(pydantic.HttpUrl, ...), secret=(pydantic.SecretStr | None, None))
@@ -96,6 +97,7 @@ def test_urls_and_secrets_load_back(db, name, tmp_path, suffix):
     assert (report.errors, report.notes, list(copy.query(db))) == ([], [], rows)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_format
 def test_nested_structs_with_other_stored_names_load_back(db, name, tmp_path, suffix):
     part = class_of("struct", in_grams=(int, 0))

@@ -70,12 +70,14 @@ def test_a_float_keeps_all_digits_and_nothing_is_rounded_to_an_int(db, path):
     assert "not a whole number" in report.errors[0].reason
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_lost_cents_are_reported_once(db, path):
     found, report = loaded(db, path, [D], [[12345678901234.56], [22345678901234.56]])
     assert found[0] == (D("12345678901234.6"),)
     assert [note.split(",")[0] for note in report.notes] == ["12345678901234.56 is rounded to 15 digits"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_code_is_its_text_for_a_text_and_its_number_for_a_number(db, path):
     found, _ = loaded(db, path, [str, str | None, Branch, int, float, D], [[ZIP_CODE] * 6])
     assert found == [("02494", "02494", Branch.NEEDHAM, 2494, 2494.0, D(2494))]
@@ -112,11 +114,13 @@ AMOUNTS = {
 }
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_formats_for_codes_are_applied(db, path):
     found, _ = loaded(db, path, [str], [[code] for code in CODES])
     assert found == [(code.shown,) for code in CODES]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_other_formats_change_nothing_and_no_format_hides_digits(db, path):
     found, _ = loaded(db, path, [str, str], [[amount, ZIP_CODE] for amount in AMOUNTS])
     assert found == [(text, "02494") for text in AMOUNTS.values()]

@@ -49,6 +49,7 @@ def rows_of(db, table):
     return list(table.query(db.snapshot()))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_cells_keep_their_values(db, items, path):
     day, at = datetime.date(2026, 3, 4), datetime.datetime(2026, 3, 4, 9, 30, 15)
     first = Item(1, "007", D("1.234"), 0.1, True, day, at, datetime.time(9, 30), datetime.timedelta(hours=30))
@@ -137,12 +138,14 @@ def test_a_duration_of_any_length_is_no_text(db, items, path):
     assert [row.code for row in rows_of(db, items)] == [*texts, "PT30H00M00S"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_number_that_excel_may_have_cut_to_15_digits_is_reported_once(db, items, path):
     report = load(db, items, write_workbook(path, [["id"], [10**15 - 10], [4111111111111110], [4111111111111120]]))
     assert report.rows == 3
     assert [note.split(",")[0] for note in notes_of(report)] == ["4111111111111110 may have lost its last digit"]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_the_header_is_found_as_in_csv(db, items, path):
     rows = [[]] * 25 + [[None, None, "Stock"], [], [None, None, " ID", "Code ", None, "remark"]]
     rows += [[None, None, 1, " a ", 5, "x"], [], [None, None, "one"]]
@@ -156,6 +159,7 @@ def test_the_header_is_found_as_in_csv(db, items, path):
     ]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_error_cells_and_lost_digits_make_bad_rows(db, items, path):
     rows = [
         [None, "id", "code", "price", "remark"],
@@ -251,6 +255,7 @@ def test_a_load_resumes_in_its_own_sheet(db, items, tmp_path):
     assert (report.skipped, report.rows, report.is_complete) == (2, 1, True)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("format", FORMATS), pytest.mark.parametrize("name", ["a.xls", "a.xlsx", "a.csv", "a"])
 )

@@ -43,7 +43,7 @@ def interrupt(db, source, rows, **options):
     return {item.id for item in stored(db)}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("way", WAYS),
     pytest.mark.parametrize("format", FORMATS),
@@ -86,6 +86,7 @@ def test_a_continued_load_finds_a_key_of_any_earlier_row(strict_db, tmp_path, wa
             load(strict_db, items, source, **options)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS[:2])
 def test_the_rows_of_a_failed_wave_are_no_repeats_of_themselves(strict_db, tmp_path, way):
     source = save(tmp_path / "in", "jsonl", [*ITEMS[:12], Item(99, "n3"), *ITEMS[12:]])
@@ -205,6 +206,7 @@ def test_a_rate_limits_the_whole_job(db, tmp_path, monkeypatch, capfd, way):
         assert capfd.readouterr().out.split()[1:] == [f"{one.id},{one.name}" for one in rows]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_rate_of_a_listed_load_can_be_lifted(new_place, tmp_path, monkeypatch):
     monkeypatch.setattr("pytikv.jobs.dispatch.POLL_EVERY_S", 0.01)
     place, rates = new_place(), []

@@ -152,6 +152,7 @@ def test_records_are_encoded_together_only_as_they_are_alone(records) -> None:
         assert values == [codec.encode(codec.settled(record)[0]) for record in records]
 
 
+@pytest.mark.long
 @given(
     st.sampled_from(["s", "ms", "us"]),
     st.sampled_from([None, "UTC", "+00:00"]),

@@ -69,7 +69,7 @@ def test_a_load_starts_again_if_its_earlier_rows_were_deleted(db, tmp_path):
     assert (stored(db), stored_jobs(db)) == (ITEMS, [])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize("is_file", [False, True])
 def test_workers_load_every_row_once(new_place, pool, tmp_path, format, is_file):
@@ -92,7 +92,7 @@ def test_an_asyncio_client_loads_and_exports_with_workers(served, pool, tmp_path
     asyncio.run(main())
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize(("first", "second"), [(True, True), (True, False), (False, True), (False, False)])
 def test_a_progress_file_serves_loads_with_and_without_workers(db, pool, tmp_path, format, first, second):
@@ -291,7 +291,7 @@ def holds_back_gc(db):
     return db.gc_state().txn_safe_point < now - (1 << 18)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("name", "format"), [("out/", "jsonl"), ("out/", "parquet"), ("out.jsonl.gz", None), ("out.parquet", None)]
 )

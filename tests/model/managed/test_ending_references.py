@@ -87,7 +87,7 @@ def test_the_new_release_does_not_follow_the_old_rule(db, tmp_path, old, new, le
     assert essays.select().values("author").all(db) == left
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("old", "new"), [("cascade", "set_null"), ("set_null", "cascade")])
 def test_a_begun_step_does_not_bring_the_old_rule_back(db, tmp_path, monkeypatch, old, new):
     folder, (writers, essays) = filled(db, tmp_path, old), release(new)
@@ -162,7 +162,7 @@ def test_only_live_children_refuse_the_delete(db, tmp_path, old):
         writers.delete(db, 2)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("pessimistic", [False, True]),
     pytest.mark.parametrize("step", ["_guard", "_searches", "_follow", "_change"]),
@@ -206,7 +206,7 @@ def test_a_restrict_does_not_hold_for_the_field_that_once_had_its_name(db, tmp_p
     assert essays.select().values("id").all(db) == [2]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("pessimistic", [True, False]),
     pytest.mark.parametrize("step", ["_guard", "_searches", "_change"]),
@@ -260,7 +260,7 @@ def filled_with_schools(db, path, on_delete):
     return folder
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("old", "new"), list(itertools.permutations(["cascade", "set_null", "restrict"], 2)))
 def test_a_cascade_before_apply_does_not_follow_the_old_rule_of_grandchildren(db, tmp_path, old, new):
     filled_with_schools(db, tmp_path, old)

@@ -95,6 +95,7 @@ def test_elements_that_look_alike_are_not_confused_until_their_field_is_to_be_dr
     assert [line.size for line in whole.get(db, 1).lines] == ["S", ""]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("kind", [dataclass, validating_model])
 def test_extra_members_of_nested_models_survive_a_view_and_a_backfill(db, kind):
     class Open(pydantic.BaseModel, extra="allow"):
@@ -142,7 +143,7 @@ class Color(enum.Enum):
     RED = "red"
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 def test_a_table_from_a_schema_has_typed_values_and_changes_no_others(db, codec):
     day = PAST.date()

@@ -44,7 +44,7 @@ def codec_of(kind, shape, steps, codec):
     return ManagedCodec(record_access_of(table), schema, fit(schema_of(table), schema)), record
 
 
-@pytest.mark.long(after=6)
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(("shape", "steps", "name"), CASES)
 def test_both_paths_agree(shape, steps, name):
     at = CASES.index((shape, steps, name))
@@ -88,7 +88,7 @@ def renamed_codec(kind, outer="c", outer_type=str, default=()):
     return ManagedCodec(record_access_of(table), schema, fit(schema_of(table), schema)), table.cls, Line
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "outer", "outer_type", "default"),
     [

@@ -36,6 +36,7 @@ def test_a_load_waits_for_parents_that_come_later(db, script, last_boss, has_dra
     assert table.check(db).problems == []
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_batch_writes_parents_first(db, script):
     table, record = script
     rows = [*(record(id, id + 1) for id in range(1, 12)), record(12, None)]

@@ -49,6 +49,7 @@ def test_a_class_keeps_its_own_rules_before_finish(db):
         new.put(db, new.cls(id=1, n=1))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_index_with_code_serves_until_its_adoption_is_finished(db, tmp_path):
     old = users(dataclass, {"unique": [Index("email", where=lambda user: user.id > 0)]}, email=str)
     new = Table("user", old.cls, key="id", unique=[Index("email", where=old.c.id > 0)])
@@ -87,6 +88,7 @@ def test_entries_come_from_stored_values_and_not_from_a_validator(db):
     assert (whole.by(db, email="a").n, lowering.check(db).problems) == (1, [])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_script_keeps_an_index_of_expressions_over_fields_that_it_omits(db):
     Home = dataclass("Home", city=str)
     User = dataclass("User", id=int, email=str, home=(Home | None, None), is_gone=(bool, False))

@@ -100,6 +100,7 @@ def test_a_commit_notices_a_new_schema(db, was_managed):
     assert table.get(db, 1) is None
 
 
+@pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
     ("narrow", "wide", "good", "bad"),
     [

@@ -62,7 +62,7 @@ def test_a_lease_that_is_shorter_than_every_commit_is_not_acquired(store):
     assert lease.token == 0
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_holders_take_turns_under_random_stalls(store, seed):
     """Each holder counts the entries of a log and adds one under a key of its own, so only the lease orders them."""
@@ -93,6 +93,7 @@ def test_holders_take_turns_under_random_stalls(store, seed):
     assert counts == list(range(len(counts))) != []
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("kind", [pytest.param("embedded", marks=EMBEDDED), "served"])
 def test_a_transaction_must_begin_after_the_previous_holder_has_left(new_place, kind, pessimistic):

@@ -68,7 +68,7 @@ def part(cls, stored, name):
     return codec.body.decode_fields([json.dumps(stored).encode()], {}, [name]).get(name)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("base", BASES.values(), ids=BASES)
 @pytest.mark.parametrize(("alias", "config"), ALIASES.values(), ids=ALIASES)
 def test_an_alias_reads_no_other_member(base, alias, config):

@@ -135,7 +135,7 @@ def test_text_keys(scalar, db):
         assert list(table.query(db, table.c.value >= rows[1].value)) == rows[1:]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_every_file_format(scalar, db, tmp_path):
     cls, rows = rows_of(scalar)
     table = Table("row", cls, key="id")

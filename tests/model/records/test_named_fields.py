@@ -30,7 +30,7 @@ def releases(kind, **options):
     return [Table("shop", record_class(kind, code, **SHOP), key="id", **options) for code in (None, tidy)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_value_that_the_class_already_shows_is_stored(db, kind):
     for at, options in enumerate(OPTIONS):

@@ -43,6 +43,7 @@ class Item(SQLModel, table=True):
     hero_id: int | None = Field(default=None, foreign_key="hero.id")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("cls", [PlainHero, Hero]),
     pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"groups": {"private": ["real_name"]}}], ids=str),

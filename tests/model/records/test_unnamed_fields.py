@@ -57,7 +57,7 @@ def drawn_model(rng):
     )
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(pytest.mark.parametrize("codec", ["json", "msgpack"]), pytest.mark.parametrize("seed", range(4)))
 def test_validators_change_no_other_field(db, codec, seed):
     cls, line = drawn_model(random.Random(seed)), {"unitCount": 2}
@@ -119,6 +119,7 @@ def test_a_field_follows_one_that_the_class_changes_in_place(db):
     assert table.update(db, 1, owner="bob") == table.get(db, 1) == Readers(1, "bob", ["ada"])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("changes", [{}, {"price": 2}], ids=str)
 @pytest.mark.parametrize("is_model", [False, True])
 def test_a_default_that_a_validator_changes_does_not_lock_old_rows(db, is_model, changes):

@@ -47,7 +47,7 @@ def nestings(hint):
     yield root, root, lambda one: one.root
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @every_codec
 @each_value(
     pytest.mark.parametrize("kind", ["dataclass", "struct", "model", "pydantic dataclass"]),
@@ -106,6 +106,7 @@ Money = Annotated[Decimal, PlainSerializer(float)]
 UnixTime = Annotated[datetime, PlainSerializer(lambda at: int(at.timestamp()))]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_checked", [False, True])
 def test_a_serializer_changes_neither_digits_nor_offsets(db, is_checked):
     validators = {"check": model_validator(mode="after")(lambda self: self)} if is_checked else {}
@@ -217,6 +218,7 @@ class Standard:
     __post_init__ = compute
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("cls", [After, Before, PostInit, Standard])
 def test_an_update_warns_of_a_change_that_the_class_ignores(db, cls):
     table = Table("unpaid", cls, key="id")

@@ -71,7 +71,7 @@ IMPOSSIBLE = [
 ]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_no_call_takes_an_impossible_value_in_silence(db, kind):
     for at, (hint, good, bad) in enumerate(IMPOSSIBLE):
@@ -105,6 +105,7 @@ def test_reads_warn_of_a_keyword_and_changes_refuse_it(remote_driver):
     assert do(table.count(db, state=("A", None))) == 1
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_value_that_python_finds_equal_is_possible(db):
     text = str(UUID(int=1))
     cases = [
@@ -248,6 +249,7 @@ def test_a_validator_may_make_a_record_of_another_class_or_of_a_dict(db):
         assert table.get(db, 1).value.state == "Shut"
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_generic_typed_dict_is_stored_and_compared(db, kind):
     table = filled(db, kind, Box[State], {"item": "Open"})

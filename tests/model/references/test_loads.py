@@ -95,7 +95,7 @@ def test_a_group_has_the_rows_that_reach_each_other_and_follows_its_parents(pare
     assert len(done) == 8
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.usefixtures("small_limits")
 @each_pair(
     pytest.mark.parametrize("shape", SHAPES),
@@ -273,7 +273,7 @@ def test_a_cycle_whose_field_cannot_be_none(db, monkeypatch, kind):
     assert links.select().all(db) == rows
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_each_row_is_tried_only_a_few_times(db, transactions, shape):
     assert load(db, declare(), SHAPES[shape](200), max_bytes=5000).is_complete
@@ -314,6 +314,7 @@ def declare_mutual(**options):
     return people, Table("link", Link, key="id", index=["next"], refs={"next": Ref(people)})
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("strict", [False, True])
 def test_tables_that_refer_to_each_other_load_unchanged_with_a_deferred_field(db, strict):
     people, links = declare_mutual(revision="revision", updated="changed")

@@ -118,7 +118,7 @@ def test_a_read_and_a_write_that_disagree_end_in_a_conflict(db, name, end):
         getattr(txn, end)()
 
 
-@pytest.mark.long(after=3, on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("name", FACTS)
 def test_a_write_alone_may_see_a_newer_state(db, name):
     fact = FACTS[name]
@@ -175,6 +175,7 @@ def test_the_parent_of_an_orphan_is_read_at_the_start(db):
         assert forum.posts.select(id=2).with_related(forum.users).all(txn) == [(Row(2, 2), None)]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_run_repeats_an_asyncio_function_that_was_refused_a_parent_that_it_had_read(new_place):
     place, seen = new_place("served v2"), []
 

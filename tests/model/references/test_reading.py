@@ -104,7 +104,7 @@ def blog(db, new_prefix):
 KINDS = [{}, {"shards": 3}, {"groups": {"text": ["text"]}}, {"expires": "until"}]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("options", KINDS, ids=lambda options: next(iter(options), "plain"))
 @pytest.mark.parametrize("reader", ["client", "optimistic", "pessimistic"])
 def test_related_rows_are_those_that_plain_python_finds(db, new_prefix, options, reader):
@@ -292,7 +292,7 @@ def test_tasks_that_share_a_transaction_can_read_related_rows(new_place, new_pre
     asyncio.run(main())
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("in_transaction", [False, True])
 def test_parents_take_one_more_trip_and_children_two(in_transaction):
     async def work(db, rt):

@@ -48,6 +48,7 @@ def tree(on_delete):
     return Table("folder", Row, key="id", index=["parent"], refs={"parent": Ref("folder", on_delete)})
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @both_kinds
 def test_a_violation_names_the_reference_and_leaves_the_transaction_as_it_was(driver, pessimistic):
     do, db = driver.do, driver.db
@@ -242,6 +243,7 @@ def test_a_watch_sees_a_cascade_at_the_commit_of_the_delete(db):
     assert (change.old_record, change.record, change.commit_ts) == (Row(1, 1), None, txn.commit_ts)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("limit", [("MAX_ROWS", 3), ("MAX_BYTES", 150)])
 @pytest.mark.parametrize("on_delete", ["cascade", "set_null"])
 def test_a_cascade_that_is_too_large_writes_nothing(db, monkeypatch, limit, on_delete):
@@ -256,7 +258,7 @@ def test_a_cascade_that_is_too_large_writes_nothing(db, monkeypatch, limit, on_d
     assert (list(users.query(db)), posts.count(db, parent=1), posts.count(db, parent=2)) == ([Row(1)], 4, 0)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("on_delete", ["restrict", "cascade", "set_null"])
 def test_a_program_that_has_not_imported_the_child_leaves_no_orphans(db, on_delete):
     users, posts = family(on_delete)
@@ -385,6 +387,7 @@ class Page:
     title: str
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @both_kinds
 def test_a_cascade_deletes_a_long_entry_that_it_has_just_written(db, pessimistic):
     prefix = b"long entries/"

@@ -29,6 +29,7 @@ def exported(db, path):
     return str(list(csv.DictReader(lines))[20] if path.suffix == ".csv" else json.loads(lines[20]))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("suffix", ["csv", "parquet", "jsonl"]), pytest.mark.parametrize("is_retired", [False, True])
 )
@@ -40,6 +41,7 @@ def test_an_export_keeps_a_field_that_the_description_lacks(db, tmp_path, suffix
     assert "Ann" in exported(db, tmp_path / f"rows.{suffix}")
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("suffix", ["csv", "parquet"])
 def test_an_export_fails_for_a_field_that_nothing_has_announced(db, tmp_path, suffix):
     filled(db, release())
@@ -97,6 +99,7 @@ def test_an_export_keeps_a_field_of_a_nested_message_that_the_description_lacks(
     assert new.cls.FromString(base64.b64decode(json.loads(line["model_extra:json"])["@protobuf"])) == row
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "removal",
     [

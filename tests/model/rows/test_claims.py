@@ -4,6 +4,8 @@ import dataclasses
 import pickle
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from pytikv.model import Progress, Table
 
 
@@ -22,6 +24,7 @@ def test_the_result_is_true_only_if_a_row_has_changed(driver):
     assert not do(jobs.delete_where(db, id=1))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_one_of_several_racing_workers_gets_a_job(server):
     jobs = Table("claimed", Job, key="id")
     with server.connect() as db, ThreadPoolExecutor(6) as pool:

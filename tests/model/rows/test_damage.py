@@ -26,6 +26,7 @@ def overwrite(db, key, value):
         txn.put(key, value)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "options",
     [{"expires": "until", "groups": {"body": ["body"]}}, {"version": 1, "upgrade": {0: dict}, "index": ["title"]}],

@@ -127,6 +127,7 @@ def test_an_upgrade_gives_stored_times_a_zone(db):
     assert (table.sweep(db).changed, stored_ids(db, table), table.check(db).problems) == (1, [9001], [])
 
 
+@pytest.mark.long(after=1)
 @each_value(LAYOUTS, pytest.mark.parametrize("pessimistic", [False, True]))
 def test_a_write_takes_the_key_and_the_unique_values_of_expired_rows(db, at, options, pessimistic):
     table = logins(**options)
@@ -192,6 +193,7 @@ def test_an_expired_row_need_not_fit_the_class(db, at):
     assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [2])
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("groups", [None, {"user": ["user"]}])
 def test_the_time_is_judged_after_an_upgrade(db, at, groups):
     db.run(logins(groups=groups).put_many, [Login(1, "a", at(-1), user=9), Login(2, "b", at(1), user=-9)])
@@ -204,7 +206,7 @@ def test_the_time_is_judged_after_an_upgrade(db, at, groups):
     assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [1])
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("batch", [1, 2, 9])
 def test_expired_rows_do_not_stop_the_build_of_a_unique_index(db, at, batch):
     times = [at(-1), None, at(-1), None, at(-1), at(-1), at(-1), at(-1)]

@@ -121,6 +121,7 @@ def test_a_load_with_a_checkpoint_skips_single_rows_without_ids(db, orders, tmp_
     assert ([error.line for error in report.errors], stored(db, orders)) == ([1], [Order(7, "given")])
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("max_errors", [0, 1])
 @pytest.mark.parametrize(("id", "last", "warns"), [(None, "bad", True), (None, Order(), False), (1, "bad", False)])
 def test_a_load_that_gave_ids_warns_against_repeating_it(db, orders, max_errors, id, last, warns):

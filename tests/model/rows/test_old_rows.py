@@ -89,7 +89,7 @@ def every_way(driver, ways):
         assert (report.problems, report.skipped) == ([], ["partial"]), way
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(every_driver, pytest.mark.parametrize("way", WAYS))
 def test_every_write_maintains_or_marks_undeclared_indexes(driver, way):
     every_way(driver, [way])
@@ -257,7 +257,7 @@ def upgraded(db, *, upgrade=UPGRADE, index=(), **options):
     return Table("p", After, key="id", unique=["email"], index=index, version=5, upgrade=upgrade, **options)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack", "compress": True}, {"groups": {"cold": ["zip"]}}])
 def test_no_read_sees_an_older_row(db, options):
     people = upgraded(db, **options)
@@ -306,6 +306,7 @@ def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, 
             assert new.first(db, terms=value, fields=fields) == wanted
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("notes", "unsafe"),
     [(lambda row: row.get("memo"), ["notes"]), (lambda row: "", []), (lambda row: str(uuid4()), [])],
@@ -458,7 +459,7 @@ def accounts(request, db):
     return new
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_every_error_names_the_row(db, accounts):
     later = Table("account", accounts.cls, key="id", index=["id"], version=1, groups=accounts.schema.groups)
     for call in (

@@ -101,7 +101,7 @@ EXCEPTIONS = {
 }
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_trips_of_everyday_calls(kind):
     async def work(db, rt):
@@ -112,7 +112,7 @@ def test_the_trips_of_everyday_calls(kind):
     assert simulate(work) == TRIPS | EXCEPTIONS.get(kind, {})
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["plain", "shards"])
 def test_ranges_fetch_their_further_pages_together(kind):
     async def work(db, rt):
@@ -122,6 +122,7 @@ def test_ranges_fetch_their_further_pages_together(kind):
     assert simulate(work) <= 4
 
 
+@pytest.mark.long
 def test_the_shards_of_a_table_fetch_their_pages_together_in_a_transaction():
     async def work(db, rt):
         users = Table("user", User, key="id", shards=16, prefix=b"sixteen")
@@ -132,7 +133,7 @@ def test_the_shards_of_a_table_fetch_their_pages_together_in_a_transaction():
     assert simulate(work) <= 4
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("field", ["id", "email"])
 def test_a_long_list_of_keys_is_read_in_few_pieces(field):
     async def work(db, rt):
@@ -180,6 +181,7 @@ def test_no_more_scans_run_at_once_than_batch_concurrency_allows():
     assert simulate(work, batch_concurrency=8) == (120, 8)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_the_scans_of_either_client_run_at_once(remote_driver):
     users = Table("user", User, key="id", index=[Index("city")], prefix=b"twins")
@@ -195,6 +197,7 @@ def test_the_scans_of_either_client_run_at_once(remote_driver):
     remote_driver.do(txn.rollback())
 
 
+@pytest.mark.long
 def test_expiry_costs_a_build_no_trip_if_it_rewrites_no_row():
     def trips(**options):
         async def work(db, rt):

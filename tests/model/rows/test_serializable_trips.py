@@ -82,7 +82,7 @@ def test_a_row_that_is_read_and_put_back_needs_no_check(kind):
     assert simulate(work) == 2
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS)
 def test_one_line_calls_by_key_cost_no_further_trip(kind):
     async def work(db, rt):

@@ -105,6 +105,7 @@ def test_the_row_of_a_pydantic_dataclass_opens_whole(db):
     assert hosts.check(db).problems == []
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
 def test_an_unchanged_class_is_unsafe_only_if_its_writes_fail(db, table):
     unsafe = [step.name for step in plan(db, [table]) if step.action == "unsafe"]

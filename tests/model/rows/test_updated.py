@@ -98,7 +98,7 @@ OPTIONS = [
 ]
 
 
-@pytest.mark.long(after=3, on_tikv=True)
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("write", WRITES)
 @pytest.mark.parametrize("options", OPTIONS, ids=lambda options: "-".join(options))
 def test_every_write_sets_the_time_unless_the_row_has_a_later_one(db, write, options):
@@ -165,6 +165,7 @@ def test_a_load_of_an_edited_export_moves_the_time_of_the_changed_rows(db, tmp_p
     assert table.check(db).is_sound
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("cls", [Post, Struct, Model, Message], ids=lambda cls: cls.__module__)
 def test_each_kind_of_record_is_compared_with_the_row_that_it_replaces(db, cls):
     table, time = posts(cls), PAST.replace(year=2002)

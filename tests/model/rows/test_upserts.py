@@ -94,7 +94,7 @@ RACES = {
 }
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @every_mode
 def test_racing_upserts_give_one_row_and_lose_no_increment(options):
     async def race(db, rt, name):
@@ -157,6 +157,7 @@ def test_read_committed_conflicts_with_a_write_between_its_reads(db, new_prefix,
     assert visits.select().order_by("id").all(db) == [Visit(50, "/other"), Visit(51, "/", 2)]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("by", ["id", "path"])
 @pytest.mark.parametrize("update", [None, []])
 def test_an_expired_row_counts_as_missing(db, new_prefix, by, update):

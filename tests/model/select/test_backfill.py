@@ -57,7 +57,7 @@ def test_a_subquery_is_refused_with_advice_that_works(db, items):
     assert [odd.limit(2).delete(db) for _ in range(3)] == [2, 1, 0]
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("by_index", [False, True])
 def test_it_loses_no_write_of_others_and_keeps_its_rate(by_index):
     items = items_table(b"busy/")

@@ -73,7 +73,7 @@ def returning(result, change):
     return lambda row: (change(row), result)[1]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("cls", [Plain, Struct, Model])
 def test_backfill_stores_or_reports_it(db, new_prefix, cls):
     table, strict = Table("row", cls, key="id", codec="msgpack", prefix=new_prefix()), db.with_options(strict=True)

@@ -146,7 +146,7 @@ def test_a_narrow_path_takes_no_further_trip():
     simulate(work, interceptors=(meter,))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("index", list(itertools.permutations(INDEXES)))
 def test_the_order_of_the_declarations_does_not_matter(db, orders, index):
     declared = orders_table(orders.schema.prefix, index)
@@ -310,6 +310,7 @@ def test_an_unreadable_row_on_a_losing_path_does_no_harm(db, new_prefix):
 # --- the log ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_wasteful_query_is_logged_once_with_the_index_to_declare(db, orders, caplog):
     orders = orders_table(orders.schema.prefix)
     with caplog.at_level(logging.WARNING, "pytikv"):

@@ -40,6 +40,7 @@ def some_posts(count, body=""):
     return [Post(id, id % 200, id, tags=["tea"], body=body) for id in range(count)]
 
 
+@pytest.mark.long
 def test_the_trips_of_pages_counts_and_writes():
     posts, follows = posts_table(b"trips/"), Table("follow", Follow, key=("user", "author"), prefix=b"trips/")
     c, opened = posts.c, posts.select(status="open")

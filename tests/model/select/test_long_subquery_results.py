@@ -58,6 +58,7 @@ def test_a_subquery_counts_beside_a_long_list_while_an_index_is_not_built(db, ne
     assert users.select().values("id").all(db) == [0, 1, 2, 3, 4, 6]
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.usefixtures("short_races")
 @pytest.mark.parametrize("seed", range(4))
 def test_subqueries_select_the_same_rows_as_their_lists(db, new_prefix, monkeypatch, seed):
@@ -103,6 +104,7 @@ def test_a_scan_competes_with_the_gaps_between_many_excluded_keys(new_prefix):
     assert "1 range of the key" in str(users.select(~users.c.id.in_(range(0, 2200, 2))).explain())
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(("before", "after"), [(3, 4), (4, 3), (4, 5)])
 def test_pages_continue_when_a_subquery_crosses_the_limit_of_ranges(db, new_prefix, monkeypatch, before, after):
     monkeypatch.setattr(key_ranges, "MAX_RANGES", 6)
@@ -132,6 +134,7 @@ def test_an_update_asks_a_subquery_that_has_a_list_about_many_rows(db, new_prefi
         assert query.update(txn, city=1) == 10
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("seed", range(4))
 def test_a_has_that_cannot_be_read_takes_a_list_for_any_number_of_rows(db, new_prefix, monkeypatch, seed):
     rng, prefix = random.Random(seed), new_prefix()
@@ -166,6 +169,7 @@ def test_pages_of_a_named_index_of_elements_have_each_row_once(db, new_prefix, c
     assert sorted(all_pages(query.limit(20), db)) == [row.id for row in rows if row.team % 2 == 0 and "e" in row.tags]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("teams", [[], [1], [0, 1]])
 @pytest.mark.parametrize("leading", [(), ("team",)])
 def test_an_ordered_union_runs_with_any_number_of_values(db, new_prefix, leading, teams):
@@ -179,6 +183,7 @@ def test_an_ordered_union_runs_with_any_number_of_values(db, new_prefix, leading
         assert all_pages(query.limit(2), db) == expected
 
 
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("key", [("id",), ("team", "id")])
 @pytest.mark.parametrize("field", ["id", "code"])
 def test_a_term_of_an_ordered_union_may_name_no_row(db, new_prefix, key, field):

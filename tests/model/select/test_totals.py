@@ -103,6 +103,7 @@ def test_sums_of_ints_and_decimals_are_exact_in_any_context(db, orders):
     assert total(Avg, Decimal("0.10"), Decimal("0.20")) == Decimal("0.15")
 
 
+@pytest.mark.long
 def test_a_sum_of_floats_does_not_depend_on_their_order():
     rng = random.Random(1)
     values = [rng.uniform(-1, 1) * 10 ** rng.randrange(-20, 20) for _ in range(30)] + [5e-324, 1e308, -1e308]

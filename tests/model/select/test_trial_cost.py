@@ -117,7 +117,7 @@ def test_a_repeated_query_costs_what_its_best_path_costs(index):
     simulate(work, interceptors=(traffic,))
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("index", [("customer", "status"), ("status", "customer")])
 def test_a_path_with_slow_empty_responses_is_seldom_tried(index):
     customers, orders, _ = shop(b"slow/", index)

@@ -297,6 +297,7 @@ def test_an_unbuilt_index_that_would_order_a_union_does_not_stop_max(db):
     assert query.aggregate(db, top=Max("size")) == {"top": 4}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("part", ["weight", Desc("weight")])
 @pytest.mark.parametrize("order", ["id", Desc("id")])
 def test_pages_repeat_no_row_whose_number_may_have_several_classes(db, new_prefix, part, order):

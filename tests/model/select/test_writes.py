@@ -42,6 +42,7 @@ class Mixed:
         return 2 * self.n
 
 
+@pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize(
     "changes",
     [
@@ -195,7 +196,7 @@ def test_a_stale_entry_changes_no_row(db, items):
     assert items.select(shelf=9).delete(db) == items.select(shelf=9).delete_in_steps(db).changed == 0
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @every_mode
 def test_racing_sales_never_oversell(options):
     items = items_table(b"race/")

@@ -46,7 +46,7 @@ def older(row):
     return dataclasses.replace(row, age=row.age + 10)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=["plain", "shards", "text"]),
     pytest.mark.parametrize(("jobs", "batch"), [(4, 7), (3, 10), (2, 30), (64, 256)]),
@@ -62,6 +62,7 @@ def test_jobs_see_each_row_once(db, declare, options, jobs, batch):
     assert (report.rows, report.entries, report.problems, report.skipped) == (100, 100, [], [])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_jobs_repair_and_count_all_damage(db, declare):
     table = declare(index=["age"])
     table.put_many(db, PEOPLE)
@@ -83,7 +84,7 @@ def test_a_duplicate_is_found_in_any_range(db, declare, other):
         declare(unique=["email"]).build_index(db, "email", jobs=4, batch=5)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize(("first", "second"), [(4, 1), (1, 4), (4, 2)]),
     pytest.mark.parametrize("error", [InterruptedError, KeyboardInterrupt]),
@@ -149,7 +150,7 @@ def test_rows_without_a_version_are_converted_by_one_job(db, declare):
         declare(keys="text", version=1).migrate(db, convert=older, jobs=2)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("jobs", [1, 4])
 def test_the_rate_holds_for_all_jobs_together(declare, jobs):
     async def test(rt, db, _):
@@ -219,6 +220,7 @@ def test_a_cancelled_build_has_stored_its_position(declare):
     simulated(test)
 
 
+@pytest.mark.long
 def test_jobs_leave_no_entry_of_an_index_that_is_dropped_meanwhile(declare):
     async def test(rt, db, other):
         plain, table = declare(), declare(index=["age"])

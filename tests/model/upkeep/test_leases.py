@@ -107,6 +107,7 @@ def test_a_long_transaction_that_declares_the_index_commits():
     simulated(test)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("isolation", ["SI", "RC"])
 def test_a_query_raises_after_another_program_dropped_its_index(isolation):
     async def test(rt, old, new):
@@ -122,6 +123,7 @@ def test_a_query_raises_after_another_program_dropped_its_index(isolation):
     simulated(test)
 
 
+@pytest.mark.long
 def test_readers_notice_an_outdated_index_before_the_write_that_it_lacks(caplog):
     async def test(rt, old, new):
         await new.run(BY_TOWN.put, User(1, "Oslo"))

@@ -118,6 +118,7 @@ def test_moments_before_the_build_do_not_use_the_index(db: pytikv.TransactionCli
     assert table.count(db.snapshot(), age=1) == 10
 
 
+@pytest.mark.long(on_tikv=True)
 def test_duplicates_stop_a_unique_build_until_they_are_corrected(db: pytikv.TransactionClient, prefix: bytes) -> None:
     rows = [*PEOPLE[:20], Person(20, "e3", 0, []), Person(21, "e20", 0, [])]
     table = filled(db, prefix, rows)
@@ -194,7 +195,7 @@ CHANGES: dict[str, tuple[dict[str, Any], Any, dict[str, Any], str]] = {
 }
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("change", CHANGES)
 def test_an_index_that_is_declared_otherwise_is_built_again(
     db: pytikv.TransactionClient, prefix: bytes, change: str
@@ -226,6 +227,7 @@ def test_an_index_that_is_declared_otherwise_is_built_again(
         assert {row.id for row in table.query(txn, index="email")} == set(range(1, 31))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_rows_that_both_releases_wrote_before_the_build(db: pytikv.TransactionClient, prefix: bytes) -> None:
     """The older program does not know the new index, so it leaves the entries of the newer one behind."""
     newer = filled(db, prefix)
@@ -389,6 +391,7 @@ def damaged(db: pytikv.TransactionClient, prefix: bytes) -> Table[Any]:
 KINDS = [("missing", 2), ("wrong", 4), ("dangling", 3 + 4)]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_all_damage_is_found_and_repaired(db: pytikv.TransactionClient, prefix: bytes) -> None:
     table = damaged(db, prefix)
     report = table.check(db, batch=5)
@@ -426,6 +429,7 @@ def test_indexes_that_are_not_built_are_skipped(db: pytikv.TransactionClient, pr
 # --- migrate ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long(on_tikv=True)
 def test_migrate_rewrites_rows_of_other_versions(db: pytikv.TransactionClient, prefix: bytes) -> None:
     older = indexed(prefix, version=1)
     with db.begin() as txn:

@@ -79,7 +79,7 @@ def in_order(report):
     return dataclasses.replace(report, problems=sorted(report.problems, key=lambda problem: problem.key))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("how", ["alone", "jobs", "threads", "repeated turns"])
 def test_the_report_covers_all_calls_and_counts_each_problem_once(db, damaged, how):
     whole = damaged.check(db)
@@ -91,6 +91,7 @@ def test_the_report_covers_all_calls_and_counts_each_problem_once(db, damaged, h
     assert calls > 1
 
 
+@pytest.mark.long(on_tikv=True)
 def test_repairs_before_an_interruption_are_reported(db, damaged):
     report, _ = continued(db, damaged, repair=True)
     assert [problem.kind for problem in report.problems][:3] == ["missing", "wrong", "unreadable"]
@@ -107,7 +108,7 @@ def test_a_check_without_a_name_writes_nothing_and_always_checks_everything(db, 
     assert (table.check(db).found, list(db.snapshot().scan(None, None))) == (1, before)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("change", ["finished", "repair", "index", "truncate"])
 def test_the_check_starts_again_if_its_earlier_findings_do_not_answer_the_call(db, table, change):
     interrupt(db, table, 2)
@@ -123,6 +124,7 @@ def test_the_check_starts_again_if_its_earlier_findings_do_not_answer_the_call(d
     assert table.check(db, name="nightly", repair=change == "repair").found == 1
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_stored_findings_are_bounded(db, monkeypatch):
     table = members(index=[Index("age", covering=["badge"])], unique=[])
     table.put_many(db, [Member(number, 0, 0) for number in range(130)])
@@ -135,6 +137,7 @@ def test_the_stored_findings_are_bounded(db, monkeypatch):
     assert 0 < len(report.problems) < 10
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_caller_whose_check_another_has_finished_gets_no_empty_report(db, damaged):
     def finish_elsewhere(progress):
         rival.submit(damaged.check, db, name="nightly").result()

@@ -93,7 +93,7 @@ def test_another_key_field_is_no_rename(db):
     assert rows(db, release(("number", int), key="number", renamed={"id": "number"})) == [(1,)]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("is_earlier", [False, True])
 def test_another_covered_field_is_no_rename(db, is_earlier):
     def covering(field, *fields, **options):

@@ -36,6 +36,7 @@ HOUR = 3600
 LAYOUTS = pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}], ids=str)
 
 
+@pytest.mark.long(after=1)
 @LAYOUTS
 def test_a_sweep_deletes_the_expired_rows_in_batches(db, at, options):
     table, steps = logins(**options), []
@@ -239,6 +240,7 @@ def test_an_extension_conflicts_with_the_takeover_of_the_rows_unique_value(db, a
     assert (table.sweep(db).changed, table.by(db.snapshot(), token="a")) == (0, Login(2, "a"))
 
 
+@pytest.mark.long(after=1)
 @LAYOUTS
 def test_a_sweep_corrects_the_entries_of_a_release_that_ignores_the_index(db, at, options):
     """Commit 447a041 writes only the indexes that it declares."""
@@ -255,7 +257,7 @@ def test_a_sweep_corrects_the_entries_of_a_release_that_ignores_the_index(db, at
     assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [1])
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"shards": 3}], ids=str)
 def test_expiry_is_added_to_a_table_in_use_and_removed_again(db, at, options):
     table, older = logins(**options), logins(expires=None, **options)
@@ -337,6 +339,7 @@ def test_a_sweeper_that_always_fails_lets_another_one_sweep():
     assert swept
 
 
+@pytest.mark.long
 def test_one_sweeper_at_a_time_and_another_after_a_crash(caplog):
     table, swept = logins(), []
 

@@ -94,6 +94,7 @@ def test_an_interrupted_full_sweep_leaves_back_dated_rows_to_the_next_sweep(db, 
     assert stored_ids(db, table) == [9]
 
 
+@pytest.mark.long
 def test_a_sweeper_continues_at_the_position_of_another(skipped):
     table, sweeps = logins(), []
 

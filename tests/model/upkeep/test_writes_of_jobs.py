@@ -93,6 +93,7 @@ def test_with_text_keys_a_migration_needs_a_version_and_converts_each_row_once(d
     assert table.migrate(db, jobs=2).changed == 3
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("upgrade", [{}, {1: dict}])
 def test_an_interrupted_migration_has_its_position_and_gives_no_warning(db, upgrade, caplog):
     filled(db, release(NAME), 3)

@@ -183,6 +183,7 @@ def test_a_row_that_does_not_decode_raises_when_it_is_used_and_the_watch_continu
         _ = repaired.old_record
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @embedded
 @pytest.mark.parametrize("keys", [{}, {"keys": "text"}])
 def test_a_key_equals_the_fields_of_its_record(db, watcher, keys):

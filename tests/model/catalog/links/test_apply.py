@@ -87,7 +87,7 @@ def test_apply_refuses_a_reference_whose_sample_has_orphans(db):
     assert states(db, posts) == {}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_an_orphan_outside_the_sample_leaves_the_reference_unchecked(db, jobs):
     users, posts = filled(db, *release())
@@ -204,6 +204,7 @@ def test_a_dropped_child_leaves_the_list_of_its_parent(db):
     assert states(db, posts) == {"author": True}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_table_that_refers_to_itself_can_be_dropped(db):
     tree = Table("tree", Post, key="id", index=["author"], refs={"author": Ref("tree")})
     tree.put_many(db, [Post(1), Post(2, 1)])

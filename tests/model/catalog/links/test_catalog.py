@@ -43,6 +43,7 @@ def test_a_write_stores_no_reference_for_a_table_with_rows(db, caplog):
         assert [(one.is_declared, one.index) for one in referrers_of(txn, users)] == [(True, "author")]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_release_without_the_reference_gets_it_from_the_catalog(db):
     release("cascade")[1].put(db, Post(1))
     users, posts = release()
@@ -116,6 +117,7 @@ def test_tables_that_refer_to_each_other_and_to_themselves(db):
     assert {place.name for place in catalog(db, second).children} == {"a", "b"}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 def test_a_parent_cannot_begin_to_expire(db):
     @dataclasses.dataclass
     class Expiring(User):

@@ -22,7 +22,7 @@ def refuses_orphans(db, users, posts):
     return found
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 def test_a_reference_holds_for_its_own_release_at_once_and_for_others_from_apply_to_apply(db):
     old, new = filled(db, *release()), release("restrict")
     assert (refuses_orphans(db, *old), refuses_orphans(db, *new)) == ([False, False], [True, True])

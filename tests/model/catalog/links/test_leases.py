@@ -54,6 +54,7 @@ def test_the_first_child_waits_until_the_writers_of_its_parent_know_it(options):
     simulated(test)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_the_first_child_misses_no_delete_of_a_writer_that_did_not_know_it(pessimistic):
     async def test(rt, old, new):
@@ -87,7 +88,7 @@ def test_the_transaction_of_the_first_child_is_told_that_it_may_have_missed_a_de
     simulated(test)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("protocol", "on_delete"), [*((name, None) for name in PROTOCOLS), ("1PC", "restrict"), ("pessimistic", "restrict")]
 )
@@ -104,7 +105,7 @@ def test_a_child_from_before_the_link_does_not_commit_after_the_search(protocol,
     simulated(test)
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("has_asked", [False, True])
 def test_a_delete_from_before_the_link_does_not_commit_after_the_search(has_asked):
     async def test(rt, old, new):

@@ -79,7 +79,7 @@ def test_an_interrupted_run_leaves_no_reference_ready(db, tables, tmp_path, othe
     assert states(db, tables[1]) == {"author": False}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @every_way
 def test_a_parent_from_before_the_reference_gets_its_child_back(db, tmp_path, other, how):
     filled(db, *release())
@@ -94,7 +94,7 @@ def test_a_parent_from_before_the_reference_gets_its_child_back(db, tmp_path, ot
     assert steps(plan(db, tables)) == [("unsafe", "post.author"), *LINK]
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @every_way
 def test_a_child_from_before_the_reference_leaves_the_list_of_its_parent(db, tmp_path, other, how, caplog):
     filled(db, *release())
@@ -118,7 +118,7 @@ def test_both_tables_together_keep_the_reference(db, tables, tmp_path, other, op
     assert "reference" not in caplog.text
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @either_table
 def test_one_table_after_the_other_needs_a_check(db, tables, tmp_path, other, which):
     for table in (tables[which], tables[1 - which]):
@@ -140,7 +140,7 @@ def test_a_moment_of_a_log_counts_like_a_backup(db, tmp_path, names, is_ready):
     assert states(db, tables[1]) == {"author": is_ready}
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("names", [None, ["user", "post"]], ids=str)
 def test_lost_rows_of_a_parent_leave_the_reference_unchecked(db, tmp_path, other, monkeypatch, names):
     make_parts_small(monkeypatch)

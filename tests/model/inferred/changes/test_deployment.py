@@ -46,6 +46,7 @@ def test_nothing_is_due_in_a_new_store(db):
     assert contents(db) == []
 
 
+@pytest.mark.long(on_tikv=True)
 def test_apply_does_what_is_due_and_drops_nothing(db):
     old = release(("name", str), ("fax", str), index=["name"], version=1)
     fill(db, old, name="ann", fax="123")
@@ -289,6 +290,7 @@ def test_an_upgrade_that_fills_a_field_of_a_ready_index_stops_its_queries(db):
     assert "an upgrade changes its entries" in step.reason
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_upgrade_converts_in_place_unless_it_only_sets_new_nested_fields(db):
     before, after = (dataclasses.make_dataclass("Line", [("a", int), *more]) for more in ([], [("b", int, 0)]))
     fill(db, release(("lines", list[before])), 1, lines=[before(1)])

@@ -37,6 +37,7 @@ def labelled(function):
     return lambda row: row | {"label": str(function(row))}
 
 
+@pytest.mark.long(on_tikv=True)
 def test_two_results_for_one_row(db):
     deploy(db, release({}))
     seldom = itertools.cycle("aaaaab")
@@ -59,7 +60,7 @@ def test_a_clock_that_is_too_coarse_for_the_trial(db):
     assert listed(db, release(LABEL, lambda row: row | {"label": str(datetime.time(9))})) == []
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_missing_field_must_count_as_its_default(db, kind):
     fields = {"size": (int, 5)}
@@ -85,6 +86,7 @@ def test_a_missing_field_of_a_nested_record(db):
     assert not listed(db, release(fields | LABEL, labelled(lambda row: row["parts"][0].get("size", 5))))
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("default", [b"a", datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)])
 def test_a_default_has_the_form_of_the_codec_and_all_names_of_its_field(db, default):
     deploy(db, release({}, codec="msgpack"))

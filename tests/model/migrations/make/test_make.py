@@ -72,6 +72,7 @@ def test_a_rename_or_drop_is_never_guessed(folder):
     assert before == ['RenameField("made", "mail", "email")']
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("answers", "message"),
     [
@@ -273,6 +274,7 @@ def test_a_changed_index_is_built_beside_the_old_one(folder, keys):
     assert [fitted(one, folder.applied).indexes for one in (old, new)] == [{"nick": "nick"}, {"nick": "nick-2"}]
 
 
+@pytest.mark.long(after=2)
 @pytest.mark.parametrize("order", [1, -1])
 @pytest.mark.parametrize(("names", "made"), [("ab", 2), ("ba", 2), ("b", 1)])
 def test_equal_indexes_are_joined_unless_one_declaration_has_both(folder, order, names, made):
@@ -327,6 +329,7 @@ def test_a_default_becomes_the_missing_value_where_other_classes_need_one(folder
         folder.make(new)
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("fields", "name", "note"),
     [
@@ -384,7 +387,7 @@ def test_a_union_cannot_gain_a_record_that_passes_for_another(folder):
     assert before == ['AddField("made", "pay.Card.kind", Literal["card"], missing="card")']
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("tags", ["never", "from now on", "always"])
 @pytest.mark.parametrize(
     ("old", "new", "answers"),

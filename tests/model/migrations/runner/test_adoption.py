@@ -56,7 +56,7 @@ def test_the_rows_of_all_kinds_of_class(folder, db, commit):
     adopt(folder, db, [one for one, _ in released_rows.tables()])
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("commit", ["e7ed9f8", "447a041"])
 def test_the_first_catalogs(folder, db, commit):
     stored = json.loads((ROOT / "tests/model/rows/released_tables.json").read_text())[commit]
@@ -65,6 +65,7 @@ def test_the_first_catalogs(folder, db, commit):
     adopt(folder, db, [Table("user", cls, key="id", unique=["email"], index=["city", Index("tags", each="tags")])])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_keys_with_another_class_of_number(folder, db):
     store_hex(db, *json.loads(unconverted_rows.SAMPLES.read_text()).values())
     folder.make([unconverted_rows.tiles, unconverted_rows.hosts, unconverted_rows.routes], "initial")
@@ -81,6 +82,7 @@ def test_the_first_descriptions(folder, db):
     adopt(folder, db, [plain, *(one for one, _ in earlier_release.tables()[1:4])])
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_references_of_0_3(folder, db):
     store_hex(db, json.loads(REVIEWS_0_3.read_text()))
     adopt(folder, db, released_classes.release("free"))
@@ -137,6 +139,7 @@ def test_a_file_that_differs_from_the_stored_table_is_refused(folder, db, stored
     assert pairs(db) == before
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("fields", "options", "file", "reason"),
     [
@@ -183,6 +186,7 @@ def test_a_nested_field_keeps_its_default_too(folder, db):
         folder.apply(db)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_apply_notices_a_record_of_a_union_that_lacks_its_tag(folder, db):
     old = stores.users(stores.model, pays=stores.model("Card", number=int))
     old.put(db, old.cls(id=1, pays={"number": 1}))
@@ -197,6 +201,7 @@ def test_apply_notices_a_record_of_a_union_that_lacks_its_tag(folder, db):
     assert new.get(db, 1).pays == card(number=1)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_adoption_whose_rows_do_not_fit_can_be_corrected(folder, db):
     fill(db)
     with pytest.raises(SchemaError, match="the row with the key 0"):

@@ -36,7 +36,7 @@ def seed(db):
 """
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("keys", ["tuple", "text"])
 def test_a_release_from_make_to_finish(folder, db, keys):
     old = users(keys=keys)
@@ -65,6 +65,7 @@ def test_a_release_from_make_to_finish(folder, db, keys):
     assert not any(b"credit" in value for _, value in db.snapshot().scan_prefix(new.schema.place.rows_head))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_new_store_runs_everything(folder, db):
     folder.write(1, f"{ORDER % ', refs=[Reference(U, U)]'}, {USER % ''}", code="U = 'user'")
     folder.write(2, 'Run(seed, "user"), AddIndex("user", "email")', BACKFILL, SEED + RAISE)
@@ -91,6 +92,7 @@ def test_a_backfill_that_misses_the_writes_of_the_old_release_warns(shop, db, af
     assert ("misses what the old release writes" in caplog.text) == (not after)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_the_advice_after_an_abandoned_drop_keeps_the_values(shop, db, new_place):
     shop.write(2, "", 'DropField("user", "credit")').apply(db)
     with pytest.raises(SchemaError, match="empty its `after`"):
@@ -119,6 +121,7 @@ def test_a_backfill_must_not_follow_a_drop_or_a_namesake(shop, db, first, reason
         shop.write(2, "", f'{first},\nBackfill("user", lambda row: None)').apply(db, stopped=True)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_only_the_tables_of_a_run_cost_a_new_store_any_jobs(folder, db):
     folder.write(1, f"{USER % ''}, {ORDER % ''}, {ORDER.replace('order', 'log') % ''}")
     folder.write(2, 'Run(seed, "order")', code=SEED)
@@ -137,6 +140,7 @@ def test_only_the_tables_of_a_run_cost_a_new_store_any_jobs(folder, db):
     assert (orders().check(db).entries, sum(b"log" in key for key in pairs(db))) == (2, 1)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_store_is_new_again_when_its_tables_are_dropped_by_hand(shop, db):
     shop.write(2, NOTE).deploy(db)
     for table in (users(), orders()):
@@ -155,7 +159,7 @@ def test_a_dry_run_and_a_current_store_write_nothing(shop, db):
     assert pairs(db) == before
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("after", "later"),
     [
@@ -180,6 +184,7 @@ def test_apply_does_not_pass_a_data_step_or_a_step_on_the_same_field(shop, db, a
     assert shop.states(db) == ["finished"] * 3
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_backfill_and_a_drop_in_one_deployment_need_stopped(shop, db):
     code = "def to_note(row): return {'note': str(row['credit'])}"
     shop.write(2, NOTE, 'Backfill("user", to_note), DropField("user", "credit")', code)
@@ -189,6 +194,7 @@ def test_a_backfill_and_a_drop_in_one_deployment_need_stopped(shop, db):
     assert column(db, "note") == list("01234")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_older_folder_touches_only_its_own_files(shop, db):
     shop.write(2, "", 'AddCheck("user", "credit", c.credit >= 0)')
     shop.write(3, NOTE, 'DropField("user", "email", fill="none")').apply(db)
@@ -201,6 +207,7 @@ def test_an_older_folder_touches_only_its_own_files(shop, db):
     assert users().get(db, 9).email == "none"
 
 
+@pytest.mark.long(on_tikv=True)
 def test_an_edit_of_a_finished_step_is_refused_and_reformatting_is_not(shop, db):
     shop.write(2, NOTE, BACKFILL, RAISE).deploy(db)
     assert shop.write(2, f"\n  {NOTE},\n", BACKFILL, RAISE.replace(" + 1", "+(1)") + "# why").deploy(db) == []
@@ -212,6 +219,7 @@ def test_an_edit_of_a_finished_step_is_refused_and_reformatting_is_not(shop, db)
         shop.release(1).write(1, USER % "").apply(db)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_waiting_step_can_be_edited(shop, db):
     def checked(low):
         return users(checks={"credit": columns(User).credit >= low})
@@ -229,7 +237,7 @@ def test_a_waiting_step_can_be_edited(shop, db):
         checked(3).get(db, 1)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("correction", ["", f"{BACKFILL}, %s"])
 def test_the_deployed_copy_of_a_corrected_file_can_still_be_applied(shop, db, correction):
     check = 'AddCheck("user", "some", c.credit > 0)'
@@ -242,7 +250,7 @@ def test_the_deployed_copy_of_a_corrected_file_can_still_be_applied(shop, db, co
         deployed.finish(db)
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("cancels", "found"), [("0003_step", 1), ("", 0)])
 def test_an_index_that_comes_back_cancels_its_drop_if_its_field_stays(shop, db, cancels, found):
     index = 'AddIndex("user", "credit")'
@@ -285,6 +293,7 @@ def test_a_table_may_refer_to_one_of_another_folder(folder, db, tmp_path):
     assert rows(db, "order") == []
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_dropped_table_is_refused_until_its_name_is_freed(shop, db, new_place):
     orders().put(db, Order(1, 1))
     shop.write(2, 'AddReference("order", "user", "user")').write(3, "", 'DropTable("order")').deploy(db)
@@ -304,6 +313,7 @@ def test_a_dropped_table_is_refused_until_its_name_is_freed(shop, db, new_place)
     assert (shop.deploy(db), table.get(db, 2)) == ([], Order(2, 2))
 
 
+@pytest.mark.long(on_tikv=True)
 def test_nested_and_grouped_values_are_purged(folder, db):
     line = dataclasses.make_dataclass("Line", [("item", str), ("card", str, "")])
     cls = dataclasses.make_dataclass(

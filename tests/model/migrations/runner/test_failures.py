@@ -71,6 +71,7 @@ def test_an_interrupted_rule_is_taken_back_when_its_file_loses_it(shop, db, rule
     assert stored_jobs(db) == list(db.snapshot().scan_prefix(users().schema.place.index_head("credit"))) == []
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_file_whose_first_step_has_failed_can_be_replaced(shop, db):
     break_rules(db, 71, 72)
     with pytest.raises(SchemaError):
@@ -80,7 +81,7 @@ def test_a_file_whose_first_step_has_failed_can_be_replaced(shop, db):
     assert users(index=["credit"]).select(credit=9).count(db) == 2
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("batch", [2, 100])
 def test_a_corrected_backfill_changes_each_row_once(shop, db, batch, caplog):
     with pytest.raises(ZeroDivisionError) as raised:
@@ -113,6 +114,7 @@ def test_a_cancelled_backfill_leaves_no_job(shop, db):
     assert (column(db), stored_jobs(db), shop.states(db)) == ([1, 2, 2, 3, 4], [], ["finished"] * 3)
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_backfill_ends_after_a_truncation(shop, db):
     interrupt(shop.write(2, "", BACKFILL, RAISE).deploy, db)
     users().truncate(db)
@@ -120,6 +122,7 @@ def test_a_backfill_ends_after_a_truncation(shop, db):
     assert shop.states(db) == ["finished"] * 2
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_backfill_must_return_what_it_changes(shop, db):
     code = "def add_one(row):\n    row['credit'] += 1\n"
     with pytest.raises(SchemaError, match="add_one has changed its row"):
@@ -128,6 +131,7 @@ def test_a_backfill_must_return_what_it_changes(shop, db):
     assert column(db) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("result", ["None", "{'credit': 1}"])
 def test_a_backfill_must_return_what_it_changes_in_place(shop, db, result):
     code = f"def add_one(row): row['tags'][0].append(1); return {result}"
@@ -242,6 +246,7 @@ def test_a_backfill_in_place_of_a_cancelled_one_warns_of_the_rows_that_were_chan
     assert ("twice" in caplog.text) == (progress != "none")
 
 
+@pytest.mark.long(on_tikv=True)
 def test_skipping_a_corrected_function_keeps_its_later_use(shop, db):
     shop.write(2, BACKFILL, BACKFILL, RAISE).apply(db)
     shop.write(2, BACKFILL, BACKFILL, RAISE.replace("+ 1", "+ 10"))

@@ -52,6 +52,7 @@ def test_the_scan_for_a_check_sees_what_was_written_under_the_older_schema(folde
     beside_old_client(work)
 
 
+@pytest.mark.long
 def test_a_client_with_an_older_lease_reads_no_default_for_a_dropped_field(folder, beside_old_client):
     new = Table("user", dataclass("User", id=int, email=str), key="id")
 

@@ -48,7 +48,7 @@ def test_only_the_steps_of_a_restored_table_run_again(shop, db, saved):
     assert rows(db)[1] == {"id": 1, "credit": 11}
 
 
-@pytest.mark.long(after=1)
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["all", "table", "prepared table", "copy"])
 def test_a_backfill_continues_in_another_store(shop, db, saved, new_place, way):
     interrupt(shop.write(2, "", BACKFILL, RAISE).deploy, db)
@@ -64,6 +64,7 @@ def test_a_backfill_continues_in_another_store(shop, db, saved, new_place, way):
         assert (column(other), shop.states(other)) == ([1, 2, 3, 4, 5], ["finished"] * 2)
 
 
+@pytest.mark.long
 def test_a_restore_during_a_backfill_takes_its_position_back(shop, db, saved):
     def meanwhile(step, progress):
         if progress.rows == 2 and not restores:
@@ -79,6 +80,7 @@ def test_a_restore_during_a_backfill_takes_its_position_back(shop, db, saved):
     assert column(db) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.long
 def test_apply_repeats_the_finished_backfill_of_the_last_file(shop, db, saved):
     backup(db, saved, kind="txn")
     shop.write(2, "", BACKFILL, RAISE).deploy(db)
@@ -218,6 +220,7 @@ def test_the_advice_for_a_table_that_got_another_name_works(shop, db):
     assert "create the table voucher" in shop.deploy(db)
 
 
+@pytest.mark.long
 def test_apply_warns_if_it_repeats_a_function_that_must_not_run_beside_the_old_release(shop, db, saved, caplog):
     backup(db, saved, kind="txn")
     shop.write(2, "", BACKFILL, RAISE).deploy(db)

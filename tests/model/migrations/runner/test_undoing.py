@@ -93,6 +93,7 @@ def test_a_check_is_dropped_for_a_function_that_breaks_it_meanwhile(shop, db):
     assert column(db) == [0, 1, 2, 3, 4]
 
 
+@pytest.mark.long(on_tikv=True)
 def test_a_reference_is_dropped_if_its_index_goes_meanwhile(shop, db):
     refer = 'AddReference("order", "user", "user")'
     shop.write(2, refer).write(3, "", 'DropReference("order", "user"), DropIndex("order", "user")')
@@ -100,6 +101,7 @@ def test_a_reference_is_dropped_if_its_index_goes_meanwhile(shop, db):
     assert {step.state for step in shop.status(db)[2].steps} == {"done"}
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("stored_name", ["credit", "credit-2", "other"])
 def test_make_undoes_the_drop_of_an_index_whatever_its_stored_name(db, tmp_path, stored_name):
     folder = Folder(tmp_path)

@@ -84,12 +84,14 @@ def test_a_validator_that_changes_the_key(folder, db, said, options):
     assert (said(folder.apply, db), new.check(db).problems) == ("", [])
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("validator", [int, lambda text: {}[text]])
 def test_a_validator_that_rejects_a_stored_row(shop, db, said, validator):
     _new = Table("user", model("User", id=int, email=Annotated[str, pydantic.AfterValidator(validator)]), key="id")
     assert "User does not fit a stored row of table 'user'" in said(shop.apply, db)
 
 
+@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("fields", [{}, {"until": datetime.datetime | None}])
 def test_validators_are_not_tried_on_expired_rows(folder, db, said, fields):
     Login = model("Login", id=int, name=str, until=datetime.datetime | None)
@@ -211,7 +213,7 @@ def test_a_reference_that_waits_for_finish(shop, db, said, is_moved):
         orders().put(db, Order(2, 99))
 
 
-@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("on_delete", ["cascade", "restrict"])
 def test_a_removed_reference_that_acts_until_finish(shop, db, said, on_delete):
     shop.write(2, f'AddReference("order", "user", "user", on_delete="{on_delete}")').deploy(db)

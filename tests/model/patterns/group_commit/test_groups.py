@@ -28,6 +28,7 @@ async def test_a_lone_call_takes_the_time_and_requests_of_run(sim):
     assert sim.requests() == requests
 
 
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("limits", "commits"), [({}, 2), ({"max_calls": 4}, 4), ({"max_bytes": 250}, 5), ({"max_seconds": 0.008}, 7)]
 )
@@ -163,6 +164,7 @@ async def test_a_locked_row_of_one_call_does_not_fail_the_others(sim):
     await holder.rollback()
 
 
+@pytest.mark.long
 @in_simulation
 async def test_a_call_that_always_conflicts_does_not_fail_the_others(sim):
     db, rival, is_over = await sim.connect(timeout=3), await sim.connect(), []
@@ -267,7 +269,7 @@ async def test_a_call_inside_another_transaction_is_refused(sim):
     assert "inside the block" in str(await among_others(sim, db, lambda txn: GroupCommit(db).run(add_one)))
 
 
-@pytest.mark.long(after=3)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(25))
 @in_simulation
 async def test_every_ending_agrees_with_the_stored_order(sim, seed):
