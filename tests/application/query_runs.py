@@ -53,19 +53,28 @@ _LIMITED = (
 )
 _IMPORTS = """
 from uuid import UUID
-from tests.application.query_runs import arrow_rows, changed_by, every_page
+from tests.application.query_runs import arrow_rows, as_list, changed_by, every_page
 from tests.application.workload.close_values import Color
 """
 
 
-async def every_page(page: Callable[[Any, str | None], Awaitable[Any]], txn: Any) -> list[Any]:
+async def every_page(page: Callable[[Any, str | None], Awaitable[Any]], txn: Any, size: int) -> list[Any]:
+    """Join the pages. All but the last must be full, and only the first may be empty."""
     results, cursor = [], None
     for _ in range(_MOST_PAGES):
         rows, cursor = await page(txn, cursor)
+        least = min(len(results), 1) if cursor is None else size
+        if not least <= len(rows) <= size:
+            raise Disagreement(f"after {len(results)} rows, a page has {len(rows)} instead of {least} to {size}")
         results += rows
         if cursor is None:
             return results
     raise Disagreement("the pages have no end")
+
+
+async def as_list(first: Awaitable[Any]) -> list[Any]:
+    row = await first
+    return [] if row is None else [row]
 
 
 async def arrow_rows(stream: Any) -> list[Any]:

@@ -25,6 +25,7 @@ _READS = {
     lone_calls.every_page: 2.5,
     lone_calls.in_order_of_index: 0.7,
     earlier.by_named_index: 1.2,
+    earlier.count: 0.7,
     earlier.in_given_order: 1.2,
 }
 _LAST_WAIT_S = 5 * EXPIRY_STEP_S

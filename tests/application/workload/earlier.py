@@ -20,21 +20,31 @@ def _wanted(draw: Draw, table: Table, field: str) -> tuple[str, Callable[[Any], 
     if draw.chance(0.15):
         source, test = _wanted(draw, table, field)
         return f"Not({source})", lambda value: not test(value)
-    one, other = draw.value(table, field), draw.value(table, field)
+    one, *listed = (draw.value(table, field) for _ in range(draw.choice([1, 2, 3, 3, 3, 4])))
     low, high = sorted(draw.present(table, field) for _ in range(2))
-    forms = {repr(one): lambda value: value == one, repr([one, other]): lambda value: value in (one, other)}
+    several = draw.choice([repr(listed), f"set({listed})"])
+    forms = {repr(one): lambda value: value == one, several: lambda value: value in listed}
     if isinstance(low, str):
         forms[f"Prefix({low[:2]!r})"] = lambda value: value is not None and value.startswith(low[:2])
-    if draw.chance(0.5):
-        forms[f"({low!r}, None)"] = lambda value: value is not None and low <= value
-    else:
-        forms[f"(None, {high!r})"] = lambda value: value is not None and value < high
+    # A pair of texts is refused, because it looks like a choice of two values.
+    closed = [] if isinstance(low, str) else [(low, high)] * 2
+    bounds = draw.choice([(low, None), (None, high), (None, None), *closed])
+    forms[repr(bounds)] = lambda value: _is_within(value, *bounds)
     return draw.choice(list(forms.items()))
+
+
+def _is_within(value: Any, low: Any, high: Any) -> bool:
+    if value is None:
+        return low is None and high is None
+    return (low is None or low <= value) and (high is None or value < high)
 
 
 def _keyword(draw: Draw, table: Table, field: str) -> RowFunction:
     if field == "tags":
         source, test = _wanted(draw, table, "tag")
+        # A range without bounds is about the list itself, so it also matches an empty one.
+        if "(None, None)" in source:
+            return RowFunction.of(f"tags={source}", lambda row: test(row["tags"]))
         # `Not` applies to the whole list.
         combine = all if source.count("Not(") % 2 else any
         return RowFunction.of(f"tags={source}", lambda row: combine(map(test, row["tags"])))
@@ -56,11 +66,13 @@ def earlier_query(draw: Draw, table: Table, path: Sequence[str] = ()) -> tuple[Q
 
 def _ending(draw: Draw, table: Table, arguments: str) -> tuple[str, int | None]:
     """Return the source of a call that gives a list, and its limit."""
+    if draw.chance(0.2):
+        return f"as_list({table.name}.first(txn, {arguments}))", 1
     limit = draw.choice([1, 2, 5])
     if draw.chance(0.3):
         return f"take({table.name}.query(txn, {arguments}, limit={limit}), None)", limit
     page = f"{table.name}.page(txn, {arguments}, limit={limit}, cursor=cursor)"
-    return f"every_page(lambda txn, cursor: {page}, txn)", None
+    return f"every_page(lambda txn, cursor: {page}, txn, {limit})", None
 
 
 def by_named_index(draw: Draw, table: Table) -> Call:
@@ -70,6 +82,14 @@ def by_named_index(draw: Draw, table: Table) -> Call:
         query, arguments = query.but(using=index), f"{arguments}, index={index.name!r}"
     source, limit = _ending(draw, table, f"{arguments}, reverse={reverse}")
     return Call(source, lambda db: query.answer_by_index(db, limit, reverse=reverse))
+
+
+def count(draw: Draw, table: Table) -> Call:
+    index, limit = draw.choice(table.indexes), draw.choice([None, None, 1, 3])
+    query, arguments = earlier_query(draw, table, draw.choice([table.key, index.parts, index.parts]))
+    if not index.is_new and draw.chance(0.5):
+        query, arguments = query.but(using=index), f"{arguments}, index={index.name!r}"
+    return Call(f"{table.name}.count(txn, {arguments}, limit={limit})", lambda db: len(query.rows(db)[:limit]))
 
 
 def in_given_order(draw: Draw, table: Table) -> Call:

@@ -32,15 +32,14 @@ def every_page(draw: Draw, table: Table) -> Call:
 
 
 def every_page_of(query: Query, size: int) -> Call:
-    source = f"every_page({query}.limit({size}).page, txn)"
+    source = f"every_page({query}.limit({size}).page, txn, {size})"
     return Call(source, lambda db: query.formed(db, query.rows(db)), lacks=query.lacks)
 
 
 def in_order_of_index(draw: Draw, table: Table) -> Call:
     """Without `order_by`, a named index gives the order."""
     query = queries.named_index(draw, Conditions(draw, table)).but(order=(), form=queries.draw_projection(draw, table))
-    source = f"every_page({query}.limit({draw.choice([1, 2, 5])}).page, txn)"
-    return Call(source, query.answer_by_index)
+    return Call(every_page_of(query, draw.choice([1, 2, 5])).source, query.answer_by_index)
 
 
 def as_arrow(draw: Draw, table: Table) -> Call:
@@ -171,7 +170,7 @@ def overtaken_update(draw: Draw, table: Table, before: Database) -> tuple[Call, 
     query = Query(table, (draw.choice([conditions.function, conditions.one])(),), limit=draw.choice([1, 2, 99]))
     if partial := [one for one in table.indexes if (one.where or one.is_partial) and not one.is_new]:
         index = draw.choice(partial)
-        if "tags" not in index.fields and "keys" not in table.options and draw.chance(0.3):
+        if draw.chance(0.3):
             query = query.but(using=index, order=table.key)
     found = list(map(table.key_of, query.matching(before)))
 

@@ -5,6 +5,7 @@ In a free query, further conditions, a limit or an ending such as `exists` mostl
 
 from __future__ import annotations
 
+import collections
 from collections.abc import Iterator
 
 from tests.application.truth.answers import Call
@@ -12,6 +13,7 @@ from tests.application.truth.query import PERMISSIONS, Query, RowFunction
 from tests.application.truth.schema import INDEX_CONDITIONS, Row, Table, names_in, value_of
 from tests.application.truth.stated import Joined, Leaf, Negated, Stated
 from tests.application.workload import queries, reads, totals
+from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw, fields_of
 from tests.application.workload.lone_calls import every_page_of
 from tests.application.workload.stated import draw_leaf, resembling, with_each_sign
@@ -23,9 +25,9 @@ def _query(table: Table, *conditions: Stated) -> Query:
     return Query(table, tuple(RowFunction.of(str(one), one.selects) for one in conditions), form=_IDS)
 
 
-def _sorted_path(draw: Draw, table: Table) -> tuple[str, ...]:
+def _sorted_paths(table: Table) -> list[tuple[str, ...]]:
     whole = [index.parts for index in table.indexes if not (index.where or index.is_partial)]
-    return draw.choice([table.key, *(path for path in whole if set(names_in(path)) <= set(queries.sortable(table)))])
+    return [table.key, *(path for path in whole if set(names_in(path)) <= set(queries.sortable(table)))]
 
 
 def around_a_partial_index(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
@@ -44,7 +46,7 @@ def around_a_partial_index(draw: Draw, table: Table, rows: list[Row]) -> Iterato
 
 def ranges_of_a_path(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
     """Search one field with ranges that overlap, touch or contain each other."""
-    path = _sorted_path(draw, table)[: draw.choice([1, 1, 2])]
+    path = draw.choice(_sorted_paths(table))[: draw.choice([1, 1, 2])]
     *fixed, field = names_in(path)
     index = next((one for one in table.indexes if one.parts[: len(path)] == path and not one.is_new), None)
     for row in draw.some(rows, 3, 3):
@@ -61,9 +63,31 @@ def pages_of_a_union(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call
     yield every_page_of(query.but(order=queries.reversed_order(query.order)), 1)
 
 
+def wide_union(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
+    """Each term finds many rows by its own path, all in one order, so a single call merges several pages of each."""
+    fixed_by_order = collections.defaultdict(list)
+    for path in _sorted_paths(table):
+        for at, part in enumerate([*path[1:], table.key[0]], 1):
+            fixed_by_order[part].append(names_in(path[:at]))
+    for part in draw.some([part for part, fixed in fixed_by_order.items() if len(fixed) > 1], 2, 2):
+        terms = [_matching_many(draw, fields, rows) for fields in draw.some(fixed_by_order[part], 2, 3)]
+        query = _query(table, Joined("|", tuple(terms))).but(lacks=draw.choice([(), PERMISSIONS]))
+        yield reads.loop_over(query.but(order=(part,)))
+        yield reads.all_of(query.but(order=draw.directed(names_in([part])), limit=draw.choice([None, 4, 9])))
+
+
+def _matching_many(draw: Draw, fields: tuple[str, ...], rows: list[Row]) -> Stated:
+    """Return a search for the values that some rows have in these fields. No search finds NaN."""
+    chosen, searches = draw.some(rows, 1, 6), []
+    for field in fields:
+        values = dict.fromkeys(value_of(row, field) for row in chosen)
+        searches.append(Leaf(field, "in_", [value for value in values if value == value]))
+    return Joined("&", tuple(searches))
+
+
 def rows_that_change_their_range(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
     """The last row of each page gets another value of the query's list."""
-    path = _sorted_path(draw, table)
+    path = draw.choice(_sorted_paths(table))
     field = names_in(path)[0]
     if field in table.key_fields or field not in fields_of(table):
         return
@@ -95,11 +119,25 @@ def totals_of_an_index(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Ca
         yield totals.counts_by(Query(table), draw.choice(index.fields))
 
 
+def totals_of_a_search(draw: Draw, table: Table, rows: list[Row]) -> Iterator[Call]:
+    """Count by a field of the searched index. A matching row also counts with its entries outside the search."""
+    conditions = Conditions(draw, table, with_subqueries=False)
+    of_elements = [index for index in table.indexes if "tags" in index.fields]
+    for index in (*draw.some(table.indexes, 1, 1), *draw.some(of_elements, 1, 1)):
+        *fixed, last = index.fields[: draw.randint(1, len(index.fields))]
+        query = Query(table, (*map(conditions.equal, fixed), conditions.on(last)))
+        if not index.is_new and draw.chance(0.3):
+            query = query.but(using=index)
+        yield totals.counts_by(query, draw.choice([last, *index.fields]))
+
+
 PROBES = {
     around_a_partial_index: 6,
     ranges_of_a_path: 5,
     pages_of_a_union: 1.6,
     rows_that_change_their_range: 0.8,
+    wide_union: 1.5,
     nearby_values: 1,
     totals_of_an_index: 1,
+    totals_of_a_search: 1.5,
 }

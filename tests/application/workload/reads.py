@@ -86,7 +86,10 @@ def overlapping_reads(draw: Draw, table: Table) -> list[Call]:
 
 
 def loop(draw: Draw, table: Table) -> Call:
-    query, most = _formed_query(draw, table), draw.choice([None, 1, 2, 5])
+    return loop_over(_formed_query(draw, table), draw.choice([None, 1, 2, 5]))
+
+
+def loop_over(query: Query, most: int | None = None) -> Call:
     source = f"take({query}.iter(txn), {most})"
     return Call(source, lambda db: query.answer(db, query.rows(db), most), lacks=query.lacks)
 
