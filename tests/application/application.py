@@ -16,6 +16,7 @@ from pytikv.model import Migrations
 from pytikv.model.storage.tuples import encode
 from tests.application import limits
 from tests.application.client import CONFLICTS, Client, Runtime
+from tests.application.interruptions import expecting
 from tests.application.program import NESTED_CLASSES, RECORD_CLASSES, PlainRow, Program, running_tables
 from tests.application.repository import Repository
 from tests.application.truth.database import time_at
@@ -113,7 +114,7 @@ class Application:
             if self._upgrades:
                 self._program = Program(self._declarations(with_new_indexes=True), self._prefix)
             self.witness = Witness(self.schema, [self._program.names[name] for name in self.schema.tables])
-            with self.witness.installed(), as_separate_processes(), without_advice():
+            with self.witness.installed(), as_separate_processes(), without_advice(), expecting(self.expected_errors):
                 yield
 
     def client(self, name: str, db: AsyncTransactionClient, rt: Runtime, view: View | None = None) -> Client:

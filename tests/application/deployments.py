@@ -53,8 +53,6 @@ class Operator:
 
     async def deploy(self, target: int) -> None:
         draw, previous = self._draw, self.applied
-        if draw.chance(0.7):
-            await self._break_coming_rule(target)
         if draw.chance(0.08) or not self._can_run_beside(target):
             await self._deploy_stopped(target)
         elif not await self._apply(target):
@@ -134,6 +132,7 @@ class Operator:
 
     async def _apply(self, target: int) -> bool:
         """Return False if `apply` rightly refuses to pass an unfinished release."""
+        await self._break_coming_rule(self._rules_until_finish(target))
         fleet, before = self._fleet, self._fleet.rules
         after = self._rules_until_finish(target)
         during = Rules(before.certain(), after.certain())
@@ -184,6 +183,7 @@ class Operator:
         await self._roll_out(target)
 
     async def _complete(self, command: str, target: int, **options: Any) -> None:
+        await self._break_coming_rule(self._releases.rules([target]))
         with self._backfills(target) as during:
             await self._run(command, target, during, **options)
         await self._expect_finished(target)
@@ -237,11 +237,15 @@ class Operator:
 
     # --- rows ---------------------------------------------------------------------------------------------------------
 
-    async def _break_coming_rule(self, target: int) -> None:
+    async def _break_coming_rule(self, rules: Rules) -> None:
         """A scan that skips some rows passes only if few rows break its rule, and is noticed only if one does."""
-        coming = [rule for rule in self._releases.rules_at(target) if rule not in self._fleet.rules.is_certain]
-        client = self._client(self._fleet.views["billing"])
-        if call := write_that_breaks([rule for rule in coming if not isinstance(rule, Excluded)], client.draw):
+        present = self._fleet.rules.is_certain
+        coming = [rule for rule in rules.certain() if rule not in present and not isinstance(rule, Excluded)]
+        if not coming or self._draw.chance(0.25):
+            return
+        await self._repair(self.applied, coming)
+        client = self._client(self._releases.whole_view(self.applied, is_wide=True))
+        if call := write_that_breaks(coming, client.draw):
             await self._retried(functools.partial(client.single, call))
 
     async def _retire_values(self) -> None:
@@ -277,6 +281,8 @@ class Operator:
         event.window = ts, ts
         # A later release may drop a field before any program has read it.
         view = self._releases.whole_view(self.applied, is_wide=True)
+        if self._draw.chance(0.7):
+            view = view.with_other_defaults()
         for table in view.schema.tables.values():
             await self._retried(functools.partial(self._client(view).single, all_of(Query(table))))
 

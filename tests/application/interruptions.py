@@ -6,7 +6,7 @@ import contextlib
 import contextvars
 import functools
 import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 import pytikv
@@ -22,6 +22,8 @@ OUTAGES = (
     errors.SnapshotTooOld,
 )
 """The errors that only faults and deadlines can cause."""
+_OUT_OF_TIME = (TimeoutError, errors.DeadlineExceeded, errors.CommitUndetermined)
+_expected_outages: list[type[Exception]] = []
 
 Work = Callable[..., Awaitable[Any]]
 Stop = tuple[str, float]
@@ -31,6 +33,16 @@ _on_row: contextvars.ContextVar[Callable[[], None]] = contextvars.ContextVar("on
 
 class Interrupted(Exception):
     pass
+
+
+@contextlib.contextmanager
+def expecting(expected_errors: tuple[type[Exception], ...]) -> Iterator[None]:
+    """Within this block, work is continued after the outages among these errors."""
+    _expected_outages.extend(error for error in OUTAGES if error in expected_errors)
+    try:
+        yield
+    finally:
+        _expected_outages.clear()
 
 
 def or_failure(changes: Any) -> Any:
@@ -54,12 +66,16 @@ async def finishes(db: AsyncTransactionClient, work: Work, stop: Stop) -> bool:
     try:
         await _until(db, work, *stop)
     except Exception as error:
-        if not isinstance(error, (Interrupted, TimeoutError, *OUTAGES)) and not isinstance(
-            error.__cause__, Interrupted
-        ):
+        if not _is_explained(error, way=stop[0]):
             raise
         return False
     return True
+
+
+def _is_explained(error: Exception, way: str) -> bool:
+    if way in ("deadline", "cancelled task") and isinstance(error, _OUT_OF_TIME):
+        return True
+    return isinstance(error, (Interrupted, *_expected_outages)) or isinstance(error.__cause__, Interrupted)
 
 
 async def _until(db: AsyncTransactionClient, work: Work, way: str, amount: float) -> None:
@@ -96,7 +112,7 @@ async def continued(db: AsyncTransactionClient, job: Work, *calls: tuple[Stop, d
 
 async def _despite_outages(db: AsyncTransactionClient, work: Work) -> Any:
     for _ in range(3):
-        with contextlib.suppress(*OUTAGES):
+        with contextlib.suppress(*_expected_outages):
             return await work()
         await backend_of(db).rt.sleep(0.05)
     return await work()

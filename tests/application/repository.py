@@ -25,7 +25,11 @@ from pytikv.model.migrations import Backfill
 from tests.application.interruptions import or_failure
 from tests.application.nested import on_flat_row
 """
-_FUNCTION = "def {}(row): return or_failure(on_flat_row(row, lambda row: {}))\n"
+_FUNCTION = """
+def fill{number}(row): return or_failure(on_flat_row(row, lambda row: {changes}))
+fill{number}.name_in_truth = {name!r}
+"""
+"""Each file has the same names for its functions, as if it were copied from the last one."""
 
 
 class Repository:
@@ -98,9 +102,10 @@ def _answers(old: Release, new: Release) -> dict[str, Any]:
 def _with_backfills(text: str, release: Release) -> str:
     if not release.backfills:
         return text
-    functions = [_FUNCTION.format(one.name, with_names(one.changes, release.names)) for one in release.backfills]
-    steps = ", ".join(
-        f"Backfill({one.table!r}, {one.name}, keep_updated={one.keeps_updated})" for one in release.backfills
-    )
+    functions, steps = [], []
+    for number, one in enumerate(release.backfills):
+        changes = with_names(one.changes, release.names)
+        functions.append(_FUNCTION.format(number=number, changes=changes, name=one.name))
+        steps.append(f"Backfill({one.table!r}, fill{number}, keep_updated={one.keeps_updated})")
     later = ", *after" if "\nafter" in text else ""
-    return "".join([text, _IMPORTS, *functions, f"after = [{steps}{later}]\n"])
+    return "".join([text, _IMPORTS, *functions, f"after = [{', '.join(steps)}{later}]\n"])

@@ -85,6 +85,17 @@ def seed_with_releases(number: int) -> int:
     return next(seed for seed in itertools.count(100 * number) if has_releases(Draw(seed, "world")))
 
 
+def seed_with(focus: Focus, start: int = 0, **wanted: int) -> int:
+    """Return the first seed from `start` on that has the wanted `faults`, `releases`, `tables` and `clients`."""
+
+    def features(seed: int) -> dict[str, int]:
+        app, faults = Application(seed, b"", CONFLICTS, focus), has_faults(Draw(seed, "world", focus))
+        tables = len(app.schema.tables)
+        return {"faults": faults, "releases": bool(app.releases), "tables": tables, "clients": app.clients}
+
+    return next(seed for seed in range(start, start + 1000) if wanted.items() <= features(seed).items())
+
+
 def run_migrations(number: int) -> AppOutcome:
     return run_app(seed_with_releases(number))
 

@@ -8,22 +8,22 @@ import pytest
 from pytikv.model.managed.participants import OmittedFields, Validation
 from pytikv.model.migrations.runner import backfills
 from tests.application.restores import run_with_restores
-from tests.application.runs import KINDS, run_migrations, seed_with_releases
+from tests.application.runs import KINDS, run_app, seed_with, seed_with_releases
 from tests.application.truth.replay import Disagreement
+from tests.application.workload.focus import APPLICATION, DEPLOYMENTS
 from tests.support.seed_order import starting_at
 
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("number", [28])
-def test_releases_agree_with_the_truth(number):
-    outcome = run_migrations(number)
+def test_releases_agree_with_the_truth_despite_faults_of_the_network():
+    outcome = run_app(seed_with(APPLICATION, releases=True, faults=True))
     assert outcome.ok, outcome.describe()
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_deployments_agree_with_the_truth(seed):
-    outcome = KINDS["deployments"](seed)
+@pytest.mark.parametrize(("faults", "tables"), [(False, 1), (False, 2), (True, 2)])
+def test_deployments_agree_with_the_truth(faults, tables):
+    outcome = KINDS["deployments"](seed_with(DEPLOYMENTS, faults=faults, tables=tables))
     assert outcome.ok, outcome.describe()
 
 

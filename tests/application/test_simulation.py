@@ -12,8 +12,8 @@ from pytikv.client.txn.serializable import read_log
 from pytikv.model.rows.row_checks import Checks
 from pytikv.tools.simulation import simulate
 from tests.application import runs
-from tests.application.runs import run_app, run_at
-from tests.application.workload.focus import Focus
+from tests.application.runs import run_app, run_at, run_focused, seed_with
+from tests.application.workload.focus import APPLICATION, CONFLICTS, JOBS, WRITES, Focus
 from tests.simulate import KINDS
 from tests.support.seed_order import starting_at
 
@@ -31,17 +31,22 @@ def test_a_short_run_agrees_with_the_truth():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
-def test_an_application_agrees_with_the_truth(seed):
-    outcome = run_app(seed)
+@pytest.mark.parametrize(("faults", "tables"), [(False, 1), (False, 3), (True, 2), (True, 3)])
+def test_an_application_agrees_with_the_truth(faults, tables):
+    outcome = run_app(seed_with(APPLICATION, releases=False, faults=faults, tables=tables))
     assert outcome.ok, outcome.describe()
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(6))
-@pytest.mark.parametrize("kind", ["writes", "conflicts", "jobs"])
-def test_a_focused_seed_agrees_with_the_truth(kind, seed):
-    outcome = KINDS[kind](seed)
+@pytest.mark.parametrize(
+    ("faults", "tables", "clients"),
+    [(False, 1, 1), (False, 2, 1), (False, 3, 1), (False, 1, 2), (False, 3, 2), (True, 2, 2)],
+)
+@pytest.mark.parametrize(
+    ("focus", "start"), [(WRITES, 100), (CONFLICTS, 200), (JOBS, 300)], ids=["writes", "conflicts", "jobs"]
+)
+def test_a_focused_seed_agrees_with_the_truth(focus, start, faults, tables, clients):
+    outcome = run_focused(focus, seed_with(focus, start, faults=faults, tables=tables, clients=clients))
     assert outcome.ok, outcome.describe()
 
 

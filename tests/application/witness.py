@@ -78,9 +78,9 @@ class Witness:
                 activity.transactions.append(txn)
 
         async def following(job: BackfillJob, schema: Any, function: Any, *arguments: Any) -> Any:
-            if function.__name__ not in self._backfills:
-                raise Disagreement(f"the backfill {function.__name__} runs, although it is not due")
-            with self.following(self._backfills[function.__name__]):
+            if function.name_in_truth not in self._backfills:
+                raise Disagreement(f"the backfill {function.name_in_truth} runs, although it is not due")
+            with self.following(self._backfills[function.name_in_truth]):
                 return await backfill(job, schema, function, *arguments)
 
         with (

@@ -54,7 +54,8 @@ def draw_releases(draw: Draw, count: int) -> Releases:
     _Changes(draw, first, serials).begin()
     for number in range(1, count):
         release = dataclasses.replace(copy.deepcopy(releases[-1]), number=number, backfills=[], changes=[])
-        _Changes(draw, release, serials).make_some(has_free_name="drop_field" in releases[-1].changes)
+        former_names = [one.names[id_] for one in releases for id_ in one.fields]
+        _Changes(draw, release, serials).make_some(former_names)
         releases.append(release)
     return releases
 
@@ -70,6 +71,9 @@ class _Changes:
         self._has_text_keys = any("keys" in table.options for table in release.tables.values())
         # A backfill beside a drop needs a deployment that stops the programs, so most releases have only one of them.
         self._may_drop, self._may_backfill = draw.choice([(True, False), (False, True)] * 4 + [(True, True)])
+        self._replaces_fields = draw.has("short-lived fields", 0.3)
+        if self._replaces_fields and not self._may_drop:
+            self._may_drop, self._may_backfill = True, False
         release.touched = set()
 
     def begin(self) -> None:
@@ -89,10 +93,11 @@ class _Changes:
                 twin = first_names.setdefault(index.parts, index.name)
                 self._release.users[table.name, index.name] = self._release.users[table.name, twin]
 
-    def make_some(self, *, has_free_name: bool) -> None:
-        if has_free_name and self._draw.chance(0.7):
-            self._make(self.add_field)
-        if self._draw.chance(0.4):
+    def make_some(self, former_names: list[str]) -> None:
+        freed = [name for name in former_names if name not in self._old.names.values()]
+        if self._replaces_fields or (freed and self._draw.chance(0.7)):
+            self._make(self.add_field, *self._draw.some(freed, 1, 1))
+        if self._replaces_fields or self._draw.chance(0.4):
             self._make(self.drop_field)
         count = self._draw.randint(1, 4)
         while len(self._release.changes) < count:
@@ -124,16 +129,16 @@ class _Changes:
         }
         self._make(self._draw.kind(kinds))
 
-    def _make(self, change: Callable[[], bool]) -> None:
-        if change():
+    def _make(self, change: Callable[..., bool], *arguments: str) -> None:
+        if change(*arguments):
             self._release.changes.append(change.__name__)
 
     # --- fields -------------------------------------------------------------------------------------------------------
 
-    def add_field(self) -> bool:
+    def add_field(self, name: str = "") -> bool:
         draw, family = self._draw, self._draw.choice([NUMBERS, CHOICES])
         place = NESTED if self._release.detail_type and draw.chance(0.6) else ""
-        if not (name := self._free_name(place, with_groups=not self._has_text_keys)):
+        if not (name := name or self._free_name(place, with_groups=not self._has_text_keys)):
             return False
         type_ = draw.choice(family)
         missing = draw.choice(type_.values)

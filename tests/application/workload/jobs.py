@@ -7,6 +7,7 @@ step was allowed to, and computes their values itself.
 from __future__ import annotations
 
 import dataclasses
+import math
 import re
 from collections.abc import Callable, Container
 
@@ -177,7 +178,9 @@ def _function(draw: Draw, query: Query) -> tuple[Changes, set[str]]:
         is_rare = row["id"] in rare_ids
         if row[field] is None or (is_rare and not constants):
             return None
-        return {field: row[field] + added} | (constants if is_rare else {})
+        # Rows with NaN are equal only if it is the same object.
+        total = row[field] + added
+        return {field: total if total == total else math.nan} | (constants if is_rare else {})
 
     result = f"None if row.{field} in (None, UNSET) else {rare} if row.id in {rare_ids} else {usual}"
     return Changes(f"lambda row: or_failure({result})", changes), {field, *constants}

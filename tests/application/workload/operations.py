@@ -8,13 +8,14 @@ from collections.abc import Iterator
 
 from tests.application.truth.answers import Call, Refused
 from tests.application.truth.database import Database
+from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, HasParent, Rule, Stored
 from tests.application.truth.schema import Key, Row, Schema, Table
 from tests.application.workload.draw import Draw, nested_fields_of
 from tests.application.workload.jobs import Job, always
 from tests.application.workload.reads import given
 from tests.application.workload.releases import Backfill, View
-from tests.application.workload.writes import arguments, update_one_field
+from tests.application.workload.writes import arguments, changeable
 
 _TRIES = 40
 
@@ -53,15 +54,20 @@ def broken(db: Database, rules: list[Rule]) -> list[Rule]:
 
 
 def write_that_breaks(rules: list[Rule], draw: Draw) -> Call | None:
-    """Draw an update after which a row breaks one of some rules, unless one does already."""
-    if not rules or broken(draw.guess(), rules):
+    """Draw an update after which a row breaks a rule. It is mostly the first or the last row, which scans can miss."""
+    rule = draw.choice(rules)
+    table, words = draw.schema.tables[rule.table], re.findall(r"\w+", str(rule))
+    rows = Query(table, order=table.key).rows(draw.guess())
+    fields = [field for field in changeable(table) if field in words and field not in table.extra_fields]
+    if not rows or not fields:
         return None
-    table, words = draw.schema.tables[draw.choice(rules).table], re.findall(r"\w+", str(rules))
+    key = table.key_of(draw.choice([rows[0], rows[-1], rows[-1], draw.choice(rows)]))
     for _ in range(_TRIES):
-        db, call = draw.guess(), update_one_field(draw, table, words)
+        changes = {field: draw.value(table, field) for field in draw.some(fields, 1, 2)}
+        db, call = draw.guess(), _update(table, {key: changes})
         with contextlib.suppress(Refused):
             call.expect(db)
-            if broken(db, rules):
+            if broken(db, [rule]):
                 return call
     return None
 

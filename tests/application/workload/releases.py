@@ -121,6 +121,14 @@ class View:
         tables = [declaration(table, with_new_indexes=True) for table in self.schema.tables.values()]
         return "\n".join([*lines, "c = columns(Row)", *tables])
 
+    def with_other_defaults(self) -> View:
+        """Return a view whose defaults differ from the missing values. It must read the same rows."""
+        fields = {}
+        for id_, field in self.fields.items():
+            default = next(value for value in field.type.values if value != field.missing)
+            fields[id_] = dataclasses.replace(field, default=default)
+        return dataclasses.replace(self, fields=fields)
+
     def lacks_name_in(self, release: Release) -> bool:
         return not set(self.names.values()) <= set(release.names.values())
 

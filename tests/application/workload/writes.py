@@ -149,7 +149,8 @@ def store_with_new_ids(draw: Draw, table: Table) -> Call:
     def expect(db):
         # A refused call does not show its ids, on which the condition of an index may depend.
         db.tolerated.update("UniqueViolation" for index in table.unique if "c.id" in index.where)
-        ids = [row["id"] for row in db.answer] if isinstance(db.answer, list) else itertools.count(_UNUSED_ID)
+        shown = [row["id"] for row in db.answer] if isinstance(db.answer, list) else []
+        ids = itertools.chain(shown, itertools.count(_UNUSED_ID))
         numbered = [row | {"id": id_} for row, id_ in zip(rows, ids, strict=False)]
         return db.insert(table, list({table.key_of(row): row for row in numbered}.values()))
 
