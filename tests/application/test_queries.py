@@ -11,7 +11,7 @@ from tests.application.query_runs import run_queries
 from tests.simulate import KINDS, RATES
 from tests.support.seed_order import starting_at
 
-SEED_OF_A_BOUND = 1
+SEED_OF_A_BOUND = 2
 
 
 @pytest.mark.long(after=2)
