@@ -15,10 +15,10 @@ from tests.application.workload.draw import Draw, fields_of
 _KEYWORDS = ("id", "tenant", "parent", "size", "status", "price", "code")
 
 
-def _wanted(draw: Draw, table: Table, field: str) -> tuple[str, Callable[[Any], bool]]:
+def _wanted(draw: Draw, table: Table, field: str, is_write: bool) -> tuple[str, Callable[[Any], bool]]:
     """Return the source of a keyword's value, and its test."""
     if draw.chance(0.15):
-        source, test = _wanted(draw, table, field)
+        source, test = _wanted(draw, table, field, is_write)
         return f"Not({source})", lambda value: not test(value)
     one, *listed = (draw.value(table, field) for _ in range(draw.choice([1, 2, 3, 3, 3, 4])))
     low, high = sorted(draw.present(table, field) for _ in range(2))
@@ -26,8 +26,8 @@ def _wanted(draw: Draw, table: Table, field: str) -> tuple[str, Callable[[Any], 
     forms = {repr(one): lambda value: value == one, several: lambda value: value in listed}
     if isinstance(low, str):
         forms[f"Prefix({low[:2]!r})"] = lambda value: value is not None and value.startswith(low[:2])
-    # A pair of texts is refused, because it looks like a choice of two values.
-    closed = [] if isinstance(low, str) else [(low, high)] * 2
+    # A pair of texts is refused, because it looks like a choice of two values. So is a pair of integers in a write.
+    closed = [] if isinstance(low, str) or (is_write and isinstance(low, int)) else [(low, high)] * 2
     bounds = draw.choice([(low, None), (None, high), (None, None), *closed])
     forms[repr(bounds)] = lambda value: _is_within(value, *bounds)
     return draw.choice(list(forms.items()))
@@ -39,25 +39,25 @@ def _is_within(value: Any, low: Any, high: Any) -> bool:
     return (low is None or low <= value) and (high is None or value < high)
 
 
-def _keyword(draw: Draw, table: Table, field: str) -> RowFunction:
+def _keyword(draw: Draw, table: Table, field: str, is_write: bool) -> RowFunction:
     if field == "tags":
-        source, test = _wanted(draw, table, "tag")
+        source, test = _wanted(draw, table, "tag", is_write)
         # A range without bounds is about the list itself, so it also matches an empty one.
         if "(None, None)" in source:
             return RowFunction.of(f"tags={source}", lambda row: test(row["tags"]))
         # `Not` applies to the whole list.
         combine = all if source.count("Not(") % 2 else any
         return RowFunction.of(f"tags={source}", lambda row: combine(map(test, row["tags"])))
-    source, test = _wanted(draw, table, field)
+    source, test = _wanted(draw, table, field, is_write)
     return RowFunction.of(f"{field}={source}", lambda row: test(row[field]))
 
 
-def earlier_query(draw: Draw, table: Table, path: Sequence[str] = ()) -> tuple[Query, str]:
+def earlier_query(draw: Draw, table: Table, path: Sequence[str] = (), *, is_write: bool = False) -> tuple[Query, str]:
     """Return a query, and the arguments that mean the same. It may search the first parts of a key or an index."""
     searched = [field for field in names_in(path) if field in (*_KEYWORDS, "tags")][: draw.randint(0, 3)]
     fields = dict.fromkeys([*searched, *draw.some(_KEYWORDS, 0, 1)])
     conditions = Conditions(draw, table, with_subqueries=False)
-    given = (*conditions.some(0 if fields else 1, 1), *(_keyword(draw, table, field) for field in fields))
+    given = (*conditions.some(0 if fields else 1, 1), *(_keyword(draw, table, field, is_write) for field in fields))
     if draw.chance(0.2):
         function = conditions.function()
         given += (RowFunction(f"where={function.source}", function.bind),)

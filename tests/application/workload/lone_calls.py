@@ -137,7 +137,7 @@ def _query_of_job(draw: Draw, table: Table) -> tuple[Query, str]:
 def _update_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
     """The rows move within the indexes, so the job may meet them again."""
     if draw.chance(0.3):
-        query, arguments = earlier_query(draw, table)
+        query, arguments = earlier_query(draw, table, is_write=True)
         changes = repr({field: draw.value(table, field) for field in ("size", "status")})
         source = f"{table.name}.update_where(txn, {changes}, {arguments}, batch=2)"
     else:
@@ -153,7 +153,7 @@ def _update_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
 
 def _delete_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
     if draw.chance(0.3):
-        query, arguments = earlier_query(draw, table)
+        query, arguments = earlier_query(draw, table, is_write=True)
         source = f"{table.name}.delete_where(txn, {arguments}, batch=2)"
     else:
         query, options = _query_of_job(draw, table)
