@@ -22,12 +22,14 @@ from tests.application.workload.draw import Draw
 from tests.application.workload.operations import backfill_job, broken, other_steps, repairs, write_that_breaks
 from tests.application.workload.reads import all_of
 from tests.application.workload.releases import Release, View
+from tests.application.workload.writes import put
 
 T = TypeVar("T")
 
 REPLICAS = {"shop-1": "shop", "shop-2": "shop", "billing": "billing"}
 _SCRIPT = "script"
 _ATTEMPTS = 8
+_FRESH_ROWS = 4
 
 
 class Operator:
@@ -132,6 +134,7 @@ class Operator:
 
     async def _apply(self, target: int) -> bool:
         """Return False if `apply` rightly refuses to pass an unfinished release."""
+        await self._write_rows()
         await self._break_coming_rule(self._rules_until_finish(target))
         fleet, before = self._fleet, self._fleet.rules
         after = self._rules_until_finish(target)
@@ -183,6 +186,7 @@ class Operator:
         await self._roll_out(target)
 
     async def _complete(self, command: str, target: int, **options: Any) -> None:
+        await self._write_rows()
         await self._break_coming_rule(self._releases.rules([target]))
         with self._backfills(target) as during:
             await self._run(command, target, during, **options)
@@ -237,6 +241,12 @@ class Operator:
 
     # --- rows ---------------------------------------------------------------------------------------------------------
 
+    async def _write_rows(self) -> None:
+        """Give a command rows of this release, with values in all fields. The programs may have left none."""
+        client = self._client(self._releases.whole_view(self.applied))
+        for _ in range(_FRESH_ROWS):
+            await self._retried(functools.partial(client.single, put(client.draw, client.draw.table())))
+
     async def _break_coming_rule(self, rules: Rules) -> None:
         """A scan that skips some rows passes only if few rows break its rule, and is noticed only if one does."""
         present = self._fleet.rules.is_certain
@@ -280,9 +290,7 @@ class Operator:
         event.steps.append((Call("broken rules", lambda db: broken(db, rules.certain())), []))
         event.window = ts, ts
         # A later release may drop a field before any program has read it.
-        view = self._releases.whole_view(self.applied, is_wide=True)
-        if self._draw.chance(0.7):
-            view = view.with_other_defaults()
+        view = self._releases.whole_view(self.applied, is_wide=True).with_other_defaults()
         for table in view.schema.tables.values():
             await self._retried(functools.partial(self._client(view).single, all_of(Query(table))))
 

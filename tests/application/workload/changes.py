@@ -71,7 +71,7 @@ class _Changes:
         self._has_text_keys = any("keys" in table.options for table in release.tables.values())
         # A backfill beside a drop needs a deployment that stops the programs, so most releases have only one of them.
         self._may_drop, self._may_backfill = draw.choice([(True, False), (False, True)] * 4 + [(True, True)])
-        self._replaces_fields = draw.has("short-lived fields", 0.3)
+        self._replaces_fields = draw.has("short-lived fields", 0.4)
         if self._replaces_fields and not self._may_drop:
             self._may_drop, self._may_backfill = True, False
         release.touched = set()
@@ -95,7 +95,7 @@ class _Changes:
 
     def make_some(self, former_names: list[str]) -> None:
         freed = [name for name in former_names if name not in self._old.names.values()]
-        if self._replaces_fields or (freed and self._draw.chance(0.7)):
+        if self._replaces_fields or self._draw.chance(0.7 if freed else 0.3):
             self._make(self.add_field, *self._draw.some(freed, 1, 1))
         if self._replaces_fields or self._draw.chance(0.4):
             self._make(self.drop_field)
