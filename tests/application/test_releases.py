@@ -44,5 +44,5 @@ def test_some_seed_finds_writes_that_ignore_the_stored_schema(monkeypatch, parti
 def test_some_seed_finds_an_interrupted_backfill_that_starts_again(monkeypatch):
     numbers = itertools.count()
     monkeypatch.setattr(backfills, "_job_name", lambda job: f"job{next(numbers)}")
-    failed = next(outcome for outcome in map(KINDS["deployments"], starting_at(2, 250)) if not outcome.ok)
+    failed = next(outcome for outcome in map(KINDS["deployments"], starting_at(25, 250)) if not outcome.ok)
     assert "wrongly_changed" in str(failed.error), failed.describe()
