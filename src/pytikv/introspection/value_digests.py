@@ -144,6 +144,11 @@ class ConstantDigest(ValueDigest):
         return map(_frozen_members, super()._parts(value))
 
 
+def code_digest(function: types.FunctionType, packages: Collection[str]) -> bytes:
+    """Return the digest of a function's code, without its defaults and its closure."""
+    return ValueDigest(function.__code__, packages).digest
+
+
 def _frozen_members(part: Any) -> object:
     """Return a tuple for the dict or list that holds the members of a class, a function or a frozen object."""
     return tuple(_contents_of(part)) if type(part) in (dict, list) else part

@@ -21,7 +21,7 @@ from pytikv.introspection.code_texts import is_library
 from pytikv.introspection.import_log import IMPORT_LOG
 from pytikv.introspection.module_versions import file_of, has_version, versions_of
 from pytikv.introspection.used_globals import GlobalName, UsedGlobals
-from pytikv.introspection.value_digests import ConstantDigest, ValueDigest, module_name
+from pytikv.introspection.value_digests import ConstantDigest, ValueDigest, code_digest, module_name
 from pytikv.jobs.source_modules import source_of
 
 _ADVICE: Final = "start the workers again with the caller's release, and the caller too if its own files have changed"
@@ -50,7 +50,7 @@ class _Constants(NamedTuple):
         code = {type(value).__qualname__: {ConstantDigest(type(value), packages).digest}}
         for function in whole.functions:
             name = f"{module_name(function.__module__)}.{function.__qualname__}"
-            code.setdefault(name, set()).add(ValueDigest(function.__code__, packages).digest)
+            code.setdefault(name, set()).add(code_digest(function, packages))
         return _Constants(ConstantDigest(value, packages).digest, code)
 
     def has_other_code(self, other: _Constants) -> bool:

@@ -156,7 +156,7 @@ def test_a_transaction_over_eight_buffers_ends_the_watch_after_all_earlier_chang
         assert len(read_up_to(changes, large)) == 20
 
 
-@pytest.mark.long
+@pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("place", "connect", "one_pc"), in_turn(PLACES, TWINS[::-1], [False, True]), indirect=["place", "connect"]
 )

@@ -56,7 +56,7 @@ def family(place):
         yield Family(db)
 
 
-@pytest.mark.long
+@pytest.mark.long(on_tikv=True)
 def test_a_child_of_an_older_transaction_is_refused_after_the_delete(family):
     for parent, late, early in family.cases(MODES):
         txn = family.db.begin(**late)
@@ -67,7 +67,7 @@ def test_a_child_of_an_older_transaction_is_refused_after_the_delete(family):
         assert family.state(parent) == (False, 0)
 
 
-@pytest.mark.long
+@pytest.mark.long(on_tikv=True)
 def test_a_delete_of_an_older_transaction_finds_the_child_or_conflicts(family):
     for parent, late, early in family.cases(MODES):
         txn = family.db.begin(**late)

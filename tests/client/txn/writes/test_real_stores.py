@@ -362,7 +362,7 @@ def test_ctrl_c_in_a_commit_keeps_the_outcome(place: Place) -> None:
     assert db.snapshot().get(b"a") == b"2"
 
 
-@pytest.mark.long
+@pytest.mark.long(on_tikv=True)
 @only("place", MEMORY, "server v2")
 @pytest.mark.filterwarnings("ignore:transaction .* was neither:ResourceWarning")
 def test_closing_lets_secondaries_finish_and_open_transactions_fail(place: Place) -> None:
