@@ -218,3 +218,10 @@ def test_a_later_format_is_refused():
 
 def test_renaming_reaches_both_sides():
     assert expression_of(~(c.s.lower() < c.t)).renamed({"s": "t", "t": "s"}) == expression_of(~(c.t.lower() < c.s))
+
+
+@pytest.mark.parametrize("word", ["and", "or"])
+def test_the_grouping_of_one_operator_makes_no_difference(word):
+    x, y, z = (["in", field, None] for field in ("a", "b", "s"))
+    nested = from_json({"format": 1, "condition": [word, x, [word, y, z]]})
+    assert to_json(nested)["condition"] == [word, x, y, z]

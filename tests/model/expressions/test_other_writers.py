@@ -167,3 +167,16 @@ def test_an_earlier_version_neither_reads_nor_maintains_such_an_index(new_place,
                 table.build_index(db, index)
                 assert table.select(condition).count(db) == found
             assert not table.check(db).problems
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_another_writer_cannot_maintain_an_expression_whose_condition_is_a_function(db):
+    login = Index(c.email.lower(), where=lambda row: row.deleted is None, name="login")
+    users, script = Table("user", Row, key="id", index=[login]), Table("user", Row, key="id")
+    query = users.select(c.email.lower() == "ann").using("login").values("id")
+    users.put(db, Row(1, "Ann"))
+    script.put_many(db, [Row(2, "ANN"), Row(3, "ann", 5)])
+    with pytest.raises(SchemaError, match="could not maintain"):
+        query.all(db)
+    users.build_index(db, "login")
+    assert query.all(db) == [1, 2]

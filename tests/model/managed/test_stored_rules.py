@@ -198,3 +198,12 @@ def test_the_release_before_ids_still_writes_its_row_0(db, write):
     change(db, old, lambda schema: schema.replace(ids="people"))
     write(old, db, old.cls(name="admin"))
     assert old.get(db, 0).name == "admin"
+
+
+def test_a_put_that_omits_the_revision_makes_other_records_stale(db):
+    whole = managed(db, users(dataclass, {"revision": "version"}, n=int, version=(int, 0)), {"n": 1})
+    script, before = users(n=int), whole.get(db, 1)
+    script.put(db, script.cls(id=1, n=2))
+    assert stored(db, whole, 1) == {"id": 1, "n": 2, "version": before.version + 1}
+    with pytest.raises(StaleRow):
+        whole.put(db, before)

@@ -17,8 +17,11 @@ from pytikv.model import (
     Table,
 )
 from pytikv.model.bulk import load
+from pytikv.model.managed.binding import rows_of
 from pytikv.model.migrations import AddField, AlterField, DropField, RenameField
 from pytikv.model.migrations.steps.renames import DropName
+from pytikv.model.schemas.declared import schema_of
+from pytikv.model.storage.dispatch import in_client
 from tests.model.managed.stores import (
     KINDS,
     change,
@@ -228,3 +231,24 @@ def test_a_watch_and_workers_show_the_schema(new_place, monkeypatch):
             assert members.check(db, executor=pool).rows == 1
             first = next(iter(changes))
             assert (first.old_record, first.record) == (Member(1, "a", "free"), Member(1, "afree", "free"))
+
+
+def test_a_class_cannot_declare_a_field_whose_drop_has_begun(db):
+    old = managed(db, users(fax=(str, "")), {"fax": "123"})
+    change(db, old, DropField("user", "fax").enforce)
+    with pytest.raises(SchemaError, match="'fax' was dropped"):
+        old.get(db, 1)
+    assert users().get(db, 1).id == 1
+
+
+def test_a_write_under_the_schema_from_before_a_migration_is_aborted(db):
+    table = managed(db, users(n=int))
+    catalog = rows_of(schema_of(table)).catalog
+    in_client(db, lambda client: client.run(catalog.duty))
+    change(db, table, AddField("user", "plan", str, missing="free"))
+
+    async def begin_to_write(txn):
+        with pytest.raises(TransactionAborted, match="the schema of table 'user' changed"):
+            await catalog.duty(txn)
+
+    in_client(db, lambda client: client.run(begin_to_write))

@@ -11,7 +11,7 @@ import pydantic
 import pytest
 from pydantic import AfterValidator, InstanceOf, PlainSerializer
 
-from pytikv.model import RowError
+from pytikv.model import RowError, Table
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
 from pytikv.model.records.pydantic_revivers import reviver
@@ -168,3 +168,13 @@ def test_a_pydantic_dataclass_keeps_a_stored_value_that_would_change_with_each_r
     assert vars(codec_of(Row).decode_one(b'{"lowered":"A","doubled":"b"}')) == {"lowered": "a", "doubled": "b"}
     codec_of(Row).decode_one(b'{"lowered":"once","doubled":""}')
     assert calls.count("once") == 1
+
+
+def test_the_error_names_the_field_whose_validator_raises_a_key_error(db):
+    country = Annotated[str, AfterValidator(lambda code: {"it": "it"}[code])]
+    cls = pydantic.create_model("Row", id=(int, ...), country=(country, ...), name=(str, ""))
+    table, row = Table("row", cls, key="id"), cls(id=1, country="it")
+    row.country = "xx"
+    with pytest.raises(RowError, match=r"country.*does not match the declared type"):
+        table.put(db, row)
+    assert not table.exists(db, 1)

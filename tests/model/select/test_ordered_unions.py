@@ -9,7 +9,7 @@ import random
 
 import pytest
 
-from pytikv.model import Desc, Index, Table
+from pytikv.model import Desc, Index, RowError, Table
 from pytikv.model.queries.running.index_scan import IndexScan
 from tests.model.select.chains import all_pages, in_order
 
@@ -191,3 +191,13 @@ def test_a_cursor_with_a_part_of_the_key_keeps_the_ties_of_other_paths(db, new_p
     for order in "day", Desc("day"):
         query = tasks.select(tasks.c.day >= 0, owner=40).order_by(order).limit(2)
         assert all_pages(query, db) == in_order([row for row in rows if row.owner == 40], [order, team])
+
+
+def test_a_union_that_needs_a_sort_says_so_although_each_term_could_run_alone(db):
+    tasks = Table("task", Task, key="id", unique=["day"], index=["team"])
+    tasks.put_many(db, [Task(1, 1, 0, 2), Task(2, 0, 0, 1), Task(3, 1, 0, 3)])
+    c = tasks.c
+    query = tasks.select((c.team == 1) | (c.day == 1), c.day.in_([1, 2])).order_by("id")
+    with pytest.raises(RowError, match=r"in the order 'id'.*allow_sort"):
+        query.all(db)
+    assert query.allow_sort().values("id").all(db) == [1, 2]

@@ -9,7 +9,7 @@ import pytest
 from pytikv import InvalidArgument
 from pytikv.model import RowError, Table
 from pytikv.model.queries.language.conditions import MAX_DEPTH
-from pytikv.model.queries.language.subqueries import MAX_LEVELS
+from pytikv.model.queries.language.subqueries import MAX_LEVELS, RowIn
 from tests.model.select.conftest import Item, items_table
 from tests.support.round_trips import simulate
 
@@ -124,3 +124,10 @@ def test_a_subquery_that_compares_a_field_with_itself_is_refused(items):
     for condition in c.stock == c.stock, ~(c.note.lower() < c.note.lower()):
         with pytest.raises(RowError, match="cannot see the outer row"):
             c.id.in_(items.select(condition).allow_scan().values("place"))
+
+
+def test_the_rows_of_a_subquery_answer_repeated_lookups_with_other_values():
+    among = RowIn(fields=(), rows=frozenset({(1, "a"), (1, "b"), (2, "b"), (2, "c")}), origin=None)
+    for first, wanted in [(1, [(1, "a"), (1, "b")]), (2, [(2, "b")]), (3, [])]:
+        assert sorted(among.combinations((0, 1), [[first], ["a", "b"]])) == wanted
+    assert among.combinations((0, 1), [[1, 2], ["c"]]) == [(2, "c")]

@@ -40,3 +40,13 @@ def test_a_range_that_counts_is_checked_whatever_becomes_of_other_reads(monkeypa
 
         assert checked_keys(log) >= {key for at in counting for key in read[at]}
         assert checked_keys(log) <= {key for at in ever_counted for key in read[at]}
+
+
+@pytest.mark.parametrize("part", [None, bytes.lower])
+def test_a_key_that_a_query_read_twice_is_checked_although_one_read_was_unused(part):
+    found = {b"once": b"v", b"twice": b"v"}
+    reads = ReadLog(1).new_query(lambda: Unused(keys=found), lambda: False)
+    reads.note_keys([b"twice"], {b"twice": b"v"}, part)
+    reads.note_keys(list(found), found, part)
+    keys, _, _ = reads.used()
+    assert list(keys) == [b"twice"]

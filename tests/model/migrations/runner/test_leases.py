@@ -6,6 +6,7 @@ import pytest
 
 from pytikv import AsyncTransactionClient
 from pytikv.model import SchemaError, Table
+from pytikv.model.migrations.runner.lock import FolderLock
 from tests.model.managed.stores import dataclass
 from tests.model.migrations.runner.shop import USER, User, users
 from tests.support.round_trips import simulate
@@ -68,3 +69,21 @@ def test_a_client_with_an_older_lease_reads_no_default_for_a_dropped_field(folde
         await rt.gather(folder.apply(db), read_beside_new_release(db, other, rt))
 
     beside_old_client(work)
+
+
+def test_a_holder_whose_lock_was_taken_over_notices_and_leaves_it_alone():
+    async def take_over(client, rt):
+        first, second = FolderLock(client, b"folder"), FolderLock(client, b"folder")
+        try:
+            assert await first.acquire()
+            # A missing lock is as free as an expired one.
+            await client.run(first._delete)
+            assert await second.acquire()
+            await client.run(first._extend)
+            assert not first.is_held
+            assert (await client.run(second._read))[0] == second._token
+        finally:
+            await first.release()
+            await second.release()
+
+    simulate(take_over)

@@ -142,3 +142,10 @@ def test_the_first_file_that_uses_the_new_field_marks_the_second_release_too(sho
     assert shop.states(db) == ["finished", "finished", "applied", "pending"]
     shop.finish(db)
     assert shop.write(4, 'AddIndex("user", "cents", "id")').write(5, "", 'DropField("user", "credit")').deploy(db)
+
+
+def test_an_empty_file_behind_a_drop_is_no_skipped_release(shop, db):
+    shop.write(2, "", BACKFILL, RAISE).deploy(db)
+    shop.write(3, "", 'DropField("user", "credit")').write(4).deploy(db)
+    assert shop.states(db) == ["finished"] * 4
+    assert ["credit" in row for row in rows(db, "user")] == [False] * 5
