@@ -145,7 +145,10 @@ def _indexes(draw: Draw) -> Iterator[Index]:
         wanted.append(('meta["floor"]', *draw.some(["size"], 0, 1)))
     for number, fields in enumerate(dict.fromkeys(wanted)):
         is_new = draw.has("new indexes", 0.4) and draw.chance(0.4) and not is_managed(draw)
-        yield Index(f"i{number}", draw.directed(fields), False, _covering(draw, fields), draw.chance(0.1), is_new)
+        parts = draw.directed(fields)
+        # A release that lacks an index cannot maintain it if a covered field may be UNSET, and so refuses to write.
+        covering = tuple(field for field in _covering(draw, fields) if field != "hint" or not is_new)
+        yield Index(f"i{number}", parts, False, covering, draw.chance(0.1), is_new)
     # A union over these two has an order, like that of the messages that somebody has sent or received.
     if draw.has("twin indexes", 0.3):
         # If no other rule keeps the codes apart, a row of a unique twin can tie with rows of the other twin.
