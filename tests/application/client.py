@@ -309,6 +309,8 @@ class Client:
                 await self.program.run(job.source, self.db)
         except Exception as error:
             self.witness.note_commits(activity)
+            if self.is_alone and isinstance(error, CONFLICTS):
+                raise AssertionError(f"{activity.event.title} has given up at a conflict") from error
             if not self._may_end(job, error):
                 error.add_note(activity.event.title)
                 raise

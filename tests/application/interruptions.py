@@ -75,6 +75,9 @@ async def finishes(db: AsyncTransactionClient, work: Work, stop: Stop) -> bool:
 def _is_explained(error: Exception, way: str) -> bool:
     if way in ("deadline", "cancelled task") and isinstance(error, _OUT_OF_TIME):
         return True
+    # A step whose time has run out ends with its last conflict.
+    if way == "deadline" and isinstance(error, (errors.WriteConflict, errors.LockTimeout, errors.KeyLocked)):
+        return True
     return isinstance(error, (Interrupted, *_expected_outages)) or isinstance(error.__cause__, Interrupted)
 
 

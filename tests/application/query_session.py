@@ -145,9 +145,12 @@ class Session:
 
     async def _compare_stored(self, table: Table, indexes: tuple[Index, ...]) -> None:
         await self._compare(reads.all_of(Query(table)), self._db)
+        stored = _exact_values(self.history[-1][1])
         for index in indexes:
             if (table, index) not in self._unbuilt:
                 await self._compare(lone_calls.whole_index(table, index), self._db)
+                if changed := _exact_values(self.history[-1][1]) - stored:
+                    raise Disagreement(f"the index gives values in a form that no row has: {sorted(changed)}")
 
     def _read(self, table: Table) -> Call:
         return self._draw.kind(_READS)(self._draw, table)
@@ -261,3 +264,8 @@ class Session:
             savepoint.rollback()
         self._note("rollback to savepoint")
         self._truth.stored = before
+
+
+def _exact_values(rows: list[dict[str, Any]]) -> set[tuple[str, str]]:
+    """Return the fields and values of rows as texts, because `==` ignores classes, zones and trailing zeros."""
+    return {(field, repr(value)) for row in rows for field, value in row.items()}

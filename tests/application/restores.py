@@ -24,6 +24,7 @@ from tests.application.runs import PATIENT_S, WithoutPauses
 from tests.application.truth.answers import Call
 from tests.application.truth.database import PAIRS, Database
 from tests.application.truth.rules import Rules, Stored
+from tests.application.workload.focus import APPLICATION, IN_REAL_TIME, Focus
 
 Connect = Callable[[], Awaitable[AsyncTransactionClient]]
 """Connects to a new store."""
@@ -128,7 +129,7 @@ class _RestoringOperator(Operator):
 
 async def run_with_restores(seed: int, folder: Path) -> Application:
     """Run the application of a seed that has releases. Raises its failure."""
-    app = Application(seed, b"restored%d/" % seed, CONFLICTS)
+    app = Application(seed, b"restored%d/" % seed, CONFLICTS, Focus({**APPLICATION.shares, **IN_REAL_TIME}))
     async with contextlib.AsyncExitStack() as stack:
 
         async def connect() -> AsyncTransactionClient:

@@ -239,7 +239,7 @@ class WithoutPauses:
 
 async def run_at(url: str, seed: int, **options: Any) -> Application:
     """Run the application of a seed in real time and without faults, under a new prefix. Raises its failure."""
-    focus = Focus({**APPLICATION.shares, "releases": 0})
+    focus = Focus({**APPLICATION.shares, **focuses.IN_REAL_TIME, "releases": 0})
     app = Application(seed, f"app-{uuid.uuid4().hex}/".encode(), CONFLICTS, focus)
 
     async def as_client(name: str, work: Any) -> None:

@@ -20,7 +20,7 @@ def test_queries_agree_with_plain_python(seed):
     outcome = run_queries(seed)
     assert outcome.ok, outcome.describe()
     # A refusal for a missing permission is accepted, so it must be rare.
-    assert outcome.counts()["compared"] > 200 + 2 * outcome.counts().get("without a path", 0)
+    assert outcome.counts()["compared"] > max(200, 6 * outcome.counts().get("without a path", 0))
 
 
 @pytest.mark.long

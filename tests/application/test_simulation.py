@@ -37,7 +37,7 @@ def test_an_application_agrees_with_the_truth(faults, tables):
     assert outcome.ok, outcome.describe()
 
 
-@pytest.mark.long
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("faults", "tables", "clients"),
     [(False, 1, 1), (False, 2, 1), (False, 3, 1), (False, 1, 2), (False, 3, 2), (True, 2, 2)],

@@ -22,6 +22,9 @@ class Focus:
 
 NO_FOCUS = Focus()
 
+# Some interruptions cut a commit off, and only a simulated store tells the truth whether that was applied.
+IN_REAL_TIME = {"cut commits": 0}
+
 # These features need the history or the classes of an application.
 APPLICATION = Focus({"updated": 0.3, "sequences": 0.2, "UNSET": 0.2, "versions": 0.3, "plain tables": 0.3})
 

@@ -71,6 +71,8 @@ def draw_job(draw: Draw, table: Table, *, is_alone: bool) -> Job:
 def draw_stop(draw: Draw, *further_ways: str) -> tuple[str, float]:
     """Draw how a call ends early: by an error at its nth report or row, or after some seconds."""
     way = draw.choice(["report", "report", "deadline", *further_ways])
+    if way not in ("report", "row") and not draw.has("cut commits", 1):
+        way = "report"
     return way, round(draw.uniform(0.01, 0.15), 3) if way in ("deadline", "cancelled task") else draw.randint(1, 4)
 
 

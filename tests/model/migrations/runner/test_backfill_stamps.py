@@ -20,6 +20,11 @@ THEN = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 STAMPS = [("revision", int, 0), ("changed", datetime.datetime | None, None)]
 
 
+@pytest.fixture
+def db(strict_db):
+    return strict_db
+
+
 def items(hint, *more, **options):
     cls = dataclasses.make_dataclass("Item", [("id", int), ("value", hint), *STAMPS, *more])
     return Table("item", cls, key="id", revision="revision", updated="changed", **options)

@@ -28,6 +28,11 @@ FIELD = ('DropField("user", "credit")', 'AddField("user", "credit", int, missing
 
 
 @pytest.fixture
+def db(strict_db):
+    return strict_db
+
+
+@pytest.fixture
 def saved(shop, db, tmp_path, monkeypatch):
     monkeypatch.setattr(leases, "LEASE_S", 0.02)
     backup(db, tmp_path / "saved", kind="txn")
