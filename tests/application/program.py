@@ -225,7 +225,8 @@ class Program:
         if isinstance(value, self.names["Row"]):
             return Record({id_: self._plain(attrgetter(name)(value)) for name, id_ in self._ids.items()})
         if isinstance(value, dict):
-            return {self._plain_key(key): self._plain(item) for key, item in value.items()}
+            # Reflection adds the version of an older row, which the truth does not know.
+            return {self._plain_key(key): self._plain(item) for key, item in value.items() if key != "@version"}
         if isinstance(value, list):
             return list(map(self._plain, value))
         if isinstance(value, tuple):

@@ -268,4 +268,6 @@ class Session:
 
 def _exact_values(rows: list[dict[str, Any]]) -> set[tuple[str, str]]:
     """Return the fields and values of rows as texts, because `==` ignores classes, zones and trailing zeros."""
-    return {(field, repr(value)) for row in rows for field, value in row.items()}
+    texts = {(field, repr(value)) for row in rows for field, value in row.items()}
+    # Keys have only one zero.
+    return {(field, "0.0" if text == "-0.0" else text) for field, text in texts}
