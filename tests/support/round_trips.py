@@ -14,6 +14,8 @@ from pytikv.testing.sim import Link, World
 from pytikv.tools.simulation.disk import Disk
 
 TRIP_S = 0.0002
+PAUSE_S = 3
+"""Longer than the lease of a catalog row."""
 ROWS = 200
 CITIES = 100
 
@@ -59,9 +61,9 @@ def simulate(work, **options):
         return world.run(main(), 600)
 
 
-async def trips_of(rt, call):
+async def trips_of(rt, call, after_s=0):
     # Earlier commits may still be removing their locks.
-    await rt.sleep(5 * TRIP_S)
+    await rt.sleep(after_s + 5 * TRIP_S)
     began = rt.now()
     await call
     return round((rt.now() - began) / TRIP_S, 2)

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from pytikv.model import patterns as patterns
     from pytikv.model import regions as regions
     from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
+    from pytikv.model.batch import multi_get
     from pytikv.model.grouped import Grouped
     from pytikv.model.has import Has
     from pytikv.model.inferred.changes import deployment as deployment
@@ -114,6 +115,7 @@ __all__ = [
     "accept",
     "apply",
     "columns",
+    "multi_get",
     "plan",
 ]
 
@@ -139,6 +141,7 @@ _LAZY = {
     "Sweeper": "pytikv.model.patterns.sweeper",
     "accept": "pytikv.model.inferred.changes.deployment",
     "apply": "pytikv.model.inferred.changes.deployment",
+    "multi_get": "pytikv.model.batch",
     "plan": "pytikv.model.inferred.changes.deployment",
 }
 """Names that few programs need. They are imported when they are first used."""

@@ -19,9 +19,12 @@ from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.batches.record_batches import AsyncBatchWriter, BatchWriter, Item
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.access import backend_of, can_read_ahead, read_ahead, read_ts
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
+from pytikv.model.catalog.leases import due_among, renewing
+from pytikv.model.references.guards import mark_key
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import (
     AsyncReadable,
     AsyncReader,
@@ -36,6 +39,9 @@ from pytikv.model.table import Table
 __all__ = ["AsyncBatchWriter", "BatchWriter", "Item", "batch", "multi_get"]
 
 _CONCURRENCY: Final = 8
+
+_Keys = Mapping[Table[Any], Sequence[Any]]
+_Fields = Mapping[Table[Any], Sequence[str]]
 
 
 @overload  # generated
@@ -90,26 +96,56 @@ def multi_get(
     *,
     fields: Mapping[Table[Any], Sequence[str]] | None = None,
 ) -> Any:
-    """Read rows of several tables at once. Return the rows of each table in the order of its keys, None if missing.
+    """Read rows of several tables in one round trip, and return them in the order of their keys, None if missing.
 
-    `fields` limits some tables to the named fields, whose rows are returned as dicts. The keys are read in
-    parallel, in a transaction table by table. Return a coroutine if the transaction is asynchronous.
+    `fields` limits some tables to the named fields, whose rows are returned as dicts. Return a coroutine if the
+    transaction is asynchronous.
+
+    An optimistic transaction does not fetch these rows again, whether it reads or writes them or adds their children.
+    A pipelined transaction, or one with isolation RC, takes a trip for each table.
     """
     keys = {table: listed("keys", of_table) for table, of_table in wanted.items()}
     names = {table: listed("fields", of_table) for table, of_table in (fields or {}).items()}
     return in_transaction(reader_of(txn), _multi_get, keys, names)
 
 
-async def _multi_get(
-    txn: AsyncReader, wanted: Mapping[Table[Any], Sequence[Any]], fields: Mapping[Table[Any], Sequence[str]]
-) -> dict[Table[Any], list[Any]]:
-    def read(table: Table[Any]) -> Coroutine[Any, Any, list[Any]]:
+async def _multi_get(txn: AsyncReader, wanted: _Keys, fields: _Fields) -> dict[Table[Any], list[Any]]:
+    async def read(txn: AsyncReader, table: Table[Any]) -> list[Any]:
+        # The metrics of the first table get the time of the shared request.
+        if table is next(iter(wanted)) and can_read_ahead(txn):
+            await _read_all_ahead(txn, wanted, fields)
         if table in fields:
-            return recorded(table.schema, "multi_get", txn, table.rows.get_fields, wanted[table], fields[table])
-        return recorded(table.schema, "multi_get", txn, table.rows.get_many, wanted[table])
+            return await table.rows.get_fields(txn, wanted[table], fields[table])
+        return await table.rows.get_many(txn, wanted[table])
+
+    def read_recorded(table: Table[Any]) -> Coroutine[Any, Any, list[Any]]:
+        return recorded(table.schema, "multi_get", txn, read, table)
 
     # A transaction, unlike a snapshot, runs one read at a time.
-    if isinstance(txn, AsyncTransaction):
-        return {table: await read(table) for table in wanted}
-    found = await gather_parts(backend_of(txn).rt, *map(read, wanted))
+    if can_read_ahead(txn) or isinstance(txn, AsyncTransaction):
+        return {table: await read_recorded(table) for table in wanted}
+    found = await gather_parts(backend_of(txn).rt, *map(read_recorded, wanted))
     return dict(zip(wanted, found, strict=True))
+
+
+async def _read_all_ahead(txn: AsyncReader, wanted: _Keys, fields: _Fields) -> None:
+    """Fetch the rows of all tables together, beside the catalog rows whose leases are due."""
+    tables = [table for table, keys in wanted.items() if keys]
+    due = due_among([table.rows.bindings.leases(txn) for table in tables], await read_ts(txn))
+    stored_keys: list[bytes] = []
+    for table in tables:
+        rows = table.rows.bindings.probable(txn) or table.rows
+        encoded = rows.encoded_if_valid(wanted[table])
+        stored_keys += rows.places(encoded, fields.get(table))
+        stored_keys += _marks(txn, rows, encoded)
+    await renewing(txn, due, read_ahead(txn, stored_keys))
+
+
+def _marks(txn: AsyncReader, rows: Rows[Any], encoded_keys: Sequence[bytes]) -> list[bytes]:
+    """Return the keys that the write of a child reads with these rows, if they can be parents."""
+    # A pessimistic transaction checks a parent at a later timestamp.
+    if not isinstance(txn, AsyncTransaction) or txn.is_pessimistic:
+        return []
+    if not rows.catalog.duty_of(rows.bindings.leases(txn).latest).children:
+        return []
+    return [mark_key(rows.schema.place, row_key) for row_key in rows.layout.row_keys(encoded_keys)]

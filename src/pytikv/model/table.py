@@ -421,8 +421,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def insert(self, txn: object, record: R) -> object:
         """Write a new row and return it like `put`. Raises RowExists if its key exists, and the errors of `put`."""
         writer = self.rows.writer
-        first_try = None if writer.ids is None else writer.put_unread
-        return writing(self.schema, "insert", txn, writer.put_one, record, True, first_try=first_try)
+        return writing(self.schema, "insert", txn, writer.put_one, record, True, first_try=writer.put_unread)
 
     @overload  # generated
     def insert_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...

@@ -6,12 +6,14 @@ takes any, so the length of a call is exactly its number of trips.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 
 import pytest
 
-from pytikv.model import Index, Table
-from tests.support.round_trips import CITIES, KINDS, ROWS, User, filled, simulate, trips_of
+from pytikv.model import Index, RowExists, Sum, Table, multi_get
+from tests.model.rows.hotel import Booking, Guest, Room, open_hotel
+from tests.support.round_trips import CITIES, KINDS, PAUSE_S, ROWS, User, filled, simulate, trips_of
 
 
 async def rows_of(query, count):
@@ -110,6 +112,195 @@ def test_the_trips_of_everyday_calls(kind):
         return {name: await trips_of(rt, call()) for name, call in calls.items()}
 
     assert simulate(work) == TRIPS | EXCEPTIONS.get(kind, {})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_pause_costs_everyday_calls_no_trip(kind):
+    async def work(db, rt):
+        users = await filled(db, kind)
+        calls = everyday_calls(db, users, await users.get(db, 7))
+        return {name: await trips_of(rt, call(), after_s=PAUSE_S) for name, call in calls.items()}
+
+    # This insert has no read beside which it could read the catalog.
+    assert simulate(work) == TRIPS | EXCEPTIONS.get(kind, {}) | {"insert": 3}
+
+
+def hotel_calls(db, hotel):
+    """Return calls that take a number, which is another one in each run."""
+    guests, rooms, bookings = hotel
+
+    def in_run(work, **options):
+        return lambda n: db.run(work, n, **options)
+
+    async def read_three(txn, n):
+        await multi_get(txn, {guests: [n], rooms: [n, 1], bookings: [n]}, fields={rooms: ["free"]})
+
+    async def book(txn, n):
+        await guests.update(txn, n, stays=guests.c.stays + 1)
+        await rooms.update(txn, n, free=rooms.c.free - 1)
+        await bookings.insert(txn, Booking(100 + n, n, n))
+
+    async def book_reading_ahead(txn, n):
+        await multi_get(txn, {guests: [n], rooms: [n], bookings: [200 + n]})
+        await guests.update(txn, n, stays=guests.c.stays + 1)
+        await rooms.update(txn, n, free=rooms.c.free - 1)
+        await bookings.insert(txn, Booking(200 + n, n, n))
+
+    async def insert_duplicate(n):
+        with pytest.raises(RowExists):
+            await rooms.insert(db, Room(n))
+
+    async def read_and_put(txn, n):
+        await bookings.put(txn, dataclasses.replace(await bookings.get(txn, n), nights=2))
+
+    async def read_and_move(txn, n):
+        await bookings.put(txn, dataclasses.replace(await bookings.get(txn, n), room=n + 1, code=f"m{n}"))
+
+    return {
+        "get": lambda n: guests.get(db, n),
+        "multi_get": lambda n: read_three(db, n),
+        "multi_get in run": in_run(read_three),
+        "multi_get without a cache": in_run(read_three, cache=False),
+        "insert": lambda n: guests.insert(db, Guest(100 + n, f"new{n}")),
+        "insert of a duplicate": insert_duplicate,
+        "insert of a child": lambda n: bookings.insert(db, Booking(300 + n, n, n, f"c{n}")),
+        "insert of a child in run": lambda n: db.run(bookings.insert, Booking(400 + n, n, n, f"r{n}")),
+        "update of a reference in run": lambda n: db.run(lambda txn: bookings.update(txn, n, guest=n + 1)),
+        "booking": in_run(book),
+        "booking that reads ahead": in_run(book_reading_ahead),
+        "get and put": in_run(read_and_put),
+        "get and put of a new parent and unique value": in_run(read_and_move),
+        "upsert": lambda n: guests.upsert(db, Guest(n, f"g{n}", 5)),
+        "upsert by a unique index in run": lambda n: db.run(
+            lambda txn: guests.upsert(txn, Guest(500 + n, f"u{n}"), by="email")
+        ),
+        "select in run": lambda n: db.run(bookings.select(guest=n).all),
+        "select with two indexes": lambda n: bookings.select(guest=n, room=n).all(db),
+        "sum": lambda n: bookings.select(room=n).aggregate(db, nights=Sum("nights")),
+        "update by a query": lambda n: bookings.select(room=n).update(db, nights=3),
+        "update by a query of keys": lambda n: bookings.select(id=n).update(db, nights=4),
+        "delete of a parent": lambda n: guests.delete(db, 100 + n),
+    }
+
+
+HOTEL_TRIPS = {
+    "get": 2,
+    "multi_get": 2,
+    "multi_get in run": 2,
+    "multi_get without a cache": 2,
+    "insert": 2,
+    "insert of a duplicate": 4,
+    "insert of a child": 3,
+    "insert of a child in run": 4,
+    "update of a reference in run": 4,
+    "booking": 6,
+    "booking that reads ahead": 4,
+    "get and put": 4,
+    "get and put of a new parent and unique value": 5,
+    "upsert": 3,
+    "upsert by a unique index in run": 4,
+    "select in run": 3,
+    "select with two indexes": 3,
+    "sum": 3,
+    "update by a query": 7,
+    "update by a query of keys": 3,
+    "delete of a parent": 4,
+}
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("is_managed", [True, False], ids=["with migrations", "without"])
+@pytest.mark.parametrize("pause_s", [PAUSE_S, 0], ids=["after a pause", "busy"])
+def test_the_trips_of_related_tables_with_a_strict_client(is_managed, pause_s):
+    async def work(db, rt):
+        calls = hotel_calls(db, await open_hotel(db, rt, is_managed=is_managed))
+        # The first calls compare the declarations with the catalog.
+        for call in calls.values():
+            await call(1)
+        return {name: await trips_of(rt, call(5), after_s=pause_s) for name, call in calls.items()}
+
+    # Only the catalog's trip is added to these. The second finds the taken key in it, and so saves a commit.
+    without_a_read = {"insert": 3, "insert of a duplicate": 2} if pause_s else {}
+    assert simulate(work, strict=True) == HOTEL_TRIPS | without_a_read
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("pause_s", [1.4, 1.6, 1.8, 1.999])
+def test_a_lease_that_is_about_to_end_costs_the_commit_no_trip(pause_s):
+    async def work(db, rt):
+        book = hotel_calls(db, await open_hotel(db, rt))["booking that reads ahead"]
+        await book(1)
+        await trips_of(rt, book(2), after_s=PAUSE_S)
+        return await trips_of(rt, book(3), after_s=pause_s)
+
+    assert simulate(work, strict=True) == HOTEL_TRIPS["booking that reads ahead"]
+
+
+READS = {
+    "get": lambda table, txn, key: table.get(txn, key),
+    "exists": lambda table, txn, key: table.exists(txn, key),
+    "get_many": lambda table, txn, key: table.get_many(txn, [1, key]),
+    "fields": lambda table, txn, key: table.get(txn, key, fields=["nights"]),
+    "multi_get": lambda table, txn, key: multi_get(txn, {table: [key]}),
+    "get_for_update": lambda table, txn, key: table.get_for_update(txn, key),
+    "keys": lambda table, txn, key: table.select(table.c.id.in_([1, key])).all(txn),
+    "range": lambda table, txn, key: table.select(table.c.id > 0).all(txn),
+    "index": lambda table, txn, key: table.select(table.c.room > 0).all(txn),
+}
+LATER_CALLS = {
+    "get": lambda table, txn, row: table.get(txn, row.id),
+    "update": lambda table, txn, row: table.update(txn, row.id, nights=9, code=row.code, room=row.room),
+    "put": lambda table, txn, row: table.put(txn, dataclasses.replace(row, nights=9)),
+    "upsert": lambda table, txn, row: table.upsert(txn, dataclasses.replace(row, nights=9)),
+    "insert": lambda table, txn, row: table.insert(txn, row),
+    "delete": lambda table, txn, row: table.delete(txn, row.id),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("isolation", ["serializable", "SI"])
+@pytest.mark.parametrize("is_managed", [True, False], ids=["with migrations", "without"])
+def test_an_optimistic_transaction_fetches_no_row_twice(is_managed, isolation):
+    async def trips_after(db, rt, hotel, read, later, row):
+        txn = await db.begin(isolation=isolation)
+        await multi_get(txn, {hotel.guests: [row.guest], hotel.rooms: [row.room]})
+        await READS[read](hotel.bookings, txn, row.id)
+
+        async def call():
+            with contextlib.suppress(RowExists):
+                await LATER_CALLS[later](hotel.bookings, txn, row)
+
+        trips = await trips_of(rt, call())
+        await txn.rollback()
+        return trips
+
+    async def work(db, rt):
+        hotel = await open_hotel(db, rt, is_managed=is_managed, rows=40)
+        stored, absent = await hotel.bookings.get(db, 40), Booking(99, 1, 1)
+        # A range does not name the keys that it lacks.
+        cases = [(read, stored) for read in READS] + [(read, absent) for read in READS.keys() - {"range", "index"}]
+        trips = {
+            (read, later, row.id): await trips_after(db, rt, hotel, read, later, row)
+            for read, row in cases
+            for later in LATER_CALLS
+        }
+        return {case: count for case, count in trips.items() if count}
+
+    assert simulate(work, strict=True) == {}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("options", "trips"), [({"cache": False}, 1), ({"isolation": "RC"}, 2)])
+def test_a_transaction_without_a_cache_reads_again(options, trips):
+    async def work(db, rt):
+        guests = (await open_hotel(db, rt)).guests
+        await rt.sleep(PAUSE_S)
+        async with db.begin(**options) as txn:
+            await multi_get(txn, {guests: [1]})
+            return await trips_of(rt, guests.get(txn, 1))
+
+    assert simulate(work) == trips
 
 
 @pytest.mark.long

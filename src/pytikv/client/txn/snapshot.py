@@ -37,11 +37,13 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
     future. If another transaction's lock prevents a read, the read waits, and raises KeyLocked when its time is up.
     """
 
-    __slots__ = ("_backend", "_connection", "_last_ts", "_loads", "_options", "_reader", "_ts")
+    __slots__ = ("_backend", "_begun_s", "_connection", "_last_ts", "_loads", "_options", "_reader", "_ts")
     _is_observed = False
     """Whether calls are recorded (`client.txn.observed`)."""
     _connection: object
     """Stays open while the snapshot is in use."""
+    _begun_s: float
+    """When the snapshot asked for its reader's timestamp, as a value of `rt.now()`."""
 
     def __init__(self, backend: TxnBackend, ts: int | None, options: ReadOptions) -> None:
         """Use `AsyncTransactionClient.snapshot` instead: this is for the library itself."""
@@ -91,7 +93,8 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
     async def _load(self) -> engine.SnapshotReader:
         if self._reader is not None:
             return self._reader
-        deadline = end_of_call(self._backend.rt.now(), self._backend.config)
+        self._begun_s = self._backend.rt.now()
+        deadline = end_of_call(self._begun_s, self._backend.config)
         ts = self._ts
         if ts is None:
             ts = self._last_ts = await self._backend.timestamp(deadline)

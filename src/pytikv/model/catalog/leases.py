@@ -5,23 +5,41 @@ Whoever changes the state of an index calls `outwait` before the next step, whic
 out. Both sides measure with PD's timestamps, so their own clocks do not matter. Source: Rae et al., "Online,
 Asynchronous Schema Change in F1" (2013).
 
+Nothing renews a view in the background. A call that finds it run out, or about to, reads the row beside its own first
+read (`renewing`), and at its own timestamp if PD has just given that. So a pause costs no round trip.
+
 All clients of an embedded store are in one process and share one `Leases`. There `outwait` revokes the views at once,
 and waits only for commits that are already running.
 """
 
+# ruff: noqa: SLF001 (the functions of this module renew several `Leases` at once)
+
 from __future__ import annotations
 
+import contextlib
 import math
 import weakref
-from collections.abc import Callable, Coroutine, Hashable
+from collections.abc import Callable, Coroutine, Hashable, Iterable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
+from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import now_ts, own_store, shared_service, snapshot_at
-from pytikv.errors import DeadlineExceeded, TransactionAborted
+from pytikv.client.txn.for_tables.access import (
+    Reader,
+    backend_of,
+    now_ts,
+    own_store,
+    read_ts,
+    reads_newest,
+    shared_service,
+    snapshot_at,
+    timestamp_from_pd,
+)
+from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.rt.locks import mutex
 from pytikv.types import Timestamp
 
 T = TypeVar("T")
@@ -30,6 +48,11 @@ LEASE_S = 2.0
 """Part of the table format: all programs that use a table must agree on it."""
 
 _POLL_S: Final = 0.001
+_SHORT_SHARE: Final = 0.25
+"""The share of a lease that an ordinary transaction takes at most.
+
+A view is renewed this early, so that the commit need not do it. A timestamp counts as just given for as long.
+"""
 
 
 def lease() -> int:
@@ -44,6 +67,11 @@ class View(NamedTuple):
     row: CatalogRow
     until: int
     generation: int
+
+    @property
+    def due(self) -> int:
+        """The timestamp from which calls renew the view beside their reads."""
+        return self.until - int(lease() * _SHORT_SHARE)
 
 
 class _Connection:
@@ -81,6 +109,7 @@ class Leases:
         self.latest = View(None, CatalogRow({}, {}), 0, 0)
         """The view that was read last. This first one never holds."""
         self._read_at_s = -math.inf
+        self._lock = mutex()
         self._waited: tuple[Hashable, int] | None = None
         self.last_value: bytes | None = None
         """The stored row when it was last found."""
@@ -130,21 +159,50 @@ class Leases:
         """Return a view that holds at a timestamp of the past. Concurrent callers share one read."""
         view = self.cached(moment)
         if view is None:
-            view = await share(backend, self._key, lambda: self.read(backend))
+            (view,) = await share(backend, (self._key,), lambda: _read(backend, [self], None))
         # A read that was joined may have begun too early.
         return view if moment < view.until and view.generation == self.generation else await self.read(backend)
 
     async def read(self, backend: TxnBackend) -> View:
         """Read the row as it is now."""
-        began_s = backend.rt.now()
-        generation, ts = self.generation, await now_ts(backend)
-        value = await snapshot_at(backend, ts).get(self._key)
-        self.last_value = value or self.last_value
-        if value is None:
-            self.admitted.clear()  # another release may create the table
-            self.allowed.clear()
-        self.latest = view = View(value, CatalogRow.decode(value), ts + lease(), generation)
-        self._read_at_s = began_s
+        return (await _read(backend, [self], None))[0]
+
+    async def _held_for(self, txn: Reader) -> View | None:
+        """Return the view if it holds for a transaction or snapshot."""
+        # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
+        if reads_newest(txn):
+            return self.recent(backend_of(txn))
+        return self.cached(await read_ts(txn))
+
+    async def view_for(self, txn: Reader) -> View:
+        """Return a view that holds for a transaction or snapshot. Concurrent callers share one read."""
+        if (view := await self._held_for(txn)) is not None:
+            return view
+        await renew(txn, [self])
+        # A read that was joined may have begun too early.
+        return await self._held_for(txn) or await self.read(backend_of(txn))
+
+    def is_due(self, moment: int) -> bool:
+        """Tell whether a call with this timestamp should renew the view."""
+        view = self.latest
+        return moment >= view.due or view.generation != self.generation
+
+    def _has_aged(self, ts: int) -> bool:
+        """Tell whether the view is due at a timestamp only by its age. PD then gave that after the last `revoke`."""
+        view = self.latest
+        return 0 < view.due <= ts and view.generation == self.generation
+
+    def _note(self, view: View, began_s: float, replaced: View) -> View:
+        """Keep a view whose read began when `replaced` was the latest, unless another read has found a newer one."""
+        with self._lock:
+            latest = self.latest
+            if latest is not replaced and (latest.generation, latest.until) >= (view.generation, view.until):
+                return latest
+            self.last_value = view.value or self.last_value
+            if view.value is None:
+                self.admitted.clear()  # another release may create the table
+                self.allowed.clear()
+            self.latest, self._read_at_s = view, began_s
         return view
 
     def wiped_row(self) -> CatalogRow | None:
@@ -188,6 +246,73 @@ class Leases:
                 "no row was written, try again"
             )
         await backend.rt.sleep(min(seconds, left_s))
+
+
+class _FoundNothing(Exception):
+    """Ends the renewal of views that only the rows of a read would have needed."""
+
+
+def due_among(tables: Iterable[Leases], moment: int) -> list[Leases]:
+    """Return those tables whose views a call with this timestamp should renew, each once."""
+    return [leases for leases in dict.fromkeys(tables) if leases.is_due(moment)]
+
+
+async def renewing(
+    txn: Reader, tables: Sequence[Leases], read: Coroutine[Any, Any, object], if_found: Sequence[Leases] = ()
+) -> None:
+    """Await a read, and renew the views of some tables at the same time.
+
+    The read is a guess from the earlier views, so ask the catalog before using its result. If that result is empty,
+    this does not wait for the tables in `if_found`.
+    """
+    rt = backend_of(txn).rt
+
+    async def read_and_renew() -> None:
+        found, error = await gather_parts(rt, read, _error_of_renewal(txn, tables))
+        if isinstance(error, TikvError):
+            raise error
+        if if_found and not found:
+            raise _FoundNothing
+
+    if not if_found:
+        await (read_and_renew() if tables else read)
+        return
+    with contextlib.suppress(_FoundNothing):
+        _, error = await gather_parts(rt, read_and_renew(), _error_of_renewal(txn, if_found))
+        if error is not None:
+            raise error
+
+
+async def _error_of_renewal(txn: Reader, tables: Sequence[Leases]) -> TikvError | None:
+    """Like `renew`, but return the error. Raising it would cancel a read that may be taking locks."""
+    try:
+        await renew(txn, tables)
+    except TikvError as error:
+        return error
+    return None
+
+
+async def renew(txn: Reader, tables: Sequence[Leases]) -> None:
+    """Read the catalog rows of some tables together. Concurrent callers with the same tables share one read."""
+    if tables:
+        backend, keys = backend_of(txn), tuple(leases._key for leases in tables)
+        await share(backend, keys, lambda: _read(backend, tables, timestamp_from_pd(txn)))
+
+
+async def _read(backend: TxnBackend, tables: Sequence[Leases], own: tuple[int, float] | None) -> list[View]:
+    """Read catalog rows in one request. `own` is the caller's timestamp from PD, and when it was requested."""
+    before = [(leases.latest, leases.generation) for leases in tables]
+    ts, began_s = own or (0, -math.inf)
+    is_fresh = backend.rt.now() - began_s < LEASE_S * _SHORT_SHARE
+    if not is_fresh or not all(leases._has_aged(ts) for leases in tables):
+        began_s = backend.rt.now()
+        ts = await now_ts(backend)
+    found = await snapshot_at(backend, ts).batch_get([leases._key for leases in tables])
+    views = []
+    for leases, (replaced, generation) in zip(tables, before, strict=True):
+        value = found.get(leases._key)
+        views.append(leases._note(View(value, CatalogRow.decode(value), ts + lease(), generation), began_s, replaced))
+    return views
 
 
 class LeasedCondition:

@@ -7,7 +7,7 @@ the delete commits only while they show no other link, and still have the indexe
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -17,7 +17,7 @@ from pytikv.errors import TransactionAborted
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.index_forms import Form
-from pytikv.model.catalog.leases import LeasedCondition, Leases, View, is_alone, lease
+from pytikv.model.catalog.leases import LeasedCondition, Leases, View, due_among, is_alone, lease, renew
 from pytikv.model.catalog.links import UNDATED, Link, encode_parts
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
@@ -62,6 +62,8 @@ async def referrers(catalog: Catalog, txn: AsyncTransaction) -> list[Referrer]:
     Raises SchemaError if the children cannot be found, and TransactionAborted if the transaction is too old for that.
     """
     conditions, duty, found = conditions_of(txn), await catalog.duty(txn), list[Referrer]()
+    unknown = [child for child in duty.children if (catalog, child) not in conditions]
+    await renew(txn, due_children(txn, unknown))
     for child in sorted(duty.children):
         known = conditions.get((catalog, child))
         if not isinstance(known, _NoOtherLinks):
@@ -70,6 +72,11 @@ async def referrers(catalog: Catalog, txn: AsyncTransaction) -> list[Referrer]:
             conditions[catalog, child] = known
         found += known.referrers
     return found
+
+
+def due_children(txn: AsyncTransaction, children: Iterable[Place]) -> list[Leases]:
+    """Return the leases that a delete should renew before it searches these tables."""
+    return due_among([Leases.of(backend_of(txn), child.catalog_key) for child in sorted(children)], txn.start_ts)
 
 
 def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: bool) -> dict[Link, bool]:

@@ -268,10 +268,7 @@ class Catalog:
         backend = backend_of(txn)
         await self._admit(backend)
         leases = Leases.of(backend, self.key)
-        # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
-        view = leases.recent(backend) if reads_newest(txn) else None
-        if view is None:
-            view = await leases.view(backend, await read_ts(txn))
+        view = await leases.view_for(txn)
         if view.row.schema and self._options:
             # The table was adopted during this read, which changes no row. The next read is bound to its schema.
             return

@@ -7,13 +7,14 @@ import itertools
 from collections.abc import Collection, Mapping, Sequence
 from typing import TypeVar
 
-from pytikv.client.txn.for_tables.access import Reader, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, read_ahead, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.errors import SchemaError
+from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.columns import FieldTypes, converted
 from pytikv.model.queries.language.values import equal_numbers, is_nan
 from pytikv.model.records.values import ValueType
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.pending import read_ahead_to_write
 from pytikv.model.storage.layout import EncodedKey, given_key
 from pytikv.model.storage.table_schema import IndexSchema
 
@@ -25,6 +26,8 @@ async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mappi
     if fields.keys() == set(rows.schema.key_fields):
         return await rows.get(txn, _key(rows, fields))
 
+    if (last := await rows.bindings.outdated(txn)) is not None:
+        await renew_beside_entries(txn, last, types, fields, is_to_write=False)
     rows = rows.bindings.known(txn) or await rows.on(txn)
     index = await _unique_index(txn, rows, fields)
     entry_keys = unique_keys(rows, types, index, fields)
@@ -52,6 +55,8 @@ async def row_by_for_update(
     if fields.keys() == set(rows.schema.key_fields):
         return (await rows.get_for_update(txn, [_key(rows, fields)]))[0]
 
+    if (last := await rows.bindings.outdated(txn)) is not None:
+        await renew_beside_entries(txn, last, types, fields, is_to_write=True)
     rows = rows.bindings.known(txn) or await rows.on(txn)
     index = await _unique_index(txn, rows, fields)
     # Every writer of a value locks its entry, so this lock also keeps the value free.
@@ -62,6 +67,25 @@ async def row_by_for_update(
         if row is not None and await _has_entry(txn, rows, index, entry_key, key, row):
             return row
     return None
+
+
+async def renew_beside_entries(
+    txn: Reader, last: Rows[R], types: FieldTypes[R], fields: Mapping[str, object], *, is_to_write: bool
+) -> None:
+    """Renew the lease beside a read of the unique entries with some values. `last` are the outdated rows."""
+    try:
+        index = min(unique_indexes(last, fields), key=_is_partial)
+        keys = unique_keys(last, types, index, fields)
+    except RowError:
+        return  # the read itself reports it, unless the catalog refuses first
+    if is_to_write and isinstance(txn, AsyncTransaction):
+        await last.bindings.renew_beside(txn, read_ahead_to_write(txn, keys))
+    else:
+        await last.bindings.renew_beside(txn, read_ahead(txn, keys))
+
+
+def _is_partial(index: IndexSchema) -> bool:
+    return index.where is not None
 
 
 def _key(rows: Rows[R], fields: Mapping[str, object]) -> object:
@@ -112,7 +136,7 @@ def unique_indexes(rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:
 
 async def built_index(txn: Reader, rows: Rows[R], indexes: Sequence[IndexSchema]) -> IndexSchema:
     """Return one of some indexes that is built, and a full one if there is a choice. Raises SchemaError."""
-    found = sorted(indexes, key=lambda index: index.where is not None)
+    found = sorted(indexes, key=_is_partial)
     for index in found[:-1]:
         with contextlib.suppress(SchemaError):
             await rows.catalog.require(txn, index.name)

@@ -21,6 +21,7 @@ from pytikv.client.txn.for_tables.access import (
     note_later_read,
     note_presence,
     part_reader,
+    read_unchecked,
     snapshot_at,
 )
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -129,10 +130,11 @@ async def _read_and_lock(txn: AsyncTransaction, guards: Guards, parents: Sequenc
     if not parents:
         return {}
     # The guard protects this read, so a serializable transaction need not check it, and conflict with updates.
-    reader = snapshot_at(backend_of(txn), txn.start_ts) if is_serializable(txn) else txn
-    found = await reader.batch_get(keys_to_read(parents))
     if is_serializable(txn):
+        found = await read_unchecked(txn, keys_to_read(parents))
         await _note_refusal(txn, parents, found, found)
+    else:
+        found = await txn.batch_get(keys_to_read(parents))
     _require(parents, found)
     chosen = _choose(guards, parents, found)
     await txn.lock_keys(chosen.values())

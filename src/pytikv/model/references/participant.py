@@ -69,14 +69,12 @@ class References(Participant):
         """See `Participant`."""
         return not write.duty.links
 
-    def keys(self, write: Write[Any]) -> Iterable[bytes]:
-        """Return the keys that `follow` will probably read, which saves it a round trip."""
-        # A pessimistic transaction would lock them, and a serializable one would check them at its commit.
-        if write.is_pessimistic or write.is_serializable:
-            return ()
+    def keys_ahead(self, write: Write[Any]) -> Iterable[bytes]:
+        """Return the marks of deleted rows, or the parents of written ones with their marks."""
         if write.kind == DELETE:
             return [mark_key(self._place, row.row_key) for row in write.rows] if write.duty.children else ()
-        if write.kind == UPDATE:
+        # An update has its new rows only after its first read.
+        if write.kind == UPDATE and not write.written():
             given = list(map(write.encoder.in_entry_names, write.given_changes()))
             named = [self._parent_in(link, write, fields) for link in write.duty.links for fields in given]
             return keys_to_read(filter(None, named))

@@ -3,19 +3,22 @@
 The rows that a `Table` declares serve the stores in which it has no migrations. In a managed table, the class is
 *bound* to the stored schema, which gives it other rows (`managed.binding`). None of these objects depends on a store,
 so one table can serve several stores at once. The leased catalog row makes the choice, so it takes no request.
+
+When the lease is due, the rows of the last view say what the call will probably read first. That is fetched beside
+the catalog row. The call then goes on as always, and finds the answers at hand unless the schema has changed its reads.
 """
 
 from __future__ import annotations
 
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import Reader, backend_of, read_ts, reads_before, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, backend_of, can_read_ahead, read_ts, reads_before
 from pytikv.model.catalog.closed_tables import refuse_closed
-from pytikv.model.catalog.leases import Leases, View
+from pytikv.model.catalog.leases import Leases, View, renewing
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 
@@ -40,21 +43,21 @@ class Bindings(Generic[T]):
         self._bind = bind
         self._by_digest: dict[str, T] = {}
         leases = Leases(b"")
-        self._last: tuple[Callable[[], object], Leases, View, Any] = (lambda: None, leases, leases.latest, None)
-        """The backend of the last call, its leases, their view, and the rows for it."""
+        self._last: tuple[Callable[[], object], Leases, View, int, Any] = (lambda: None, leases, leases.latest, 0, None)
+        """The backend of the last call, its leases, their view, when that is due, and the rows for it."""
         self.has_schemas = False
         """Whether the table was managed in any store."""
 
     @property
     def latest(self) -> tuple[T, View] | None:
         """The rows and the view of the last call, if its table was managed."""
-        _, _, view, rows = self._last
+        _, _, view, _, rows = self._last
         return (rows, view) if view.row.schema else None
 
     def known(self, txn: Reader) -> T | None:
-        """Like `on`, if the last answer still holds. Otherwise return None."""
-        backend, leases, view, rows = self._last
-        if view is leases.latest and view.generation == leases.generation and reads_before(txn, backend(), view.until):
+        """Like `on`, if the last answer still holds and needs no renewal. Otherwise return None."""
+        backend, leases, view, due, rows = self._last
+        if view is leases.latest and view.generation == leases.generation and reads_before(txn, backend(), due):
             return rows  # type: ignore[no-any-return]  # a cast would cost each call
         return None
 
@@ -64,19 +67,40 @@ class Bindings(Generic[T]):
             return rows
         backend = backend_of(txn)
         leases = Leases.of(backend, self._key)
-        # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
-        view = leases.recent(backend) if reads_newest(txn) else None
-        if view is None:
-            moment = await read_ts(txn)
-            view = leases.cached(moment) or await leases.view(backend, moment)
+        view = await leases.view_for(txn)
         try:
             rows = await self._bound(backend, view)
         except SchemaError:
             # The migration that the class needs may be younger than the view.
             view = await leases.read(backend)
             rows = await self._bound(backend, view)
-        self._last = (weakref.ref(backend), leases, view, rows)
+        self._last = (weakref.ref(backend), leases, view, view.due, rows)
         return rows
+
+    def leases(self, txn: Reader) -> Leases:
+        """Return the leases on the table's catalog row in the store of a transaction or snapshot."""
+        return Leases.of(backend_of(txn), self._key)
+
+    def probable(self, txn: Reader) -> T | None:
+        """Return the rows for the latest view, even if that has run out. None if there are none yet."""
+        view = self.leases(txn).latest
+        return self._by_digest.get(view.row.schema) if view.until else None
+
+    async def outdated(self, txn: Reader) -> T | None:
+        """Return the `probable` rows if the lease is due for renewal, so that they can guess the first read."""
+        if self.known(txn) is not None or not can_read_ahead(txn):
+            return None
+        # A new snapshot has had no timestamp yet.
+        moment = await read_ts(txn)
+        if self.known(txn) is not None or not self.leases(txn).is_due(moment):
+            return None
+        return self.probable(txn)
+
+    async def renew_beside(
+        self, txn: Reader, read: Coroutine[Any, Any, object], if_found: Sequence[Leases] = ()
+    ) -> None:
+        """Renew the view during a read that the `outdated` rows have guessed; see `renewing`. Call `on` afterwards."""
+        await renewing(txn, [self.leases(txn)], read, if_found)
 
     async def _bound(self, backend: TxnBackend, view: View) -> T:
         refuse_closed(self._place.name, view.value, view.row)

@@ -19,6 +19,7 @@ from pytikv.client.txn.for_tables.access import (
     existence,
     is_serializable,
     part_reader,
+    read_ahead,
     read_ts,
     reads_newest,
 )
@@ -33,7 +34,7 @@ from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, Un
 from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.parts import part_for
-from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.pending import Pending, read_ahead_to_write
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.rows.unset_keys import UnsetKeys, numbering_fields
 from pytikv.model.rows.writer import Writer
@@ -125,6 +126,33 @@ class Rows(Generic[R]):
         await rows.catalog.require_table(txn)
         return rows
 
+    async def renew(self, txn: Reader, encoded_keys: Sequence[bytes], fields: Sequence[str] | None = None) -> None:
+        """If the lease is due, renew it beside a read of some rows or of their `fields`."""
+        if (last := await self.bindings.outdated(txn)) is not None:
+            await self.bindings.renew_beside(txn, read_ahead(txn, last.places(encoded_keys, fields)))
+
+    async def renew_to_write(
+        self, txn: AsyncTransaction, encoded_keys: Sequence[bytes], wait: float | None = None
+    ) -> None:
+        """Like `renew`, for rows that a pessimistic transaction locks."""
+        if (last := await self.bindings.outdated(txn)) is not None:
+            await self.bindings.renew_beside(txn, read_ahead_to_write(txn, last.places(encoded_keys), wait))
+
+    def places(self, encoded_keys: Sequence[bytes], fields: Sequence[str] | None = None) -> list[bytes]:
+        """Return the stored keys that a read of some rows or of their `fields` asks for first."""
+        if not self.schema.groups:
+            return self.layout.row_keys(encoded_keys)
+        if fields is None or not self.has_exact_fields:
+            return [place for key in encoded_keys for place in self.stored.places(key)]
+        return [place for row in self._places_in(encoded_keys, self._groups_to_read(fields)) for place in row]
+
+    def encoded_if_valid(self, keys: Sequence[Any]) -> list[bytes]:
+        """Encode a caller's keys to read them ahead. If one is wrong, return none: the read itself reports that."""
+        try:
+            return list(map(self.layout.encoded, keys))
+        except RowError:
+            return []
+
     def _new_expiry(self, encoder: Encoder[R], field: str) -> Expiry:
         return Expiry(field, encoder.stored, self._delete_expired)
 
@@ -150,7 +178,10 @@ class Rows(Generic[R]):
     async def get(self, txn: Reader, key: Any) -> R | None:
         """Return the row, or None."""
         bindings = self.bindings
-        if bindings.has_schemas and (rows := bindings.known(txn) or await bindings.on(txn)) is not self:
+        rows = bindings.known(txn)
+        if rows is None and (last := await bindings.outdated(txn)) is not None:
+            await bindings.renew_beside(txn, read_ahead(txn, last.places(last.encoded_if_valid([key]))))
+        if bindings.has_schemas and (rows := rows or await bindings.on(txn)) is not self:
             return await rows.get(txn, key)
         encoded = self.layout.encoded(key) if self._former_keys is None else (await self._encoded(txn, [key]))[0]
         if self.schema.groups or self._is_reflected:
@@ -226,6 +257,7 @@ class Rows(Generic[R]):
         """Return the rows of encoded keys, None if missing. A query passes its own `read`."""
         if not encoded_keys:
             return []
+        await self.renew(txn, encoded_keys)
         if (rows := await self._readable(txn)) is not self:
             return await rows.load(txn, encoded_keys, read)
         records = await self._load(txn, read or txn.batch_get, encoded_keys)
@@ -269,6 +301,7 @@ class Rows(Generic[R]):
             rows = await self.load(txn, encoded)
             await txn.lock_keys([self.layout.row_key(key) for key in encoded], wait=wait)
             return rows
+        await self.renew_to_write(txn, encoded, wait)
         if (bound := await self._readable(txn)) is not self:
             return await bound.get_for_update(txn, keys, wait)
         rows = await self._load(txn, functools.partial(txn.batch_get_for_update, wait=wait), encoded)
@@ -280,6 +313,7 @@ class Rows(Generic[R]):
         """Return some fields of rows, and read only the values that contain them."""
         self.records.check_fields(fields)
         encoded = await self._encoded(txn, keys)
+        await self.renew(txn, encoded, fields)
         if (rows := await self._readable(txn)) is not self:
             return await rows.get_fields(txn, keys, fields)
         if self.has_exact_fields:
@@ -304,20 +338,27 @@ class Rows(Generic[R]):
         self, txn: Reader, read: Read, encoded: Sequence[bytes], fields: Sequence[str]
     ) -> list[dict[str, Any] | None]:
         """Like `get_fields`, by encoded keys."""
-        groups = self.groups_of(fields)
         await self.catalog.require_table(txn)
-        if None in groups or self.stored.upgrades is not None or self.schema.expires is not None:
-            # Only the main value has the row's version, because a release does not rewrite groups that it lacks.
-            # It also has the time at which the row expires.
-            groups = [None, *filter(None, groups)]
-        if groups == [None]:
-            places = [[place] for place in self.layout.row_keys(encoded)]
-        else:
-            row_key, group_key = self.layout.row_key, self.layout.group_key
-            places = [[group_key(key, group) if group else row_key(key) for group in groups] for key in encoded]
+        groups = self._groups_to_read(fields)
+        places = self._places_in(encoded, groups)
         found = await read([place for row in places for place in row]) if places else {}
         values = [[found[place] for place in row if place in found] for row in places]
         return await self.fields_of(txn, read, encoded.__getitem__, values, fields, has_main=None in groups)
+
+    def _groups_to_read(self, fields: Sequence[str]) -> list[str | None]:
+        groups = self.groups_of(fields)
+        if None in groups or self.stored.upgrades is not None or self.schema.expires is not None:
+            # Only the main value has the row's version, because a release does not rewrite groups that it lacks.
+            # It also has the time at which the row expires.
+            return [None, *filter(None, groups)]
+        return groups
+
+    def _places_in(self, encoded: Sequence[bytes], groups: Sequence[str | None]) -> list[list[bytes]]:
+        """Return for each row the stored keys of some groups."""
+        if groups == [None]:
+            return [[place] for place in self.layout.row_keys(encoded)]
+        row_key, group_key = self.layout.row_key, self.layout.group_key
+        return [[group_key(key, group) if group else row_key(key) for group in groups] for key in encoded]
 
     async def fields_of(
         self,
@@ -421,6 +462,8 @@ class Rows(Generic[R]):
     async def exists(self, txn: Reader, key: Any) -> bool:
         """Tell whether the row exists."""
         row_key = self.layout.row_key((await self._encoded(txn, [key]))[0])
+        if await self.bindings.outdated(txn) is not None:
+            await self.bindings.renew_beside(txn, read_ahead(txn, [row_key]))
         if self.bindings.has_schemas and (bound := await self.on(txn)) is not self:
             return await bound.exists(txn, key)
         read: Read = txn.batch_get

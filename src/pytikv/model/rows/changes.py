@@ -85,7 +85,13 @@ class Write(Generic[R]):
     reads_groups = False
     """Whether a delete or a put reads the whole old rows, because its caller needs them."""
     may_assume_new = False
-    """Whether the commit may check that the keys of a row with a new id are free, in place of a read."""
+    """Whether the commit may check that the keys of an inserted row are free, in place of a read."""
+    is_assumed_new = False
+    """Whether the write has left that check to the commit."""
+    has_old_rows_at_hand = False
+    """Whether the transaction has already read or written the rows, so that reading them takes no request."""
+    foresights: Sequence[Callable[[Write[Any]], Iterable[bytes]]] = ()
+    """The participants' hooks `keys_ahead`."""
     keeps_unknown = False
     """Whether a put keeps the stored fields that the class lacks; see `kept_fields`."""
     other_fields: Mapping[str, set[str]] | None = None
@@ -146,6 +152,10 @@ class Write(Generic[R]):
         if not self.encoder.schema.groups:
             return [row.row_key for row in self.rows]
         return [place for row in self.rows for place in self.encoder.stored.places(row.encoded_key)]
+
+    def keys_ahead(self) -> list[bytes]:
+        """Return the keys that later steps will probably read, as far as the write knows them by now."""
+        return [key for foresight in self.foresights for key in foresight(self)]
 
     def given_changes(self) -> list[Mapping[str, Any]]:
         """Return the changes of an update that are known before its read: those of each row, or those for all."""

@@ -59,6 +59,10 @@ class Participant:
         """
         return ()
 
+    def keys_ahead(self, write: Write[Any]) -> Iterable[bytes]:
+        """Return keys that `follow` will probably read. They join any read of the write, but do not count as read."""
+        return ()
+
     async def examine(self, write: Write[Any], pending: Pending) -> None:
         """Learn about the old rows."""
 
@@ -85,6 +89,7 @@ class Steps:
         self.prepare = [one.prepare for one in used if type(one).prepare is not Participant.prepare]
         self.stamp = [one.stamp for one in used if type(one).stamp is not Participant.stamp]
         self.keys = [one.keys for one in used if type(one).keys is not Participant.keys]
+        self.keys_ahead = [one.keys_ahead for one in used if type(one).keys_ahead is not Participant.keys_ahead]
         self.examine = [one.examine for one in used if type(one).examine is not Participant.examine]
         self.revise = [one.revise for one in used if type(one).revise is not Participant.revise]
         self.read_more = [one.read_more for one in used if type(one).read_more is not Participant.read_more]

@@ -3,10 +3,18 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Awaitable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Collection, Coroutine, Iterable, Sequence
 from typing import Any
 
-from pytikv.client.txn.for_tables.access import show_unchanged, write_all, write_at_once, write_in_order
+from pytikv.client.txn.for_tables.access import (
+    can_read_ahead,
+    needs_request,
+    read_ahead,
+    show_unchanged,
+    write_all,
+    write_at_once,
+    write_in_order,
+)
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.rows.changes import PROGRAM, Write
 
@@ -14,6 +22,13 @@ from pytikv.model.rows.changes import PROGRAM, Write
 def read_to_write(txn: AsyncTransaction, keys: Sequence[bytes]) -> Awaitable[dict[bytes, bytes]]:
     """Read keys that a change depends on. A pessimistic transaction locks them."""
     return txn.batch_get_for_update(keys) if txn.is_pessimistic else txn.batch_get(keys)
+
+
+def read_ahead_to_write(
+    txn: AsyncTransaction, keys: Sequence[bytes], wait: float | None = None
+) -> Coroutine[Any, Any, dict[bytes, bytes]]:
+    """Fetch keys so that `read_to_write` needs no request. A pessimistic transaction keeps the values of its locks."""
+    return txn.batch_get_for_update(keys, wait=wait) if txn.is_pessimistic else read_ahead(txn, keys)
 
 
 def _shows_entries(write: Write[Any], index: str) -> bool:
@@ -45,12 +60,24 @@ class Pending:
         values = ((key, self.writes.get(key, found.get(key))) for key in keys)
         return {key: value for key, value in values if value is not None}
 
-    async def fetch(self, write: Write[Any], keys: Iterable[bytes]) -> None:
-        """Add keys to `write.seen`, with one request for those that it lacks."""
+    async def fetch(self, write: Write[Any], keys: Iterable[bytes], ahead: Sequence[bytes] = ()) -> None:
+        """Add keys to `write.seen`, with one request for those that it lacks.
+
+        If there is a request, it also reads ahead what the write will probably need later, and the keys in `ahead`.
+        """
         seen = write.seen
         if missing := list(itertools.filterfalse(seen.__contains__, keys)):
+            if ahead or write.foresights:
+                await self._read_ahead(write, missing, ahead)
             seen |= dict.fromkeys(missing)
             seen |= await (self.read(missing) if self.writes else read_to_write(self.txn, missing))
+
+    async def _read_ahead(self, write: Write[Any], keys: Sequence[bytes], ahead: Sequence[bytes]) -> None:
+        txn = self.txn
+        if txn.is_pessimistic or not can_read_ahead(txn) or not needs_request(txn, keys):
+            return
+        if later := [*ahead, *write.keys_ahead()]:
+            await read_ahead(txn, [*keys, *later])
 
     def assume_missing(self, write: Write[Any], keys: Sequence[bytes]) -> None:
         """Like `fetch` without a request, for keys that the write will store. The commit checks that they are new.

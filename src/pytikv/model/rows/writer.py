@@ -13,7 +13,7 @@ from pytikv.errors import TikvError
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.stored_links import managed_rank
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.errors import ReferenceViolation, read_only, shown
+from pytikv.model.errors import ReferenceViolation, RowError, SchemaError, read_only, shown
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.ids import Ids
@@ -115,10 +115,16 @@ class Writer(Generic[R]):
         return (await self.way.run(txn, self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))))[0].record
 
     async def put_unread(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
-        """Like `put_one`, but a row with a new id needs no read. The commit raises KeyExists if it has a taken key."""
+        """Like `put_one`, but the row needs no read. The commit raises KeyExists if it has a taken key."""
         write = self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))
-        write.may_assume_new = True
-        return (await self.way.run(txn, write))[0].record
+        write.may_assume_new = must_be_new
+        try:
+            return (await self.way.run(txn, write))[0].record
+        except (RowError, SchemaError):
+            if not write.is_assumed_new:
+                raise
+        # A taken key is reported before any other refusal.
+        return await self.put_one(txn, record, must_be_new)
 
     async def put(self, txn: AsyncTransaction, records: Sequence[R], must_be_new: bool = False) -> list[R]:
         """Write rows, and return the records as they are stored. Of several with one key, the last is written.

@@ -13,21 +13,29 @@ from collections.abc import Iterable
 from typing import Any, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, snapshot_at, write_limit_bytes
+from pytikv.client.txn.for_tables.access import (
+    backend_of,
+    has_written,
+    is_serializable,
+    needs_request,
+    snapshot_at,
+    write_limit_bytes,
+)
 from pytikv.client.txn.for_tables.lending import SharedTransaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
+from pytikv.model.catalog.referrers import due_children
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.rules import RecordChecks
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.errors import RowExists, UniqueViolation
+from pytikv.model.errors import RowError, RowExists, UniqueViolation
 from pytikv.model.rows.bindings import Bindings
-from pytikv.model.rows.changes import INSERT, PUT, UPDATE, Write, apply_updates, decide, follow_duty, revise
+from pytikv.model.rows.changes import DELETE, INSERT, PUT, UPDATE, Write, apply_updates, decide, follow_duty, revise
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.participants import Participant, Steps
-from pytikv.model.rows.pending import Pending, read_to_write
+from pytikv.model.rows.pending import Pending, read_ahead_to_write, read_to_write
 
 R = TypeVar("R")
 
@@ -70,6 +78,12 @@ class Way:
         """Make a write, and return its new rows. One `within` another call leaves the last step to that call."""
         if not write.rows and not write.records:
             return []
+        pending = within or Pending(txn)
+        write.start_ts, write.is_pessimistic = txn.start_ts, txn.is_pessimistic
+        write.is_strict = backend_of(txn).config.strict
+        if self._bindings.known(txn) is None:
+            await self.renew(write, pending)
+
         way: Way = self
         duty, replaces = None, write.kind in (PUT, INSERT)
         # What a table without migrations must ask anyway also tells that it still has none.
@@ -80,17 +94,13 @@ class Way:
                 way = await self._way_for(txn, write)
         elif not self._catalog.may_read(txn):
             way = await self._way_for(txn, write)
-        pending = within or Pending(txn)
         catalog, steps = way._catalog, way.steps
-        write.start_ts, write.is_pessimistic = txn.start_ts, txn.is_pessimistic
-        write.is_strict = backend_of(txn).config.strict
 
         if write.records:
             for record in write.records if write.is_strict else ():
                 write.encoder.records.report_subclass(record, write.is_strict)
-            for prepare in steps.prepare:
-                await prepare(write, pending)
-            write.rows = write.rows or list(map(write.encoded, write.records))
+            if not write.rows:
+                await _encode(write, steps, pending)
         elif not replaces:
             # Taking a duty may change the catalog, so an update or delete first finds out if it has anything to write.
             await way._read(write, steps, pending)
@@ -99,6 +109,7 @@ class Way:
 
         write.duty = duty or catalog.known_duty(txn) or await catalog.duty(txn)
         steps = way._steps_for(write.duty)
+        write.foresights = steps.keys_ahead
         if replaces:
             if not write.records:
                 _decode_records(write, steps.participants)
@@ -134,21 +145,52 @@ class Way:
         way: Way = rows.writer.way
         return way
 
-    def first_keys(self, txn: AsyncTransaction, write: Write[R]) -> list[bytes]:
-        """Return the keys that a write will probably read first, so that a caller can read them with its own."""
-        write.is_pessimistic, write.is_serializable = txn.is_pessimistic, is_serializable(txn)
+    async def renew(self, write: Write[R], pending: Pending) -> None:
+        """If the lease is due, renew it beside the first read that the write would make under the last view."""
+        txn = pending.txn
+        # The encoded rows of a batch can be adapted to another schema only once.
+        if write.kind in (PUT, INSERT) and not write.records:
+            return
+        if (last := await self._bindings.outdated(txn)) is None:
+            return
+        way: Way = last.writer.way
+        try:
+            guess = await way._as_guess(write, last.writer, pending)
+            keys, ahead = way.first_keys(txn, guess)
+        except RowError:
+            # The present schema decides whether the records fit.
+            write.rows = [] if write.records else write.rows
+            return
+        children = due_children(txn, guess.duty.children if write.kind == DELETE else ())
+        await self._bindings.renew_beside(txn, read_ahead_to_write(txn, [*keys, *ahead]), children)
+        await self._bindings.on(txn)
+
+    async def _as_guess(self, write: Write[R], writer: Any, pending: Pending) -> Write[R]:
+        """Return a write as this way would make it. Its records stay encoded, unless another way takes it over."""
+        if write.records:
+            if writer.encoder is not write.encoder:
+                writer.take_over(write)
+            if not write.rows:
+                await _encode(write, self.steps, pending)
+        guess = copy.copy(write)
+        guess.encoder, guess.duty = writer.encoder, self.steps.duty
+        return guess
+
+    def first_keys(self, txn: AsyncTransaction, write: Write[R]) -> tuple[list[bytes], list[bytes]]:
+        """Return the keys that a write will probably read first, and those that it would read ahead with them."""
         if write.duty.layout is not write.encoder.layout:
             # The participants expect the entries of the duty. The write keeps its rows, since the duty may change.
             write = copy.copy(write)
             write.rows = list(map(copy.copy, write.rows))
             follow_duty(write)
-        return self._steps_for(write.duty).first_keys(write)
+        steps = self._steps_for(write.duty)
+        return _first_keys(txn, write, steps), [] if txn.is_pessimistic else write.keys_ahead()
 
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
         """Read the old rows and all keys that the participants name, in one request. An update gets its new rows."""
-        write.is_serializable = is_serializable(pending.txn)
-        keys = steps.first_keys(write)
-        if write.may_assume_new and _are_keys_of_new_row(write, keys):
+        keys = _first_keys(pending.txn, write, steps)
+        if write.may_assume_new and _can_commit_check(write, keys):
+            write.is_assumed_new = True
             pending.assume_missing(write, keys)
         elif isinstance(pending.txn, SharedTransaction) and _are_only_new_ids(write, keys, pending):
             # The read would hold up a whole group. If an id is taken, the commit fails and the call runs alone.
@@ -201,10 +243,27 @@ class Way:
         return decide(write, steps.decide)
 
 
-def _are_keys_of_new_row(write: Write[Any], keys: Iterable[bytes]) -> bool:
-    """Tell whether the only row of a write has a new id, and stores all these keys. They are then hardly ever taken."""
+async def _encode(write: Write[Any], steps: Steps, pending: Pending) -> None:
+    """Make the rows of a put or insert from its records. Raises RowError."""
+    for prepare in steps.prepare:
+        await prepare(write, pending)
+    write.rows = write.rows or list(map(write.encoded, write.records))
+
+
+def _first_keys(txn: AsyncTransaction, write: Write[Any], steps: Steps) -> list[bytes]:
+    """Tell a write what the hooks must know about its transaction, and return the keys of its one read."""
+    write.is_pessimistic, write.is_serializable = txn.is_pessimistic, is_serializable(txn)
+    write.has_old_rows_at_hand = not needs_request(txn, write.places())
+    write.foresights = steps.keys_ahead
+    return steps.first_keys(write)
+
+
+def _can_commit_check(write: Write[Any], keys: Iterable[bytes]) -> bool:
+    """Tell whether the insert of one row would make a request only to see that keys are free which it stores."""
     (row,) = write.rows
-    return row.new is not None and row.new.has_new_id and all(map(row.new.puts.__contains__, keys))
+    if row.new is None or write.has_old_rows_at_hand or write.keys_ahead():
+        return False
+    return all(map(row.new.puts.__contains__, keys))
 
 
 def _are_only_new_ids(write: Write[Any], keys: Iterable[bytes], pending: Pending) -> bool:

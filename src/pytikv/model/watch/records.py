@@ -109,7 +109,7 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
         """Tell whether the declaration is known to fit the rows of a commit. Another release may change the table."""
         if commit_ts > self._checked_ts:
             rows, then = self._rows, snapshot_at(self._backend, commit_ts)
-            if rows.catalog.may_read(then) and (not rows.bindings.has_schemas or rows.bindings.known(then) is rows):
+            if rows.catalog.may_read(then) and (not rows.bindings.has_schemas or rows.bindings.probable(then) is rows):
                 self._checked_ts = commit_ts
         return commit_ts <= self._checked_ts
 

@@ -433,6 +433,28 @@ def test_values_are_read_once(world: Any, store: Any) -> None:
     world.run(body())
 
 
+@pytest.mark.parametrize(("cache", "cache_bytes"), [(False, 1 << 20), (True, 0)])
+def test_what_was_read_ahead_serves_one_read_without_the_cache(world, store, monkeypatch, cache, cache_bytes) -> None:
+    monkeypatch.setattr(snapshot_reader, "CACHE_BYTES", cache_bytes)
+
+    async def body() -> None:
+        pairs = fill(store, 0, 4)
+        first, second, third, fourth = pairs
+        reader = store.reader(cache=cache)
+        await reader.read_ahead([first, second, third, b"missing"])
+        assert await reader.get(first) == pairs[first]
+        assert await reader.get(b"missing") is None
+        assert store.names().count("KvGet") == 0
+        found = await reader.batch_get([fourth, second, first])
+        assert list(found.items()) == [(key, pairs[key]) for key in (fourth, second, first)]
+        assert sorted(store.requests("KvBatchGet")[-1].keys) == [first, fourth]
+        # Only the last call's values are held, so they cannot pile up.
+        await reader.read_ahead([first])
+        assert not reader.has(third)
+
+    world.run(body())
+
+
 def test_the_number_of_cached_values_is_limited(world: Any, store: Any, monkeypatch: Any) -> None:
     monkeypatch.setattr(snapshot_reader, "CACHE_BYTES", 1000)
 

@@ -6,7 +6,7 @@ so the type checkers see every use. A blocking object wraps an asyncio object, i
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Container, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
@@ -20,6 +20,7 @@ from pytikv.client.txn.blocking.client import Snapshot, Transaction, Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.factories import PLAIN
 from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as ParallelReads
+from pytikv.client.txn.for_tables.parallel_reads import ReadsAhead as ReadsAhead
 from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN as NOT_GIVEN
@@ -223,6 +224,50 @@ async def read_ts(txn: Reader) -> int:
     return int(reader.start_ts)
 
 
+def timestamp_from_pd(txn: Reader) -> tuple[int, float] | None:
+    """Return the timestamp with which a transaction or snapshot began, and when it asked PD for it (`rt.now()`).
+
+    Return None if the program gave the timestamp, or if there is none yet.
+    """
+    if isinstance(txn, AsyncTransaction):
+        return None if has_given_start(txn) else (txn.start_ts, txn._begun_s)
+    if txn._ts is not None or txn._reader is None:
+        return None
+    return txn._reader.start_ts, txn._begun_s
+
+
+def can_read_ahead(txn: Reader) -> bool:
+    """Tell whether the stores would give a later read of this transaction or snapshot what they give now."""
+    # A pipelined transaction sends its writes to the stores while it runs.
+    return not reads_newest(txn) and not (isinstance(txn, AsyncTransaction) and txn.is_pipelined)
+
+
+async def read_ahead(txn: Reader, keys: Iterable[bytes]) -> dict[bytes, bytes]:
+    """Fetch keys together if `can_read_ahead`, so that their next read needs no request. Return the stored pairs.
+
+    Only that next read counts at a serializable commit.
+    """
+    if isinstance(txn, AsyncSnapshot):
+        return await (txn._reader or await txn._begin()).read_ahead(list(dict.fromkeys(keys)))
+    if not txn._life.token:
+        await txn._wait()
+    with txn._life:
+        return await txn._reads().fetch_ahead(list(dict.fromkeys(keys)))
+
+
+def needs_request(txn: AsyncTransaction, keys: Iterable[bytes]) -> bool:
+    """Tell whether a plain read of some keys must ask a store."""
+    return txn._reads().needs_request(keys)
+
+
+async def read_unchecked(txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+    """Return the stored pairs of distinct keys, without the transaction's writes. A commit does not check this read."""
+    if not txn._life.token:
+        await txn._wait()
+    with txn._life:
+        return await (await txn._reads().reader()).batch_get(keys)
+
+
 def part_reader(txn: Reader, part: Part | None) -> Callable[[Sequence[bytes]], Awaitable[dict[bytes, bytes]]]:
     """Return `txn.batch_get` for a caller that uses only a part of each value. A serializable commit checks no more."""
     if part is None or not isinstance(txn, AsyncTransaction) or txn._writes.log is None:
@@ -391,7 +436,7 @@ async def note_scanned(txn: AsyncTransaction, values: Mapping[bytes, bytes]) -> 
     """Save the request for pairs that a transaction has scanned before its first write, and will read by their keys."""
     # A pessimistic transaction reads the newest values, with locks.
     if not txn.is_pessimistic:
-        (await txn._reads().reader()).note_scanned(values)
+        (await txn._reads().reader()).keep(values)
 
 
 def show_unchanged(txn: AsyncTransaction, key: bytes, value: bytes) -> None:

@@ -7,11 +7,13 @@ it runs together. They see the writes that the transaction had made when the `Pa
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from pytikv.client.pages import Pages, Paging, Pair, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.operations.reads import QueryView
+from pytikv.client.txn.reads.scan import scan_ahead
 from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import IsVoid, Unused
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -74,3 +76,53 @@ class ParallelReads:
             return await txn.batch_get(keys)
         assert self.own is not None
         return await txn._reads().batch_get_in(self.own, keys)
+
+
+class ReadsAhead(ParallelReads):
+    """Finds nothing, and only collects what a query asks for. `send` then fetches that for the query's real run."""
+
+    __slots__ = ("_keys", "_scans")
+
+    def __init__(self, real: ParallelReads) -> None:
+        super().__init__(real._txn, real.own)
+        self._keys: list[bytes] = []
+        self._scans: list[ScanSpec] = []
+
+    def apart(self, unused: Callable[[], Unused], is_void: IsVoid | None) -> ParallelReads:
+        """Return this object, since the commit checks none of its reads."""
+        return self
+
+    def for_part(self, part: Part) -> ParallelReads:
+        """Return this object, like `apart`."""
+        return self
+
+    def scan(self, start: bytes, end: bytes, *, reverse: bool, keys_only: bool, paging: Paging) -> Pages:
+        """Return a scan that is collected when its first page is requested."""
+        return _CollectedScan(self._scans, ScanSpec(start, end, None, reverse, keys_only, paging))
+
+    async def get(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
+        """Collect keys."""
+        self._keys += keys
+        return {}
+
+    async def send(self) -> None:
+        """Fetch the collected keys and the first pages of the collected scans, all at once."""
+        txn = self._txn
+        if isinstance(txn, AsyncSnapshot):
+            reader = txn._reader or await txn._begin()
+        else:
+            reader = await txn._reads().reader()
+        jobs = [partial(scan_ahead, reader, spec) for spec in self._scans if not spec.is_empty]
+        await self.run([*jobs, partial(reader.read_ahead, list(dict.fromkeys(self._keys)))])
+
+
+class _CollectedScan:
+    is_done = True
+
+    def __init__(self, scans: list[ScanSpec], spec: ScanSpec) -> None:
+        self._scans = scans
+        self._spec = spec
+
+    async def next_page(self) -> Sequence[Pair]:
+        self._scans.append(self._spec)
+        return []

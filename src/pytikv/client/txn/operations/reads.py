@@ -9,7 +9,7 @@ The caller has checked the arguments, and holds the transaction's token (`state.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any
 
 from pytikv.calls.current import end_of_call
@@ -77,9 +77,15 @@ class TransactionReads:
         """See `SnapshotReader.cached_keys`."""
         return [] if self._reader is None else self._reader.cached_keys(most_bytes)
 
-    async def fetch_ahead(self, keys: Sequence[bytes]) -> None:
-        """Read keys into the cache. They count as read only when the program asks for them."""
-        await (await self.reader()).batch_get(keys)
+    async def fetch_ahead(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Fetch distinct keys for later reads, except written ones. They count as read only when the program asks."""
+        reader, written = self._reader or await self.reader(), self._writes.buffer.written
+        return await reader.read_ahead([key for key in keys if written(key) is None])
+
+    def needs_request(self, keys: Iterable[bytes]) -> bool:
+        """Tell whether one of some keys is neither written nor at hand."""
+        reader, written = self._reader, self._writes.buffer.written
+        return any(written(key) is None and (reader is None or not reader.has(key)) for key in keys)
 
     def keep(self, stored: Mapping[bytes, bytes]) -> None:
         """Put pairs that a scan has got from the stores into the cache. With isolation RC there is none."""

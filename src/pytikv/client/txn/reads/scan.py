@@ -65,11 +65,26 @@ class SnapshotScan:
             reader = await self._source() if callable(self._source) else self._source
             if reader.start_ts == MAX_TIMESTAMP:
                 raise InvalidArgument("the timestamp 2**64 - 1 reads single keys only: scan at a timestamp from PD")
-            span = reader.backend.codec.encode_range(spec.start, spec.end)
-            hides = self._hides or hides_records(spec.start, spec.end)
-            hidden = reader.backend.codec.prefix + RECORD_PREFIX if hides else b""
-            self._scan = Scan(_SnapshotPages(reader, spec, hidden), span, spec.limit, spec.paging)
+            if reader.scans_ahead and (begun := reader.scans_ahead.pop(spec, None)):
+                self._scan, page = begun
+                return page
+            self._scan = _new_scan(reader, spec, hides=self._hides)
         return await self._scan.next_page()
+
+
+def _new_scan(reader: SnapshotReader, spec: ScanSpec, *, hides: bool = False) -> Scan:
+    codec = reader.backend.codec
+    hidden = codec.prefix + RECORD_PREFIX if hides or hides_records(spec.start, spec.end) else b""
+    return Scan(_SnapshotPages(reader, spec, hidden), codec.encode_range(spec.start, spec.end), spec.limit, spec.paging)
+
+
+async def scan_ahead(reader: SnapshotReader, spec: ScanSpec) -> None:
+    """Fetch the first page of a scan. The reader's next scan with the same `spec` takes it over."""
+    scan = _new_scan(reader, spec)
+    page = await scan.next_page()
+    if reader.scans_ahead is None:
+        reader.scans_ahead = {}
+    reader.scans_ahead[spec] = (scan, page)
 
 
 class _SnapshotPages:

@@ -9,7 +9,9 @@ largest timestamp ("the latest") has no fixed moment. Such a reader reads single
 nor values. In one read it resolves only the first lock and ignores the others, whose transactions cannot have committed
 before the read began. Otherwise the read might never end on a key that is written all the time.
 
-Values are cached for repeated reads, up to `CACHE_BYTES`. A read whose values do not fit any more is not cached.
+Values are cached for repeated reads, up to `CACHE_BYTES`. A read whose values do not fit any more is not cached. What
+was read ahead is held for one read even then. An answer at a fixed timestamp never changes, so a wrong guess about the
+next read costs only its request.
 
 Reads change nothing, so the outcome of every error is NOT_APPLIED, even if resolving a lock failed halfway.
 """
@@ -24,9 +26,10 @@ from typing import Any, Final
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections import backoff
-from pytikv.client.pages import PageSize
+from pytikv.client.pages import PageSize, Pair, ScanSpec
 from pytikv.client.requests.by_region import halves, run_by_region
 from pytikv.client.requests.call import Call
+from pytikv.client.scanning import Scan
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend, shared_service
 from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.gc.visibility import Visibility
@@ -59,6 +62,10 @@ class SnapshotReader:
     """Gets the locks that a read has met before anything is done about them, and may raise instead."""
     before_wait: Callable[[Sequence[kvrpcpb.LockInfo]], None] | None = None
     """Gets the locks that are still in the way before the reader waits for one of them, and may raise instead."""
+    scans_ahead: dict[ScanSpec, tuple[Scan, Sequence[Pair]]] | None = None
+    """The scans that were begun ahead, each with its first page; see `reads.scan`."""
+    _ahead: dict[bytes, bytes | None] | None = None
+    """The values of the last `read_ahead`, if the cache has not taken them."""
 
     def __init__(self, backend: TxnBackend, start_ts: int, options: ReadOptions) -> None:
         self.options = options
@@ -78,6 +85,8 @@ class SnapshotReader:
         """Return the value at the timestamp, or None if the key does not exist."""
         if key in self._cache:
             return self._cache[key]
+        if self._ahead and (taken := self._take_ahead((key,))):
+            return taken[key]
         began = self._now()
         wire = self._prefix + key
         answer = await self.backend.get(wire, self.start_ts, None, self.context)
@@ -138,6 +147,9 @@ class SnapshotReader:
             return {} if value is None else {keys[0]: value}
         if self._is_latest and keys:
             raise InvalidArgument(_SINGLE_KEYS_ONLY)
+        if self._ahead and (taken := self._take_ahead(keys)):
+            taken |= await self.batch_get([key for key in keys if key not in taken])
+            return {key: value for key in keys if (value := taken.get(key)) is not None}
         cache = self._cache
         missing = [key for key in keys if key not in cache] if cache else keys
         values: dict[bytes, Any] = {}  # None: the key does not exist
@@ -156,6 +168,25 @@ class SnapshotReader:
             if len(found) == len(keys):
                 return values
         return {key: value for key in keys if (value := values[key] if key in values else cache[key]) is not None}
+
+    def has(self, key: bytes) -> bool:
+        """Tell whether the next read of a key needs no request."""
+        return key in self._cache or key in (self._ahead or ())
+
+    async def read_ahead(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Like `batch_get`, and the next read of each key needs no request."""
+        found = await self.batch_get(keys)
+        self._ahead = {key: found.get(key) for key in keys if key not in self._cache}
+        return found
+
+    def _take_ahead(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
+        """Remove and return those keys that were read ahead."""
+        ahead, taken = self._ahead or {}, dict[bytes, bytes | None]()
+        for key in keys:
+            # Another thread may take the same key.
+            if (value := ahead.pop(key, ...)) is not ...:
+                taken[key] = value
+        return taken
 
     async def _read(self, wire: Sequence[bytes], call: Call, found: _Values) -> None:
         """Read keys into `found`: from all regions at once, then resolve the locks and read the locked keys again."""
@@ -253,11 +284,6 @@ class SnapshotReader:
 
     def _deadline(self, began: float) -> float:
         return end_of_call(began, self.backend.config)
-
-    def note_scanned(self, values: Mapping[bytes, bytes]) -> None:
-        """Cache pairs that a scan at this reader's timestamp has returned."""
-        if self._keeps:
-            self._keep(values, sum(map(len, values)) + sum(map(len, values.values())))
 
     def _keep(self, values: Mapping[bytes, bytes | None], size: int) -> None:
         """Cache values whose keys and values have `size` bytes, if there is room."""

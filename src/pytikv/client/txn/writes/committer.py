@@ -34,6 +34,7 @@ from types import CoroutineType
 from typing import Any, Final, Protocol
 
 from pytikv.client.connections.rpcs import KV_CHECK_TXN_STATUS, KV_COMMIT
+from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
@@ -230,10 +231,10 @@ class Committer:
 
     async def _renew_conditions(self) -> None:
         """Renew the conditions that may run out during the prewrite."""
-        for condition in self.conditions:
-            soon_ms = int((self.backend.rt.now() - self.begun_s) * 1000) + _PREWRITE_MS
-            if condition.holds_until() <= self.terms.start_ts + Timestamp.compose(soon_ms):
-                await condition.renew()
+        soon_ms = int((self.backend.rt.now() - self.begun_s) * 1000) + _PREWRITE_MS
+        soon = self.terms.start_ts + Timestamp.compose(soon_ms)
+        if due := [condition.renew for condition in self.conditions if condition.holds_until() <= soon]:
+            await run_bounded(self.backend.rt, due, self.backend.config.batch_concurrency)
 
     def _let_stores_commit(self) -> None:
         """Complete the terms of async commit and 1PC."""

@@ -6,12 +6,14 @@ offset and the limit.
 
 from __future__ import annotations
 
+import contextlib
+import copy
 import functools
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
-from pytikv.client.txn.for_tables.access import Reader, reads_newest
-from pytikv.model.errors import SchemaError
+from pytikv.client.txn.for_tables.access import Reader, ReadsAhead, reads_newest
+from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, Tree, UnionOf
@@ -19,6 +21,7 @@ from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank,
 from pytikv.model.queries.planning.projection import projection_of
 from pytikv.model.queries.running.index_scan import Demand, IndexScan, trusts_entries
 from pytikv.model.queries.running.loading import END, RowBatch
+from pytikv.model.queries.running.lockstep import PausedCall, paused_reads
 from pytikv.model.queries.running.observing import MIN_WASTE, report_waste
 from pytikv.model.queries.running.preparing import prepared, tree_of
 from pytikv.model.queries.running.reads import Reads
@@ -261,10 +264,45 @@ class RowPages(Generic[R]):
 
     async def _begin(self, *, counts: bool = False) -> Step:
         """Settle on a plan, and make its steps."""
-        rows = self._rows = self._rows.bindings.known(self.txn) or await self._rows.on(self.txn)
-        query, after = self._query, self._after
-        plan = self.plan = await prepared(self.txn, rows, self.plan, is_resumed=after is not None, reads=self.reads)
-        tree = self._tree = plan.choices and await tree_of(self.txn, rows, plan)
+        rows = self._rows.bindings.known(self.txn)
+        if rows is None:
+            await self.renew(counts=counts)
+            rows = await self._rows.on(self.txn)
+        self._rows, is_resumed = rows, self._after is not None
+        plan = self.plan = await prepared(self.txn, rows, self.plan, is_resumed=is_resumed, reads=self.reads)
+        self._tree = plan.choices and await tree_of(self.txn, rows, plan)
+        return await self._make_steps(counts)
+
+    async def renew(self, *, counts: bool = False) -> None:
+        """If the lease is due, renew it beside the query's first requests. `counts`: it will run `count`."""
+        # Such a query cannot know its first requests, because they depend on other queries.
+        if self.plan.pending is not None or self.reads.meter is not None:
+            return
+        if (last := await self._rows.bindings.outdated(self.txn)) is None:
+            return
+        ahead = ReadsAhead(self.reads.parallel)
+        with contextlib.suppress(RowError, SchemaError):
+            await copy.copy(self).collect_first_reads(last, ahead, counts)
+        await last.bindings.renew_beside(self.txn, ahead.send())
+
+    async def collect_first_reads(self, rows: Rows[R], ahead: ReadsAhead, counts: bool) -> None:
+        """Run up to the first requests, as if all indexes were built. This gets no row, and uses up the object."""
+        self._rows, self._reads = rows, paused_reads(self.reads.collected_by(ahead), None)
+        plan = self.plan = self.plan.in_layout(rows.layout)
+        self._tree = plan.choices and plan.choices(frozenset())
+
+        async def first_page() -> RowBatch:
+            step = await self._make_steps(counts)
+            return await step.next_page()
+
+        call = PausedCall(first_page)
+        await call.advance()
+        call.close()
+        for job in call.jobs or ():
+            await job()
+
+    async def _make_steps(self, counts: bool) -> Step:
+        rows, plan, tree, query, after = self._rows, self.plan, self._tree, self._query, self._after
         wanted = None if self._left is None else self._to_skip + self._left
 
         if plan.sort is not None and (tree is None or tree.order is None):
@@ -344,6 +382,9 @@ class _StepBuilder(Generic[R]):
         match node:
             case CheapestOf():
                 history = history_of(self._rows, self._shape, node.options)
+                if isinstance(reads.parallel, ReadsAhead):
+                    # The real run must start the same options.
+                    history = copy.deepcopy(history)
                 # The options give the same sequence of rows only if they all break ties by the key.
                 order = self._order if self._breaks_ties else None
                 return Trial(reads, node.options, functools.partial(self.step, is_arm=is_arm), order, history)

@@ -43,7 +43,7 @@ class Grouping(Generic[R]):
 
     async def aggregate(self, txn: Reader, query: Query, totals: Totals) -> dict[str, Any]:
         """Return the aggregates of all rows."""
-        plan = await self._begin(txn, query)
+        plan = await self._begin(txn, query, totals)
         planner = self._planner(plan, query, totals)
         ends = await self._prepared_ends(txn, planner, totals)
         if ends is None:
@@ -56,7 +56,7 @@ class Grouping(Generic[R]):
 
     async def groups(self, txn: Reader, query: Query, totals: Totals) -> list[dict[str, Any]]:
         """Return the fields and aggregates of each group."""
-        plan = await self._begin(txn, query)
+        plan = await self._begin(txn, query, totals)
         return (await self._accumulated(txn, plan, self._planner(plan, query, totals), totals)).result()
 
     async def distinct(self, txn: Reader, query: Query) -> list[dict[str, Any]]:
@@ -93,15 +93,28 @@ class Grouping(Generic[R]):
             totals, each = totals._replace(keys_of=elements_of), field
         elif kind.classes is None:
             totals = totals._replace(keys_of=elements_or_values)
-        plan = await self._begin(txn, query)
+        plan = await self._begin(txn, query, totals, each)
         return dict((await self._accumulated(txn, plan, self._planner(plan, query, totals, each), totals)).sizes)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
-    async def _begin(self, txn: Reader, query: Query) -> Plan:
+    async def _begin(self, txn: Reader, query: Query, totals: Totals, each: str | None = None) -> Plan:
         plan = self._optimizer.plan(query)
+        if plan.pending is None and (last := await self._rows.bindings.outdated(txn)) is not None:
+            self._rows = last
+            pages = self._probable_pages(txn, plan, self._planner(plan, query, totals, each), totals)
+            await pages.renew(counts=not totals.fields())
         self._rows = await self._rows.on(txn)
         return await with_subqueries(txn, plan)
+
+    def _probable_pages(self, txn: Reader, plan: Plan, planner: AggregatePlanner[R], totals: Totals) -> RowPages[R]:
+        """Return the query that runs first if all indexes are built."""
+        query = planner.query
+        if not totals.groups and (ends := planner.ends(list(totals.aggregates.values()))):
+            plan, query = ends[0]
+        elif plan.choices is not None or (totals.fields() and not query.is_sliced):
+            plan = planner.best()
+        return RowPages(txn, self._rows, plan, query, reads_all=True)
 
     def _planner(self, plan: Plan, query: Query, totals: Totals, each: str | None = None) -> AggregatePlanner[R]:
         return AggregatePlanner(self._rows, self._types, self._optimizer, plan, query, totals.fields(), each)

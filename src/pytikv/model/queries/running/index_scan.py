@@ -147,16 +147,23 @@ class IndexScan(Generic[R]):
         """See `Step`."""
         # The filters may drop a whole page, but an empty result means the end.
         while pairs := list(await self.next_stored(MAX_FETCHED)):
-            # A transaction that looks for a few rows often changes them next, and must read them for that.
-            if self.plan.index is None and self.rows_read <= FIRST_PAGE and not self._keys_only:
-                self._reads.parallel.keep(pairs)
             self._in_work = len(pairs)
             page = await self.decoded(pairs)
             self._in_work = 0
+            if self.plan.index is None and not self._keys_only:
+                self._keep(pairs, page)
             if page.rows:
                 self.returned(len(page.rows))
                 return page
         return END
+
+    def _keep(self, scanned: Sequence[Found], page: RowBatch) -> None:
+        """Let a transaction keep the rows that it may change next, so that it need not fetch them again."""
+        if self.rows_read <= FIRST_PAGE:
+            self._reads.parallel.keep(scanned)
+        elif self._query.fields is None:
+            # A long scan for totals or for a few matches would fill the cache with rows that the program never sees.
+            self._reads.parallel.keep(page.pairs)
 
     def returned(self, count: int) -> None:
         """Count rows as returned, so that fewer are requested from now on."""

@@ -10,7 +10,15 @@ import functools
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final
 
-from pytikv.client.txn.for_tables.access import ParallelReads, Part, Reader, Unused, batch_get_as_of, reads_single_keys
+from pytikv.client.txn.for_tables.access import (
+    ParallelReads,
+    Part,
+    Reader,
+    ReadsAhead,
+    Unused,
+    batch_get_as_of,
+    reads_single_keys,
+)
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.storage.stored_rows import Read
 
@@ -128,6 +136,12 @@ class Reads:
         """Return the reads for a further query, which sees the same writes and sends its requests in another way."""
         other = self._copy()
         other.run, other.read, other.along, other._bind = run, read, {}, None  # noqa: SLF001 (it is a copy of this one)
+        return other
+
+    def collected_by(self, ahead: ReadsAhead) -> Reads:
+        """Return reads whose jobs send nothing. Pass them to `paused_reads`."""
+        other = self._copy()
+        other.parallel = ahead
         return other
 
     def as_jobs(self, run: Run, meter: Meter | None) -> Reads:

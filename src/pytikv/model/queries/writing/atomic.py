@@ -64,7 +64,6 @@ class AtomicChange(Generic[R]):
     async def _run(
         self, txn: AsyncTransaction, write: Callable[[AsyncTransaction, list[bytes]], Awaitable[T]], nothing: T
     ) -> T:
-        self._rows = await self._rows.on(txn)
         keys = await self._chosen_by_built_indexes(txn)
         if not keys:
             return nothing
@@ -110,6 +109,8 @@ class AtomicChange(Generic[R]):
         named = None if query.is_sliced or query.order else self._named_keys(plan)
         if named is not None:
             # These rows need no search, so a pessimistic transaction judges only their newest versions.
+            await self._rows.renew_to_write(txn, named[:MAX_FETCHED])
+            self._rows = await self._rows.on(txn)
             await self._rows.catalog.require_table(txn)
             return await self._accepted(txn, Judge(self._rows, plan, query, txn), named, _no_more_keys)
 
@@ -118,6 +119,7 @@ class AtomicChange(Generic[R]):
         search = query._replace(limit=None) if judges_newer_rows and query.limit else query
         pages = RowPages(txn, self._rows, plan, search, reads_all=search.limit == query.limit)
         first = await noted(pages, pages.next_keys())
+        self._rows = await self._rows.on(txn)
         judge = Judge(self._rows, pages.plan, query, txn, pages.results)
         return await self._accepted(txn, judge, first, lambda: noted(pages, pages.next_keys()))
 

@@ -11,13 +11,13 @@ import functools
 from collections.abc import Mapping, Sequence
 from typing import Any, Generic, NoReturn, TypeVar
 
-from pytikv.client.txn.for_tables.access import backend_of, has_written, is_serializable, reads_newest, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, can_read_ahead, has_written, reads_newest, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict, WrongType
 from pytikv.model.errors import RowExists, UniqueViolation, shown
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.formulas import Assignments
-from pytikv.model.queries.unique import built_index, unique_indexes, unique_keys
+from pytikv.model.queries.unique import built_index, renew_beside_entries, unique_indexes, unique_keys
 from pytikv.model.queries.writing.reset_fields import warn_of_resets
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import INSERT, PROGRAM, UPDATE, RowChange, Write
@@ -98,6 +98,8 @@ class Upsert(Generic[R]):
 
     async def run(self, txn: AsyncTransaction) -> R:
         """Write the row, and return its record. Raises the errors of an insert and of an update."""
+        if (last := await self._rows.bindings.outdated(txn)) is not None:
+            await self._renew(txn, last)
         if (rows := self._rows.bindings.known(txn) or await self._rows.on(txn)) is not self._rows:
             self._use(rows)
         writer = rows.writer
@@ -119,6 +121,17 @@ class Upsert(Generic[R]):
             await self._refuse_late_row(txn, insert, error.key)
             raise
 
+    async def _renew(self, txn: AsyncTransaction, last: Rows[R]) -> None:
+        """Renew the lease beside the first read that the call would make under the last view."""
+        writer = last.writer
+        if self._indexes and (txn.is_pessimistic or writer.needs_id(self._record)):
+            fields = {field: last.records.get(self._record, field) for field in self._indexes[0].fields}
+            await renew_beside_entries(txn, last, self._types, fields, is_to_write=True)
+        elif not writer.needs_id(self._record):
+            insert = writer.request(INSERT, PROGRAM, (self._record,))
+            insert.start_ts = txn.start_ts
+            await writer.way.renew(insert, Pending(txn))
+
     def _use(self, rows: Rows[R]) -> None:
         """Continue under a stored schema, which may set fields that the class does not declare as such."""
         self._rows = rows
@@ -136,7 +149,7 @@ class Upsert(Generic[R]):
         update.rows[0].given = given_key(rows.records.picker(rows.schema.key_fields)(self._record))
         if unset := self._unset_key_fields():
             update.compute = functools.partial(self._refuse_replacement, unset[0])
-        await self._read_first(txn, insert, rows.writer.way.first_keys(txn, update))
+        await self._read_first(txn, insert, *rows.writer.way.first_keys(txn, update))
         return await self._updated(txn, update)
 
     def _unset_key_fields(self) -> list[str]:
@@ -153,7 +166,7 @@ class Upsert(Generic[R]):
         index = await built_index(txn, rows, self._indexes)
         values = {field: rows.records.get(self._record, field) for field in index.fields}
         entry_keys = unique_keys(rows, self._types, index, values)
-        await self._read_first(txn, insert, entry_keys)
+        await self._read_first(txn, insert, entry_keys, [])
         for entry_key in entry_keys:
             value = insert.seen[entry_key]
             if value is not None and (stored := await self._by_entry(txn, insert, index, entry_key, value)) is not None:
@@ -189,12 +202,16 @@ class Upsert(Generic[R]):
         del insert.seen[entry_key]
         return None
 
-    async def _read_first(self, txn: AsyncTransaction, insert: Write[R], keys: Sequence[bytes]) -> None:
+    async def _read_first(self, txn: AsyncTransaction, insert: Write[R], keys: list[bytes], ahead: list[bytes]) -> None:
         """Read the keys that find the row. Those of the insert come with them, if that can do no harm."""
-        # A pessimistic transaction would lock the further keys, and a serializable one would depend on them.
-        if insert.rows and not txn.is_pessimistic and not is_serializable(txn):
-            keys = [*keys, *self._rows.writer.way.first_keys(txn, insert)]
-        await Pending(txn).fetch(insert, dict.fromkeys(keys))
+        # A pessimistic transaction would lock the further keys.
+        if insert.rows and not txn.is_pessimistic:
+            of_insert, for_later = self._rows.writer.way.first_keys(txn, insert)
+            if can_read_ahead(txn):
+                ahead = [*ahead, *of_insert, *for_later]
+            else:
+                keys = [*keys, *of_insert]
+        await Pending(txn).fetch(insert, dict.fromkeys(keys), ahead)
 
     def _update_of(self, encoded_key: bytes, insert: Write[R]) -> Write[R]:
         """Return the update of a row, which shares its reads with the insert."""

@@ -1,0 +1,60 @@
+"""An insert that is given the client lets its commit find a taken key, and raises what it raises in a transaction."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import itertools
+
+import pytest
+
+from pytikv import TikvError
+from pytikv.model import Ref, Table, columns
+
+PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
+
+
+@dataclasses.dataclass
+class Team:
+    id: int
+
+
+@dataclasses.dataclass
+class Player:
+    id: int
+    name: str
+    age: int = 20
+    team: int | None = None
+    photo: bytes = b""
+    until: datetime.datetime | None = None
+
+
+def outcome_of(insert):
+    try:
+        return insert()
+    except TikvError as error:
+        return type(error), str(error)
+
+
+@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.parametrize("options", [{}, {"groups": {"photo": ["photo"]}}, {"expires": "until"}], ids=str)
+def test_each_mix_of_faults_gives_the_same_error_and_rows(strict_db, options):
+    teams = Table("team", Team, key="id")
+    rules = {"unique": ["name"], "index": ["team"], "refs": {"team": Ref(teams)}, **options}
+    checks = {"age": columns(Player).age >= 0}
+    alone, in_run = (Table(name, Player, key="id", checks=checks, **rules) for name in ("alone", "in_run"))
+    teams.insert(strict_db, Team(1))
+    for table in (alone, in_run):
+        table.insert_many(strict_db, [Player(1, "live"), Player(2, "expired", until=PAST)])
+
+    new_ids = itertools.count(10)
+    for age, team, id, name in itertools.product([-1, 20], [9, 1, None], [1, None, 2], ["live", None, "expired"]):
+        number = next(new_ids)
+        player = Player(id or number, name or f"new{number}", age, team)
+        expected = outcome_of(lambda player=player: strict_db.run(in_run.insert, player))
+        if isinstance(expected, tuple):
+            expected = expected[0], expected[1].replace("in_run", "alone")
+        assert outcome_of(lambda player=player: alone.insert(strict_db, player)) == expected
+
+    assert alone.select().allow_scan().all(strict_db) == in_run.select().allow_scan().all(strict_db)
+    assert alone.check(strict_db).problems == []
