@@ -9,11 +9,11 @@ from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model import CheckViolation, RowError, SchemaError, Sequence, Sum, Table, multi_get
 from pytikv.model.catalog.closed_tables import TOMBSTONE
 from pytikv.model.catalog.leases import Leases, lease
-from pytikv.model.migrations import AddCheck, AddField, c
+from pytikv.model.migrations import AddCheck, DropCheck, c
 from tests.model.managed.stores import change, create, dataclass
 from tests.model.rows.hotel import Booking, Guest, open_hotel
 from tests.support.round_trips import PAUSE_S, TRIP_S, simulate, trips_of
-from tests.support.table_parts import catalog_key_of, row_key_of
+from tests.support.table_parts import catalog_key_of
 
 pytestmark = pytest.mark.long
 
@@ -164,12 +164,11 @@ def test_a_write_follows_the_schema_that_came_during_the_pause():
         await create(db, notes)
         await notes.insert(db, Note(stars=1))
         async with await other_client(rt) as other:
-            await change(other, notes, AddField("note", "pinned", bool, missing=True))
-            added = await db.run(notes.insert, Note(stars=2))
-            assert b"pinned" in await db.snapshot().get(row_key_of(notes, added.id))
-            await change(other, notes, AddCheck("note", "stars", c.stars < 5))
-        with pytest.raises(CheckViolation):
-            await db.run(notes.insert, Note(stars=5))
+            await change(other, notes, AddCheck("note", "stars", c.stars < 2))
+            with pytest.raises(CheckViolation):
+                await db.run(notes.insert, Note(stars=2), attempts=1)
+            await change(other, notes, DropCheck("note", "stars"))
+            await db.run(notes.insert, Note(stars=2), attempts=1)
         return await notes.select(notes.c.stars > 0).values("stars").all(db)
 
     assert simulate(work, strict=True) == [1, 2]
