@@ -9,7 +9,8 @@ import itertools
 import pytest
 
 from pytikv import TikvError
-from pytikv.model import Ref, Table, columns
+from pytikv.model import Ref, RowExists, Table, UniqueViolation, columns
+from tests.support.round_trips import simulate, trips_of
 
 PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
 
@@ -58,3 +59,23 @@ def test_each_mix_of_faults_gives_the_same_error_and_rows(strict_db, options):
 
     assert alone.select().allow_scan().all(strict_db) == in_run.select().allow_scan().all(strict_db)
     assert alone.check(strict_db).problems == []
+
+
+@pytest.mark.parametrize("player", [Player(1, "new"), Player(2, "locked")], ids=["key", "unique value"])
+def test_a_duplicate_does_not_wait_for_the_lock_on_what_it_repeats(player):
+    players = Table("player", Player, key="id", unique=["name"])
+
+    async def insert_duplicate(db):
+        with pytest.raises((RowExists, UniqueViolation)):
+            await players.insert(db, player)
+
+    async def work(db, rt):
+        await players.insert(db, Player(1, "locked"))
+        holder = await db.begin(pessimistic=True)
+        await players.by_for_update(holder, name="locked")
+        trips = await trips_of(rt, insert_duplicate(db))
+        await holder.rollback()
+        return trips
+
+    # The commit also asks whether the lock's holder is alive.
+    assert simulate(work, strict=True) <= 6

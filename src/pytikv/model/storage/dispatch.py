@@ -28,6 +28,7 @@ from pytikv.client.txn.blocking.client import Snapshot, Transaction, Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import (
     backend_of,
+    commit_if_new,
     core_of,
     has_writes,
     has_written,
@@ -45,8 +46,8 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.state.open_blocks import check_read, check_write
 from pytikv.client.txn.state.sharing.tracker import READS, Intent
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import KeyExists, Outcome, WrongType
-from pytikv.model.errors import RowExists, UniqueViolation, shown
+from pytikv.errors import WrongType
+from pytikv.model.errors import shown
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import METHOD_PREFIX
 
@@ -186,7 +187,7 @@ def writing(
     """Like `reading`, for `work` that writes whole rows, or only `fields` and those that are `computed` from the row.
 
     With a client, it may run several times. `is_query`: it finds its rows by conditions, and not by their keys.
-    A client runs `first_try` before `work`, which then runs only if that commit has raised KeyExists.
+    A client runs `first_try` before `work`, which then runs only if a key that `first_try` has not read may be taken.
     """
     if isinstance(txn, AsyncTransaction):
         given = None if fields is None else frozenset(fields)
@@ -215,16 +216,20 @@ def writing(
     # A pessimistic query reads newer rows than its search saw. Only a serializable commit checks that both agree.
     has_many_rows = txn.config.isolation == "serializable" if is_query else operation.endswith("_many")
 
-    def run(work: Work[T]) -> Coroutine[Any, Any, T]:
-        def attempt(own: AsyncTransaction, *_: object) -> Coroutine[Any, Any, T]:
-            return recorded(table, operation, own, work, *args)
+    def attempt(own: AsyncTransaction, *_: object) -> Coroutine[Any, Any, T]:
+        return recorded(table, operation, own, work, *args)
 
+    async def unread_attempt(own: AsyncTransaction, *_: object) -> tuple[T, bool]:
+        assert first_try is not None
+        return await recorded(table, operation, own, first_try, *args), await commit_if_new(own)
+
+    def run(attempt: Work[Any]) -> Coroutine[Any, Any, Any]:
         # The delete of a row with children asks for locks if it must be repeated.
         if has_many_rows or operation.startswith("delete"):
             return run_escalating(db, attempt, *subject, has_many_rows=has_many_rows, **options)
         return db.run(attempt, *subject, **options)
 
-    running = run(work) if first_try is None else _unless_key_exists(run, first_try, work)
+    running = run(attempt) if first_try is None else _unless_taken(run, unread_attempt, attempt)
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
 
 
@@ -260,15 +265,9 @@ def locking_missing_rows(txn: object, work: Work[T], row_key_of: Callable[[Any],
     return write
 
 
-async def _unless_key_exists(run: Work[T], first_try: Work[T], work: Work[T]) -> T:
-    try:
-        return await run(first_try)
-    except (RowExists, UniqueViolation):
-        raise
-    except KeyExists as error:
-        if error.outcome is not Outcome.NOT_APPLIED:
-            raise
-    return await run(work)
+async def _unless_taken(run: Work[Any], unread_attempt: Work[tuple[T, bool]], attempt: Work[T]) -> Any:
+    result, is_stored = await run(unread_attempt)
+    return result if is_stored else await run(attempt)
 
 
 def locking(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:

@@ -34,12 +34,13 @@ from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
 from pytikv.client.txn.serializable.read_log import Progress as Progress
 from pytikv.client.txn.serializable.read_log import Unused as Unused
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.client.txn.state.buffer import MUST_NOT_EXIST
 from pytikv.client.txn.state.conditions import OWN_STORE, Condition
 from pytikv.client.txn.state.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.state.sharing.callers import count_call
 from pytikv.client.txn.state.sharing.tracker import READS, Intent, TableCall, table_call
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import CommitUndetermined, Outcome, TikvError
+from pytikv.errors import CommitUndetermined, KeyExists, KeyLocked, Outcome, TikvError, WriteConflict
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import MAX_TIMESTAMP, Timestamp
@@ -397,6 +398,24 @@ async def write_in_order(txn: AsyncTransaction, writes: Mapping[bytes, bytes | N
         await txn._wait()
     with txn._life:
         txn._writes.write_at_once(writes, new)
+
+
+async def commit_if_new(txn: AsyncTransaction) -> bool:
+    """Commit an attempt now if it has left keys for the commit to check. Return False if one is taken or in use.
+
+    The caller then reads these keys. That finds a taken one at once, whereas a commit would wait for its lock or turn.
+    """
+    inserted = {key for key, flags in txn._buffer.flagged() if flags & MUST_NOT_EXIST}
+    if not inserted:
+        return True
+    set_replaceable_keys(txn, inserted)
+    try:
+        await txn.commit()
+    except (KeyExists, KeyLocked, WriteConflict) as error:
+        if error.outcome is not Outcome.NOT_APPLIED:
+            raise
+        return False
+    return True
 
 
 async def was_committed(txn: AsyncTransaction, lost: CommitUndetermined) -> bool | None:
