@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import errno
 import io
+import json
 import logging
 import pickle
 from decimal import Decimal
@@ -167,6 +168,16 @@ def test_the_first_row_of_a_file_without_a_header_is_not_logged(written, tmp_pat
     assert MARK not in written()
 
 
+@pytest.mark.parametrize("source", ["file", "mapping"])
+def test_the_keys_of_an_object_of_rows_are_not_logged(written, tmp_path, source):
+    rows_by_key = {MARK: {"email": "a"}}
+    (tmp_path / "users.json").write_text(json.dumps(rows_by_key))
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        report = bulk.load(db, users, tmp_path / "users.json" if source == "file" else [rows_by_key])
+    assert MARK in str(report.notes)
+    assert MARK not in written()
+
+
 def test_a_declaration_that_does_not_fit_is_logged_with_its_remedy(db, written, tmp_path):
     files = Migrations(tmp_path)
     files.make([Table("redacted_early", Salary, key="id")], "initial")
@@ -302,6 +313,10 @@ async def test_a_timeout_does_not_repeat_the_value_of_an_earlier_conflict(sim, w
     assert MARK not in written()
 
 
+class OutOfCredit(pytikv.TransactionAborted):
+    pass
+
+
 def caused_by(cause):
     error = pytikv.TransactionAborted(f"a part was not written: {cause}")
     error.__cause__ = cause
@@ -315,6 +330,7 @@ def caused_by(cause):
         (ConnectionResetError("the peer has left"), "the peer has left"),
         (OSError(errno.ENOENT, "No such file", MARK), "[Errno 2] No such file"),
         (PermissionError(MARK), "PermissionError"),
+        (OutOfCredit(MARK), "OutOfCredit"),
         (pytikv.WrongType(MARK), "WrongType (code InvalidArgument)"),
         (caused_by(pytikv.InvalidArgument(MARK)), "a part was not written: InvalidArgument"),
         (raw_error("the engine is stopped"), "the engine is stopped"),

@@ -1,7 +1,8 @@
 """What logs and spans may say about an error or a remark: never a value of a row, and no key. Pure.
 
-The text of an error is shown only if its class declares `_quotes_values = False`, or if it is an error of the operating
-system. Any other error, also one of the program or of another library, appears with its class, code, table and field.
+The text of an error is shown only if its class is pytikv's and declares `_quotes_values = False`, or if it is an error
+of the operating system. Any other error, also one of the program or of another library, appears with its class, code,
+table and field.
 Keys are taken out of every text, because the key of an index entry contains values of its row.
 
 A filter on the library's loggers applies this to all handlers. It sees only the arguments of a record, so pass an error
@@ -107,7 +108,9 @@ def redacted_error(error: BaseException, causes: int = _MAX_CAUSES) -> str:
     """Return what a log or a span shows of an error."""
     if isinstance(error, OSError) and type(error).__module__ in _SYSTEM_MODULES:
         return _system_text(error)
-    if getattr(error, "_quotes_values", True) or not causes:
+    # A class of the program inherits that declaration, but has texts of its own.
+    is_own = type(error).__module__.partition(".")[0] == "pytikv"
+    if not is_own or getattr(error, "_quotes_values", True) or not causes:
         return _summary(error)
     text = str(error)
     for part, redacted in getattr(error, "_redactions", ()):

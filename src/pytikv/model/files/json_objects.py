@@ -158,9 +158,10 @@ class ObjectReader(Generic[R]):
         records = self._records
         columns = match_names(names, tuple(records.fields))
         self._given.update(self.fields_of(names))
+        has_no_field = self._known.isdisjoint(columns)
         for name, column in zip(names, columns, strict=True):
             if column not in self._known and not self._texts.takes_any_member:
-                self._note_ignored(name)
+                self._note_ignored(name, may_be_key=has_no_field)
         if columns != names or self._needs_members:
             return False
         if self._known.isdisjoint(names):
@@ -171,11 +172,11 @@ class ObjectReader(Generic[R]):
         self._plain[names] = wires if records.kind == "struct" and wires != names else None
         return True
 
-    def _note_ignored(self, name: str) -> None:
+    def _note_ignored(self, name: str, *, may_be_key: bool) -> None:
         if name in self._ignored:
             return
         self._ignored.add(name)
-        note = f"{name!r} is not a field of table {self._records.table!r} and is ignored"
+        note = self._texts.ignored_member(name, may_be_key=may_be_key)
         if self._release:
             self._release.note_dropped(name, note)
         else:

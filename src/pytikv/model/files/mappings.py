@@ -66,14 +66,14 @@ class MappingReader(Generic[R]):
                     self._seen.add(name)
             elif name not in self._seen and self._ignored <= _MAX_IGNORED:
                 self._seen.add(name)
-                self._note_ignored(name)
+                self._note_ignored(name, may_be_key=self._fields.keys().isdisjoint(row))
 
-    def _note_ignored(self, name: str) -> None:
+    def _note_ignored(self, name: str, *, may_be_key: bool) -> None:
         self._ignored += 1
         if self._texts.takes_any_member:
             return
         if self._ignored <= _MAX_IGNORED:
-            self._texts.note_dropped(name, f"{name!r} is not a field of table {self._records.table!r} and is ignored")
+            self._texts.note_dropped(name, self._texts.ignored_member(name, may_be_key=may_be_key))
         else:
             self._texts.note_dropped(name, "further names are ignored too")
 

@@ -233,6 +233,11 @@ class TextRows(Generic[R]):
                     self.note_dropped("", _UNNAMED.format(at + 1))
             yield piece
 
+    def ignored_member(self, name: str, *, may_be_key: bool) -> str:
+        """Return the note on a member that is no field. An object without any field may hold rows by their keys."""
+        note = f"{name!r} is not a field of table {self.records.table!r} and is ignored"
+        return with_values(note, repr(name)) if may_be_key else note
+
     def note_dropped(self, name: str, note: str) -> None:
         """Tell the load of a name that is no field."""
         if self.release:
@@ -299,7 +304,7 @@ class TextRows(Generic[R]):
         for stored, raw in (self.release.members(members) if self.release else members).items():
             name, text = by_stored_name.get(stored, stored), bytes(raw).decode()
             if name not in records.fields and not records.has_extras:
-                self.note_dropped(name, f"{name!r} is not a field of table {records.table!r} and is ignored")
+                self.note_dropped(name, self.ignored_member(name, may_be_key=False))
             if self.nested:
                 self.nested.in_object({name: raw})
             try:
