@@ -212,7 +212,9 @@ HOTEL_TRIPS = {
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_managed", [True, False], ids=["with migrations", "without"])
 @pytest.mark.parametrize("pause_s", [PAUSE_S, 0], ids=["after a pause", "busy"])
-def test_the_trips_of_related_tables_with_a_strict_client(is_managed, pause_s):
+def test_the_trips_of_related_tables_with_a_strict_client(is_managed, pause_s, monkeypatch):
+    monkeypatch.setattr("pytikv.model.rows.writes._WARY_S", 0)
+
     async def work(db, rt):
         calls = hotel_calls(db, await open_hotel(db, rt, is_managed=is_managed))
         # The first calls compare the declarations with the catalog.
@@ -301,6 +303,19 @@ def test_a_transaction_without_a_cache_reads_again(options, trips):
             return await trips_of(rt, guests.get(txn, 1))
 
     assert simulate(work) == trips
+
+
+@pytest.mark.long
+def test_a_snapshot_with_a_timestamp_for_each_read_reads_nothing_ahead():
+    async def work(db, rt):
+        guests, rooms, bookings = await open_hotel(db, rt)
+        snapshot, wanted = db.snapshot(isolation="RC"), {guests: [1], rooms: [1], bookings: [1]}
+        await multi_get(snapshot, wanted)
+        return await trips_of(rt, guests.get(snapshot, 1)), await trips_of(rt, multi_get(snapshot, wanted))
+
+    get, several = simulate(work)
+    assert get == 2
+    assert several <= 4
 
 
 @pytest.mark.long

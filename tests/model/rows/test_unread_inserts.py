@@ -10,7 +10,10 @@ import pytest
 
 from pytikv import TikvError
 from pytikv.model import Ref, RowExists, Table, UniqueViolation, columns
+from pytikv.model.rows import writes
+from tests.model.rows.hotel import Guest, Room, open_hotel
 from tests.support.round_trips import simulate, trips_of
+from tests.support.table_parts import index_range_of, row_key_of
 
 PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
 
@@ -39,7 +42,8 @@ def outcome_of(insert):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"groups": {"photo": ["photo"]}}, {"expires": "until"}], ids=str)
-def test_each_mix_of_faults_gives_the_same_error_and_rows(strict_db, options):
+def test_each_mix_of_faults_gives_the_same_error_and_rows(strict_db, options, monkeypatch):
+    monkeypatch.setattr(writes, "_WARY_S", 0)
     teams = Table("team", Team, key="id")
     rules = {"unique": ["name"], "index": ["team"], "refs": {"team": Ref(teams)}, **options}
     checks = {"age": columns(Player).age >= 0}
@@ -79,3 +83,39 @@ def test_a_duplicate_does_not_wait_for_the_lock_on_what_it_repeats(player):
 
     # The commit also asks whether the lock's holder is alive.
     assert simulate(work, strict=True) <= 6
+
+
+@pytest.mark.long
+def test_a_stream_of_duplicates_does_not_starve_a_writer_of_the_row():
+    async def work(db, rt):
+        guests = (await open_hotel(db, rt)).guests
+        await db.split([index_range_of(guests, "email")[0], row_key_of(guests, 0)])
+        attempts = []
+
+        async def stay(txn):
+            attempts.append(await guests.update(txn, 1, stays=guests.c.stays + 1))
+            await rt.sleep(1)
+
+        async def insert_duplicates():
+            for _ in range(20):
+                await rt.sleep(0.3)
+                with pytest.raises(RowExists):
+                    await guests.insert(db, Guest(1, "g1"))
+
+        await rt.gather(db.run(stay), insert_duplicates())
+        return len(attempts)
+
+    assert simulate(work, strict=True) <= 2
+
+
+@pytest.mark.long
+def test_inserts_read_first_only_for_a_while_after_a_duplicate(monkeypatch):
+    monkeypatch.setattr(writes, "_WARY_S", 0.5)
+
+    async def work(db, rt):
+        rooms = (await open_hotel(db, rt)).rooms
+        with pytest.raises(RowExists):
+            await rooms.insert(db, Room(1))
+        return [await trips_of(rt, rooms.insert(db, Room(id)), after_s=0.3) for id in (50, 51)]
+
+    assert simulate(work, strict=True) == [3, 2]

@@ -133,6 +133,8 @@ class Leases:
         """The unique indexes that were logged as not built."""
         self.linked: set[Hashable] = set()
         """The links and children for which writes were prepared."""
+        self.duplicate_at_s = -math.inf
+        """When an insert has last found its key or a unique value taken, as a value of `rt.now()`."""
         self.bindings: Any = None
         """The rows of a managed table for those who have no class; see `managed.binding`."""
 
@@ -167,20 +169,18 @@ class Leases:
         """Read the row as it is now."""
         return (await _read(backend, [self], None))[0]
 
-    async def _held_for(self, txn: Reader) -> View | None:
-        """Return the view if it holds for a transaction or snapshot."""
-        # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
-        if reads_newest(txn):
-            return self.recent(backend_of(txn))
-        return self.cached(await read_ts(txn))
-
     async def view_for(self, txn: Reader) -> View:
-        """Return a view that holds for a transaction or snapshot. Concurrent callers share one read."""
-        if (view := await self._held_for(txn)) is not None:
+        """Like `view`, for the timestamp of a transaction or snapshot, which may also serve to read the row."""
+        backend = backend_of(txn)
+        # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
+        if reads_newest(txn) and (view := self.recent(backend)) is not None:
+            return view
+        moment = await read_ts(txn)
+        if (view := self.cached(moment)) is not None:
             return view
         await renew(txn, [self])
         # A read that was joined may have begun too early.
-        return await self._held_for(txn) or await self.read(backend_of(txn))
+        return self.cached(moment) or await self.read(backend)
 
     def is_due(self, moment: int) -> bool:
         """Tell whether a call with this timestamp should renew the view."""

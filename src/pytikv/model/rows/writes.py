@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
@@ -38,6 +38,9 @@ from pytikv.model.rows.participants import Participant, Steps
 from pytikv.model.rows.pending import Pending, read_ahead_to_write, read_to_write
 
 R = TypeVar("R")
+
+_WARY_S: Final = 600.0
+"""After a duplicate, inserts with a given key read first for so long."""
 
 
 class Way:
@@ -125,6 +128,8 @@ class Way:
                 await read_more(write, pending)
             pending.writes |= decide(write, steps.decide)
         except (RowExists, UniqueViolation) as error:
+            if write.kind == INSERT:
+                self._bindings.leases(txn).duplicate_at_s = backend_of(txn).rt.now()
             error.retryable = await _is_newer(txn, write, error)
             raise
         pending.decided.append(write)
@@ -189,7 +194,7 @@ class Way:
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
         """Read the old rows and all keys that the participants name, in one request. An update gets its new rows."""
         keys = _first_keys(pending.txn, write, steps)
-        if write.may_assume_new and _can_commit_check(write, keys):
+        if write.may_assume_new and _can_commit_check(write, keys) and self._is_likely_new(write, pending.txn):
             write.is_assumed_new = True
             pending.assume_missing(write, keys)
         elif isinstance(pending.txn, SharedTransaction) and _are_only_new_ids(write, keys, pending):
@@ -216,6 +221,16 @@ class Way:
             for row in write.rows:
                 assert row.old is not None
                 self._others.note(pending.txn, row.row_key, row.old.values[0])
+
+    def _is_likely_new(self, write: Write[R], txn: AsyncTransaction) -> bool:
+        """Tell whether an insert has a new id, or its table has had no duplicate for a while.
+
+        A refused commit in several regions leaves a rollback record on the stored row, with which the running
+        transactions that write this row conflict. A stream of duplicates would starve them.
+        """
+        if all(new.has_new_id for _, new in write.written()):
+            return True
+        return backend_of(txn).rt.now() - self._bindings.leases(txn).duplicate_at_s >= _WARY_S
 
     def _check_old_rows(self, checks: RecordChecks, write: Write[R], backend: TxnBackend) -> None:
         """Refuse to update a row that an unaccepted validator or hook would read with changed values.

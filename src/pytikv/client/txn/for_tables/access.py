@@ -239,8 +239,10 @@ def timestamp_from_pd(txn: Reader) -> tuple[int, float] | None:
 
 def can_read_ahead(txn: Reader) -> bool:
     """Tell whether the stores would give a later read of this transaction or snapshot what they give now."""
+    if isinstance(txn, AsyncSnapshot):
+        return has_one_timestamp(txn)
     # A pipelined transaction sends its writes to the stores while it runs.
-    return not reads_newest(txn) and not (isinstance(txn, AsyncTransaction) and txn.is_pipelined)
+    return not reads_newest(txn) and not txn.is_pipelined
 
 
 async def read_ahead(txn: Reader, keys: Iterable[bytes]) -> dict[bytes, bytes]:
