@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 import harness
+import links
 import on_tikv
 
 from pytikv import AsyncTransactionClient
@@ -41,6 +42,8 @@ class Store:
     rt: Runtime
     url: str
     is_simulated: bool
+    link: links.Link | None = None
+    """The proxies in front of PD and the store, if there are any."""
 
     async def connect(self) -> AsyncTransactionClient:
         """Open a strict client."""
@@ -92,12 +95,15 @@ def count(text: str) -> int:
     return int(text)
 
 
-def run(benchmark: Benchmark[T], given: argparse.Namespace) -> T:
+def run(benchmark: Benchmark[T], given: argparse.Namespace, *, has_proxies: bool = False) -> T:
     """Start the store that the arguments choose, and run a benchmark on it. Raises Unavailable."""
     if given.simulate:
         print(on_tikv.about({"commit": harness.commit(), "simulated with seed": given.seed}))
         return _simulate(benchmark, given.seed)
     print(on_tikv.about({"commit": harness.commit(), **harness.machine(), "load": harness.load()}))
+    if has_proxies:
+        with links.to_new_cluster(given.target) as link:
+            return asyncio.run(benchmark(Store(AioRuntime(), link.address, is_simulated=False, link=link)))
     with started(given.target) as url:
         return asyncio.run(benchmark(Store(AioRuntime(), url, is_simulated=False)))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import NamedTuple
 
-from shop.rows import CUSTOMERS, DISTRICTS, Line, Size, Stock, last_name
+from shop.rows import CUSTOMERS, DISTRICTS, MOST_LINES, Customer, Line, Order, Size, Stock, last_name
 
 RECENT_ORDERS = 20
 """Stock-Level looks at so many orders."""
@@ -63,6 +63,14 @@ class Delivery(NamedTuple):
     warehouse: int
     carrier: int
 
+    def hand_over(self, order: Order, buyer: Customer, lines: list[Line]) -> None:
+        """Mark an order and its lines as delivered, and charge the buyer."""
+        for line in lines:
+            line.is_delivered = True
+            buyer.balance += line.amount
+        order.carrier = self.carrier
+        buyer.deliveries += 1
+
 
 class StockLevel(NamedTuple):
     warehouse: int
@@ -109,7 +117,7 @@ class Terminal:
 
     def _wishes(self, warehouse: int) -> list[Wish]:
         rng = self._rng
-        items = sorted({self._skewed(511, self._size.items) for _ in range(rng.randint(5, 15))})
+        items = sorted({self._skewed(511, self._size.items) for _ in range(rng.randint(5, MOST_LINES))})
         if rng.random() < 0.01:
             items.append(_UNKNOWN_ITEM)
         return [Wish(self._sometimes_another(warehouse, share=0.01), item, rng.randint(1, 10)) for item in items]

@@ -5,7 +5,7 @@ Rows that will be written are read with `get_for_update`, so the same code is ri
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 import pytikv
@@ -17,6 +17,8 @@ from shop.conditions import CHECKED_KINDS
 from shop.race import GaveUp
 from shop.rows import DISTRICTS, Customer, District, History, Item, Line, OpenOrder, Order, Rows, Stock, Warehouse
 
+SHOWN_OF_CUSTOMER = ["discount", "last_name", "has_bad_credit"]
+"""The fields that New-Order reads."""
 _LOAD_ROWS = 500
 
 
@@ -50,11 +52,12 @@ class Tables:
             index=[(*district, "last_name", "first_name")],
             refs={district: Ref(self.districts)},
         )
+        self.history_ids = Sequence("history", prefix=prefix)
         self.history = table(
             "history",
             History,
             key="id",
-            ids=Sequence("history", prefix=prefix),
+            ids=self.history_ids,
             index=[payer, district],
             refs={payer: Ref(self.customers), district: Ref(self.districts)},
         )
@@ -79,8 +82,7 @@ class Tables:
         place = (call.warehouse, call.district)
         district = await self.districts.update(txn, place, next_order=self.districts.c.next_order + 1)
         warehouse = await self.warehouses.get(txn, call.warehouse, fields=["tax"])
-        shown = ["discount", "last_name", "has_bad_credit"]
-        customer = await self.customers.get(txn, (*place, call.customer), fields=shown)
+        customer = await self.customers.get(txn, (*place, call.customer), fields=SHOWN_OF_CUSTOMER)
         items = await self.items.get_many(txn, [wish.item for wish in call.wishes])
         if None in items:
             raise UnknownItem
@@ -88,10 +90,7 @@ class Tables:
 
         order_id = district.next_order - 1
         lines = call.fill(order_id, [item.price for item in items], stocks)
-        await self.stocks.put_many(txn, stocks)
-        await self.orders.insert(txn, Order(*place, order_id, call.customer, len(lines)))
-        await self.open_orders.insert(txn, OpenOrder(*place, order_id))
-        await self.lines.insert_many(txn, lines)
+        await self.store_order(txn, Order(*place, order_id, call.customer, len(lines)), lines, stocks)
         return calls.total_of(lines, customer["discount"], warehouse["tax"] + district.tax)
 
     async def payment(self, txn: AsyncTransaction, call: Payment) -> int:
@@ -99,7 +98,7 @@ class Tables:
         place = (call.warehouse, call.district)
         warehouse = await self.warehouses.update(txn, call.warehouse, ytd=self.warehouses.c.ytd + call.amount)
         district = await self.districts.update(txn, place, ytd=self.districts.c.ytd + call.amount)
-        key = await self._key_of(txn, call.who)
+        key = await self.key_of(txn, call.who)
         customer = await self.customers.get_for_update(txn, key)
         customer.pay(*place, call.amount)
         await self.customers.put(txn, customer)
@@ -108,7 +107,7 @@ class Tables:
 
     async def order_status(self, txn: AsyncTransaction, call: OrderStatus) -> int:
         """Read the customer's last order, and return their balance."""
-        customer = await self.customers.get(txn, await self._key_of(txn, call.who))
+        customer = await self.customers.get(txn, await self.key_of(txn, call.who))
         place = {"warehouse": customer.warehouse, "district": customer.district}
         order = await self.orders.select(**place, customer=customer.id).order_by(Desc("id")).first(txn)
         lines = await self.lines.select(**place, order_id=order.id).all(txn)
@@ -130,12 +129,9 @@ class Tables:
         delivered = []
         for order, buyer in zip(orders, buyers, strict=True):
             own = self.lines.select(warehouse=order.warehouse, district=order.district, order_id=order.id)
-            for line in await own.all(txn):
-                line.is_delivered = True
-                buyer.balance += line.amount
-                delivered.append(line)
-            order.carrier = call.carrier
-            buyer.deliveries += 1
+            lines = await own.all(txn)
+            call.hand_over(order, buyer, lines)
+            delivered += lines
         await self.orders.put_many(txn, orders)
         await self.lines.put_many(txn, delivered)
         await self.customers.put_many(txn, buyers)
@@ -150,7 +146,14 @@ class Tables:
         low = self.stocks.select(c.item.in_(sold), c.quantity < call.threshold, warehouse=call.warehouse)
         return await low.count(txn)
 
-    async def _key_of(self, txn: AsyncTransaction, who: Who) -> tuple[int, int, int]:
+    async def store_order(self, txn: AsyncTransaction, order: Order, lines: list[Line], stocks: list[Stock]) -> None:
+        """Write a new order, and the stocks that it has taken goods from."""
+        await self.stocks.put_many(txn, stocks)
+        await self.orders.insert(txn, order)
+        await self.open_orders.insert(txn, OpenOrder(order.warehouse, order.district, order.id))
+        await self.lines.insert_many(txn, lines)
+
+    async def key_of(self, txn: AsyncTransaction, who: Who) -> tuple[int, int, int]:
         if who.last_name is None:
             return who.warehouse, who.district, who.id
         namesakes = self.customers.select(warehouse=who.warehouse, district=who.district, last_name=who.last_name)
@@ -158,7 +161,10 @@ class Tables:
         return who.warehouse, who.district, calls.middle(found)
 
 
-_TRANSACTIONS = {
+Form = Mapping[type, Callable[[Tables, AsyncTransaction, Any], Awaitable[int]]]
+"""The function for each kind of call."""
+
+TRANSACTIONS = {
     NewOrder: Tables.new_order,
     Payment: Tables.payment,
     OrderStatus: Tables.order_status,
@@ -170,9 +176,10 @@ _TRANSACTIONS = {
 class PytikvShop:
     """A `Shop` whose workers share one client. `options` are those of `run`."""
 
-    def __init__(self, db: AsyncTransactionClient, tables: Tables, **options: Any) -> None:
+    def __init__(self, db: AsyncTransactionClient, tables: Tables, form: Form = TRANSACTIONS, **options: Any) -> None:
         self._db = db
         self._tables = tables
+        self._form = form
         self._options = options
 
     async def load(self, rows: Rows) -> None:
@@ -183,7 +190,7 @@ class PytikvShop:
     async def run(self, worker: int, call: Call, note_attempt: Callable[[], None]) -> int:
         async def attempt(txn: AsyncTransaction) -> int:
             note_attempt()
-            return await _TRANSACTIONS[type(call)](self._tables, txn, call)
+            return await self._form[type(call)](self._tables, txn, call)
 
         try:
             return await self._db.run(attempt, **self._options)

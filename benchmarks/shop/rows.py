@@ -13,6 +13,8 @@ CUSTOMERS = 30
 """The customers of a district. Each begins with one order and one payment."""
 DELIVERED_ORDERS = 10
 """So many of a district's first orders begin as delivered."""
+MOST_LINES = 15
+"""An order has at most so many lines."""
 _LAST_NAMES = 15
 _FIRST_PAYMENT = 1000
 
@@ -169,7 +171,7 @@ def _warehouse(warehouse: int, size: Size, rng: random.Random) -> Iterator[objec
         yield District(warehouse, district, f"d{district}", rng.randint(0, 2000), district_ytd, CUSTOMERS + 1)
         for number in range(1, CUSTOMERS + 1):
             yield from _customer(warehouse, district, number, rng)
-            yield from _order(Order(warehouse, district, number, number, rng.randint(5, 15)), size, rng)
+            yield from _order(Order(warehouse, district, number, number, rng.randint(5, MOST_LINES)), size, rng)
 
 
 def _customer(warehouse: int, district: int, number: int, rng: random.Random) -> Iterator[object]:

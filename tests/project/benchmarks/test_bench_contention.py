@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import random
+import re
 
 import pytest
 
@@ -15,6 +16,7 @@ __all__ = ["benchmark_module"]
 
 
 SMALL_SHOP = ["--warehouses=1", "--workers=4", "--items=50"]
+BOTH_FORMS = ["pytikv, serializable", "pytikv, serializable, reads ahead"]
 SMALL_CROWD = ["--guests=6", "--places=4", "--clients", "1", "2"]
 
 
@@ -69,7 +71,8 @@ def test_simulated_tpcc_commits_under_each_isolation(benchmark_module, capsys) -
     isolations = ["serializable", "pessimistic", "SI"]
     benchmark_module("tpcc").main(["--simulate", *SMALL_SHOP, "--seconds=0.2", "--isolation", *isolations])
     rows = printed_rows(capsys)
-    assert list(rows) == [f"pytikv, {isolation}" for isolation in isolations]
+    forms = ["serializable", "serializable, reads ahead", "pessimistic", "SI", "SI, reads ahead"]
+    assert list(rows) == [f"pytikv, {form}" for form in forms]
     assert all(int(row["commits a second"]) > 0 for row in rows.values())
 
 
@@ -83,8 +86,28 @@ def test_tpcc_runs_beside_postgresql(benchmark_module, capsys, new_place, is_sim
         benchmark_module("tpcc").main([store, *SMALL_SHOP, "--seconds=0.2", "--postgres"])
     except benchmark_module("harness").Unavailable as error:
         pytest.skip(str(error))
-    assert list(printed_rows(capsys)) == ["pytikv, serializable", "PostgreSQL, SERIALIZABLE"]
+    assert list(printed_rows(capsys)) == [*BOTH_FORMS, "PostgreSQL, SERIALIZABLE"]
     assert is_simulated or keys_left(store) == []
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_tpcc_delays_the_links_to_pd_and_the_store(benchmark_module, capsys) -> None:
+    pytest.importorskip("rocksdict")
+    benchmark_module("tpcc").main([*SMALL_SHOP, "--seconds=0.1", "--delay-ms=2"])
+    trips_ms = dict(re.findall(r"round trip to (.+): ([\d.]+) ms", capsys.readouterr().out))
+    assert list(trips_ms) == ["PD", "the store"]
+    assert all(float(trip_ms) >= 2 for trip_ms in trips_ms.values())
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [["--delay-ms=-1"], ["--delay-ms=nan"], ["--delay-ms=1", "--simulate"], ["--delay-ms=1", "tikv://127.0.0.1:1"]],
+)
+def test_tpcc_refuses_a_delay_that_it_cannot_add(benchmark_module, capsys, arguments) -> None:
+    with pytest.raises(SystemExit):
+        benchmark_module("tpcc")._arguments(arguments)
+    assert "error: --delay-ms" in capsys.readouterr().err
 
 
 @pytest.mark.long
