@@ -48,6 +48,11 @@ async def in_attempts(db, posts, row):
             await posts.insert(txn, row)
 
 
+async def in_a_backfill(db, posts, row):
+    await posts.insert(db, Row(row.id))
+    await posts.select(id=row.id).backfill(db, lambda _: {"parent": row.parent})
+
+
 WAYS = {
     "insert": lambda db, posts, row: posts.insert(db, row),
     "pessimistic": lambda db, posts, row: db.run(posts.insert, row, pessimistic=True),
@@ -55,6 +60,7 @@ WAYS = {
     "attempts": in_attempts,
     "put_many": lambda db, posts, row: posts.put_many(db, [row]),
     "load": lambda db, posts, row: load(db, posts, [row]),
+    "backfill": in_a_backfill,
 }
 
 

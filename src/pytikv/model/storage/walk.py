@@ -16,7 +16,7 @@ from pytikv._pickles import ClassOrBase
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, scan_all, was_committed
+from pytikv.client.txn.for_tables.access import Reader, allow_free_moves, scan_all, was_committed
 from pytikv.client.txn.options import TxnIsolation
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -172,6 +172,8 @@ class Steps:
     async def _attempt(
         self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, int], Awaitable[T]], size: int
     ) -> T:
+        # The few attempts of a step are meant for conflicts, which a smaller step can avoid.
+        allow_free_moves(txn)
         result = await work(txn, size)
         # A single row cannot be divided, whatever its size.
         self._fitting = self._scaled(size, await check_step(txn, self._small)) if size > 1 else max(self._fitting, 2)

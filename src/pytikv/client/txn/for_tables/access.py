@@ -338,6 +338,12 @@ def set_replaceable_keys(txn: AsyncTransaction, keys: Container[bytes]) -> None:
         txn._writes.retry.replaceable_keys = keys
 
 
+def allow_free_moves(txn: AsyncTransaction) -> None:
+    """Let a call retry because of its replaceable keys, although its `attempts` would not allow that."""
+    if txn._writes.retry is not None:
+        txn._writes.retry.has_free_moves = True
+
+
 def begun_s(txn: AsyncTransaction) -> float:
     """Return when a transaction began, as a value of `rt.now()`."""
     return txn._begun_s

@@ -31,6 +31,7 @@ class Retry(Protocol):
     is_own: bool
     likely_keys: Sequence[bytes]
     replaceable_keys: Container[bytes]
+    has_free_moves: bool
 
     def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
         """Raise WriteConflict if the attempt should wait for its turn. Return what its commit must await first."""

@@ -34,7 +34,7 @@ from pytikv.client.txn.retries.turns.waiting import Limits
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import DeadlineExceeded, ReadConflict, TransactionError, WriteConflict
+from pytikv.errors import DeadlineExceeded, KeyLocked, ReadConflict, TransactionError, WriteConflict
 from pytikv.observe.redaction import Quoting, containing, quote_error
 from pytikv.observe.telemetry import gave_up
 from pytikv.settings.strictness import Hazard, report
@@ -57,6 +57,8 @@ class Attempts:
     """The keys that the attempt before has read. One that holds up a queue fetches them in one round trip."""
     replaceable_keys: Container[bytes] = ()
     """The keys of the running attempt for which a retry would lock others."""
+    has_free_moves = False
+    """Whether a retry with other keys does not count toward the limit of attempts."""
     _began = 0.0
     _attempt_began = 0.0
     _attempt_s = 0.0
@@ -182,7 +184,7 @@ class Attempts:
     def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
         """Tell whether a retry without a locked key is better than a wait for that key."""
         # The retry may have to wait too, and a wait usually ends with a conflict, which needs one more attempt.
-        has_attempts = self._limit is None or self.made + 2 <= self._limit
+        has_attempts = self._limit is None or self.has_free_moves or self.made + 2 <= self._limit
         return key in self.replaceable_keys and has_attempts and self._has_time_to_queue() and self._may_stop(writes)
 
     def _may_stop(self, writes: TransactionWrites) -> bool:
@@ -212,6 +214,9 @@ class Attempts:
             self._backend.shared[Turns].commits.end(self._commit)
         now = self._backend.rt.now()
         self._attempt_s = now - self._attempt_began
+        has_moved = isinstance(error, KeyLocked) and error.key in self.replaceable_keys
+        if has_moved and self.has_free_moves and self._limit is not None:
+            self._limit += 1
         self.replaceable_keys = ()
         if self._conflicts is not None and isinstance(error, DeadlineExceeded):
             count, last_at, last = self._conflicts
