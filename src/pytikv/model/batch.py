@@ -135,6 +135,8 @@ async def _read_all_ahead(txn: AsyncReader, wanted: _Keys, fields: _Fields) -> N
     stored_keys: list[bytes] = []
     for table in tables:
         rows = table.rows.bindings.probable(txn) or table.rows
+        if table in fields:
+            rows.records.check_fields(fields[table])
         encoded = rows.encoded_if_valid(wanted[table])
         stored_keys += rows.places(encoded, fields.get(table))
         stored_keys += _marks(txn, rows, encoded)

@@ -81,7 +81,7 @@ class CallLog(Sink):
             logged = (record.extra or {}).pop(self._key, ())
             if isinstance(error, Exception) and not _is_conflict(error) and not any(error is one for one in logged):
                 self._log_failure(record, error)
-        elif error is not None and not (_is_conflict(error) and "retries_conflicts" in (record.attributes or ())):
+        elif error is not None and not _is_retried(record, error):
             self._log_failure(record, error)
         elif self._every and logger.isEnabledFor(logging.INFO):
             text = record.method if error is None else f"{record.method} met a conflict: {error_text(error)}"
@@ -109,6 +109,12 @@ class CallLog(Sink):
         if suppressed is not None:
             extra = {FACTS: facts(), "suppressed": suppressed} if suppressed else {FACTS: facts()}
             logger.warning("%s failed: %s", what, error_text(error), extra=extra)
+
+
+def _is_retried(record: CallRecord, error: BaseException) -> bool:
+    """Tell whether the library answers the error of a call with another transaction."""
+    facts = record.attributes or ()
+    return "is_retried" in facts or (_is_conflict(error) and "retries_conflicts" in facts)
 
 
 def _is_conflict(error: BaseException) -> bool:

@@ -293,6 +293,19 @@ def test_an_optimistic_transaction_fetches_no_row_twice(is_managed, isolation):
 
 
 @pytest.mark.long
+def test_a_transaction_keeps_only_the_beginning_of_a_long_scan(monkeypatch):
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan._CACHED_BYTES", 8000)
+
+    async def work(db, rt):
+        guests = (await open_hotel(db, rt, rows=300)).guests
+        async with db.begin() as txn:
+            await rows_of(guests.select(guests.c.id > 0).iter(txn), 300)
+            return [await trips_of(rt, guests.get(txn, id)) for id in (40, 300)]
+
+    assert simulate(work, strict=True) == [0, 1]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("options", "trips"), [({"cache": False}, 1), ({"isolation": "RC"}, 2)])
 def test_a_transaction_without_a_cache_reads_again(options, trips):
     async def work(db, rt):

@@ -119,3 +119,14 @@ def test_inserts_read_first_only_for_a_while_after_a_duplicate(monkeypatch):
         return [await trips_of(rt, rooms.insert(db, Room(id)), after_s=0.3) for id in (50, 51)]
 
     assert simulate(work, strict=True) == [3, 2]
+
+
+@pytest.mark.long
+def test_an_expired_row_counts_as_a_duplicate():
+    players = Table("player", Player, key="id", expires="until")
+
+    async def work(db, rt):
+        await players.put(db, Player(1, "expired", until=PAST))
+        return [await trips_of(rt, players.insert(db, Player(1, "expired", until=PAST))) for _ in range(3)]
+
+    assert simulate(work, strict=True) == [5, 3, 3]

@@ -281,7 +281,7 @@ def test_the_time_costs_no_round_trip():
 
         return simulate(work)
 
-    assert trips() == trips(updated=None) == [3, 3, 3]
+    assert trips() == trips(updated=None) == [2, 3, 3]
 
 
 def test_a_pickled_table_sets_the_time(db):

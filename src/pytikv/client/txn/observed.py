@@ -30,6 +30,7 @@ from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.writes.lock_requests import Found, LockWish
+from pytikv.errors import KeyExists, KeyLocked
 from pytikv.observe.telemetry import Telemetry
 from pytikv.types import Versioned
 
@@ -115,6 +116,11 @@ class ObservedTransaction(AsyncTransaction):
     async def _commit_and_note(self, facts: dict[str, Any]) -> None:
         try:
             await super().commit()
+        except (KeyExists, KeyLocked) as error:
+            retry = self._writes.retry
+            if retry is not None and error.key in retry.replaceable_keys:
+                facts["is_retried"] = True
+            raise
         finally:
             facts["outcome"] = self._outcome.name.lower()
             if self._commit_ts is not None:

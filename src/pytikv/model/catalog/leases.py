@@ -157,13 +157,16 @@ class Leases:
         """Return the view if it is younger than a lease by the program's own clock."""
         return self.cached(0) if 0 <= backend.rt.now() - self._read_at_s < LEASE_S else None
 
-    async def view(self, backend: TxnBackend, moment: int) -> View:
-        """Return a view that holds at a timestamp of the past. Concurrent callers share one read."""
-        view = self.cached(moment)
-        if view is None:
-            (view,) = await share(backend, (self._key,), lambda: _read(backend, [self], None))
+    async def view(self, backend: TxnBackend, moment: int, own: tuple[int, float] | None = None) -> View:
+        """Return a view that holds at a timestamp of the past. Concurrent callers share one read.
+
+        `own` is the caller's `timestamp_from_pd`, at which the row may be read.
+        """
+        if (view := self.cached(moment)) is not None:
+            return view
+        await share(backend, (self._key,), lambda: _read(backend, [self], own))
         # A read that was joined may have begun too early.
-        return view if moment < view.until and view.generation == self.generation else await self.read(backend)
+        return self.cached(moment) or await self.read(backend)
 
     async def read(self, backend: TxnBackend) -> View:
         """Read the row as it is now."""
@@ -176,11 +179,7 @@ class Leases:
         if reads_newest(txn) and (view := self.recent(backend)) is not None:
             return view
         moment = await read_ts(txn)
-        if (view := self.cached(moment)) is not None:
-            return view
-        await renew(txn, [self])
-        # A read that was joined may have begun too early.
-        return self.cached(moment) or await self.read(backend)
+        return self.cached(moment) or await self.view(backend, moment, timestamp_from_pd(txn))
 
     def is_due(self, moment: int) -> bool:
         """Tell whether a call with this timestamp should renew the view."""

@@ -181,8 +181,8 @@ class Rows(Generic[R]):
         rows = bindings.known(txn)
         if rows is None and (last := await bindings.outdated(txn)) is not None:
             await bindings.renew_beside(txn, read_ahead(txn, last.places(last.encoded_if_valid([key]))))
-        if bindings.has_schemas and (rows := rows or await bindings.on(txn)) is not self:
-            return await rows.get(txn, key)
+        if bindings.has_schemas and (bound := rows or await bindings.on(txn)) is not self:
+            return await bound.get(txn, key)
         encoded = self.layout.encoded(key) if self._former_keys is None else (await self._encoded(txn, [key]))[0]
         if self.schema.groups or self._is_reflected:
             return (await self.load(txn, [encoded]))[0]

@@ -59,8 +59,7 @@ class Indexes(Participant):
         return bool(duty.indexes)
 
     def keys(self, write: Write[Any]) -> list[bytes]:
-        # With the old rows at hand, `read_more` asks only for the values that change, and that is often none.
-        if write.is_pessimistic or write.kind == DELETE or write.has_old_rows_at_hand:
+        if write.is_pessimistic or write.kind == DELETE:
             return []
         if write.kind == UPDATE:
             return [key for fields in write.given_changes() for key in _probable_claims(write, fields)]

@@ -128,8 +128,6 @@ class Way:
                 await read_more(write, pending)
             pending.writes |= decide(write, steps.decide)
         except (RowExists, UniqueViolation) as error:
-            if write.kind == INSERT:
-                self._bindings.leases(txn).duplicate_at_s = backend_of(txn).rt.now()
             error.retryable = await _is_newer(txn, write, error)
             raise
         pending.decided.append(write)
@@ -203,6 +201,9 @@ class Way:
         else:
             await pending.fetch(write, keys)
             write.find_old_rows()
+            # An expired row counts too, since it would make the commit fail.
+            if write.kind == INSERT and any(value is not None for value in write.seen.values()):
+                self._bindings.leases(pending.txn).duplicate_at_s = backend_of(pending.txn).rt.now()
         replaces = write.kind in (PUT, INSERT)
         for examine in steps.examine:
             await examine(write, pending)
@@ -270,7 +271,11 @@ def _first_keys(txn: AsyncTransaction, write: Write[Any], steps: Steps) -> list[
     write.is_pessimistic, write.is_serializable = txn.is_pessimistic, is_serializable(txn)
     write.has_old_rows_at_hand = not needs_request(txn, write.places())
     write.foresights = steps.keys_ahead
-    return steps.first_keys(write)
+    keys = steps.first_keys(write)
+    if write.has_old_rows_at_hand:
+        # The old rows show which unique values change, often none. `read_more` asks only for those.
+        return [key for key in keys if not needs_request(txn, (key,))]
+    return keys
 
 
 def _can_commit_check(write: Write[Any], keys: Iterable[bytes]) -> bool:

@@ -455,6 +455,18 @@ def test_what_was_read_ahead_serves_one_read_without_the_cache(world, store, mon
     world.run(body())
 
 
+def test_scanned_pairs_are_not_among_the_keys_that_a_retry_fetches_ahead(world, store) -> None:
+    async def body() -> None:
+        pairs = fill(store, 0, 50)
+        reader = store.reader()
+        await reader.get(b"k0001")
+        reader.keep(pairs)
+        assert reader.has(b"k0049")
+        assert reader.cached_keys(most_bytes=200) == [b"k0001"]
+
+    world.run(body())
+
+
 def test_the_number_of_cached_values_is_limited(world: Any, store: Any, monkeypatch: Any) -> None:
     monkeypatch.setattr(snapshot_reader, "CACHE_BYTES", 1000)
 

@@ -66,6 +66,9 @@ class SnapshotReader:
     """The scans that were begun ahead, each with its first page; see `reads.scan`."""
     _ahead: dict[bytes, bytes | None] | None = None
     """The values of the last `read_ahead`, if the cache has not taken them."""
+    _scanned: set[bytes] | None = None
+    """The keys that scans have put into the cache. A retry scans them again, so it need not fetch them ahead."""
+    _scanned_bytes = 0
 
     def __init__(self, backend: TxnBackend, start_ts: int, options: ReadOptions) -> None:
         self.options = options
@@ -105,12 +108,20 @@ class SnapshotReader:
 
     def keep(self, pairs: Mapping[bytes, bytes]) -> None:
         """Cache pairs that a scan has read at this timestamp, if there is room."""
-        if self._keeps:
-            self._keep(pairs, sum(map(len, pairs)) + sum(map(len, pairs.values())))
+        if not self._keeps:
+            return
+        new, left = {key: value for key, value in pairs.items() if key not in self._cache}, self._cache_left
+        self._keep(new, sum(map(len, new)) + sum(map(len, new.values())))
+        if self._cache_left < left:
+            self._scanned = self._scanned or set()
+            self._scanned.update(new)
+            self._scanned_bytes += left - self._cache_left
 
     def cached_keys(self, most_bytes: int) -> list[bytes]:
-        """Return the keys in the cache, or none if they take more than `most_bytes`."""
-        return list(self._cache) if CACHE_BYTES - self._cache_left <= most_bytes else []
+        """Return the cached keys that no scan has brought, or none if they take more than `most_bytes`."""
+        if CACHE_BYTES - self._cache_left - self._scanned_bytes > most_bytes:
+            return []
+        return [key for key in self._cache if key not in (self._scanned or ())]
 
     async def get_with_commit_ts(self, key: bytes) -> tuple[bytes, int] | None:
         """Return the value and its commit timestamp, or None if the key does not exist."""

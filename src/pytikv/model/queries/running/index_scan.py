@@ -37,6 +37,8 @@ MAX_FETCHED: Final = 512
 _FIRST_KEYS: Final = 4096
 """The largest first page of pairs that are little more than their keys."""
 _TRIAL_GROWTH: Final = 128
+_CACHED_BYTES: Final = 1 << 20
+"""A transaction keeps so much of a scan of rows. A long scan would otherwise fill its cache."""
 
 
 class Demand(NamedTuple):
@@ -129,6 +131,7 @@ class IndexScan(Generic[R]):
         self._ahead: list[Found] = []
         """In a trial: the pairs that were read before their turn, to learn where the ranges end."""
         self._in_work = 0
+        self._scanned_bytes = 0
 
     @property
     def is_done(self) -> bool:
@@ -147,23 +150,22 @@ class IndexScan(Generic[R]):
         """See `Step`."""
         # The filters may drop a whole page, but an empty result means the end.
         while pairs := list(await self.next_stored(MAX_FETCHED)):
+            if self.plan.index is None and not self._keys_only and self._reads.own is not None:
+                self._keep(pairs)
             self._in_work = len(pairs)
             page = await self.decoded(pairs)
             self._in_work = 0
-            if self.plan.index is None and not self._keys_only:
-                self._keep(pairs, page)
             if page.rows:
                 self.returned(len(page.rows))
                 return page
         return END
 
-    def _keep(self, scanned: Sequence[Found], page: RowBatch) -> None:
-        """Let a transaction keep the rows that it may change next, so that it need not fetch them again."""
-        if self.rows_read <= FIRST_PAGE:
-            self._reads.parallel.keep(scanned)
-        elif self._query.fields is None:
-            # A long scan for totals or for a few matches would fill the cache with rows that the program never sees.
-            self._reads.parallel.keep(page.pairs)
+    def _keep(self, pairs: Sequence[Found]) -> None:
+        """Let a transaction keep the first rows of a scan. It often changes them next, and must read them for that."""
+        if self._scanned_bytes <= _CACHED_BYTES:
+            self._scanned_bytes += sum([len(key) + len(value) for key, value in pairs])
+        if self.rows_read <= FIRST_PAGE or self._scanned_bytes <= _CACHED_BYTES:
+            self._reads.parallel.keep(pairs)
 
     def returned(self, count: int) -> None:
         """Count rows as returned, so that fewer are requested from now on."""
