@@ -368,7 +368,7 @@ WRITES_NOTHING = {
     "Lease": "guard",
     "GroupCommit": "",
     "Adaptive": "is_pessimistic",
-    "model": "columns plan",
+    "model": "columns multi_get plan",
     "bulk": "",
     "backup": "backup list_backups prune_backups unfinished verify",
 }

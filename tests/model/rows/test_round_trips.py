@@ -293,14 +293,15 @@ def test_an_optimistic_transaction_fetches_no_row_twice(is_managed, isolation):
 
 
 @pytest.mark.long
-def test_a_transaction_keeps_only_the_beginning_of_a_long_scan(monkeypatch):
-    monkeypatch.setattr("pytikv.model.queries.running.index_scan._CACHED_BYTES", 8000)
+@pytest.mark.parametrize(("limit_bytes", "kept"), [(0, 32), (8000, 100)])
+def test_a_transaction_keeps_only_the_beginning_of_a_long_scan(monkeypatch, limit_bytes, kept):
+    monkeypatch.setattr("pytikv.model.queries.running.index_scan._CACHED_BYTES", limit_bytes)
 
     async def work(db, rt):
         guests = (await open_hotel(db, rt, rows=300)).guests
         async with db.begin() as txn:
-            await rows_of(guests.select(guests.c.id > 0).iter(txn), 300)
-            return [await trips_of(rt, guests.get(txn, id)) for id in (40, 300)]
+            assert len(await guests.select(guests.c.id > 0).all(txn)) == 300
+            return [await trips_of(rt, guests.get(txn, id)) for id in (kept, 300)]
 
     assert simulate(work, strict=True) == [0, 1]
 

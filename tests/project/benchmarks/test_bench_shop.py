@@ -7,8 +7,9 @@ import types
 
 import pytest
 
+from tests.model.managed.stores import create
 from tests.project.benchmarks.running import benchmark_module
-from tests.support.round_trips import simulate, trips_of
+from tests.support.round_trips import PAUSE_S, simulate, trips_of
 
 __all__ = ["benchmark_module"]
 
@@ -29,12 +30,16 @@ def small_rows(shop, orders_of):
     return rows
 
 
-async def both_forms(shop, db, rows):
+async def both_forms(shop, db, rows, *, is_managed=False):
     """Return the plain shop and the one that reads ahead, each with tables of its own."""
     forms = {b"plain/": shop.on_pytikv.TRANSACTIONS, b"ahead/": shop.reading_ahead.form(db)}
-    shops = [shop.on_pytikv.PytikvShop(db, shop.on_pytikv.Tables(prefix), form) for prefix, form in forms.items()]
-    for one in shops:
-        await one.load(rows)
+    shops = []
+    for prefix, form in forms.items():
+        tables = shop.on_pytikv.Tables(prefix)
+        if is_managed:
+            await create(db, *tables.by_kind.values())
+        shops.append(shop.on_pytikv.PytikvShop(db, tables, form))
+        await shops[-1].load(rows)
     return shops
 
 
@@ -72,7 +77,8 @@ def test_both_forms_give_the_same_results_and_rows(shop) -> None:
 
     (results, stored), ahead = simulate(work, strict=True)
     assert ahead == (results, stored)
-    assert stored[shop.rows.OpenOrder] == []
+    kinds = shop.rows
+    assert stored[kinds.OpenOrder] == []
 
 
 @pytest.mark.long
@@ -97,3 +103,20 @@ def test_reading_ahead_saves_round_trips(shop) -> None:
         "delivery": [27, 8],
         "stock-level": [4, 4],
     }
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_managed", [True, False], ids=["with migrations", "without"])
+def test_a_pause_costs_new_order_no_trip(shop, is_managed) -> None:
+    rows, call = small_rows(shop, lambda district: range(11, 12)), each_call(shop.calls)["new-order"]
+
+    async def trips(rt, one):
+        # While a reference is new, its children also lock their parents.
+        await rt.sleep(2 * PAUSE_S)
+        await run(one, call)
+        return [await trips_of(rt, run(one, call), after_s) for after_s in (0, PAUSE_S)]
+
+    async def work(db, rt):
+        return [await trips(rt, one) for one in await both_forms(shop, db, rows, is_managed=is_managed)]
+
+    assert simulate(work, strict=True) == [[13, 13], [7, 7]]

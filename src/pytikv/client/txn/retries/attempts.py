@@ -183,9 +183,13 @@ class Attempts:
 
     def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
         """Tell whether a retry without a locked key is better than a wait for that key."""
+        if key not in self.replaceable_keys or not self._may_stop(writes):
+            return False
+        if self.has_free_moves and self._limit is not None:
+            return True
         # The retry may have to wait too, and a wait usually ends with a conflict, which needs one more attempt.
-        has_attempts = self._limit is None or self.has_free_moves or self.made + 2 <= self._limit
-        return key in self.replaceable_keys and has_attempts and self._has_time_to_queue() and self._may_stop(writes)
+        has_attempts = self._limit is None or self.made + 2 <= self._limit
+        return has_attempts and self._has_time_to_queue()
 
     def _may_stop(self, writes: TransactionWrites) -> bool:
         # Stopping would repeat the inner transactions.

@@ -131,7 +131,8 @@ class IndexScan(Generic[R]):
         self._ahead: list[Found] = []
         """In a trial: the pairs that were read before their turn, to learn where the ranges end."""
         self._in_work = 0
-        self._scanned_bytes = 0
+        self._cached_rows = 0
+        self._cached_bytes = 0
 
     @property
     def is_done(self) -> bool:
@@ -162,10 +163,14 @@ class IndexScan(Generic[R]):
 
     def _keep(self, pairs: Sequence[Found]) -> None:
         """Let a transaction keep the first rows of a scan. It often changes them next, and must read them for that."""
-        if self._scanned_bytes <= _CACHED_BYTES:
-            self._scanned_bytes += sum([len(key) + len(value) for key, value in pairs])
-        if self.rows_read <= FIRST_PAGE or self._scanned_bytes <= _CACHED_BYTES:
-            self._reads.parallel.keep(pairs)
+        kept: list[Found] = []
+        for pair in pairs:
+            self._cached_bytes += len(pair[0]) + len(pair[1])
+            if self._cached_bytes > _CACHED_BYTES and self._cached_rows + len(kept) >= FIRST_PAGE:
+                break
+            kept.append(pair)
+        self._cached_rows += len(kept)
+        self._reads.parallel.keep(kept)
 
     def returned(self, count: int) -> None:
         """Count rows as returned, so that fewer are requested from now on."""
