@@ -118,7 +118,7 @@ class ObservedTransaction(AsyncTransaction):
             await super().commit()
         except (KeyExists, KeyLocked) as error:
             retry = self._writes.retry
-            if retry is not None and error.key in retry.replaceable_keys:
+            if retry is not None and error.key is not None and error.key in retry.replaceable_keys:
                 facts["is_retried"] = True
             raise
         finally:

@@ -63,6 +63,7 @@ AsyncReadable = AsyncTransaction | AsyncSnapshot | AsyncTransactionClient
 Writable = Transaction | TransactionClient
 AsyncWritable = AsyncTransaction | AsyncTransactionClient
 Work = Callable[..., Coroutine[Any, Any, T]]
+_Attempt = Callable[[AsyncTransaction, str, str, object], Coroutine[Any, Any, Any]]
 
 # `isinstance` is faster with tuples than with unions.
 _BLOCKING: Final = (Transaction, Snapshot)
@@ -223,7 +224,7 @@ def writing(
         assert first_try is not None
         return await recorded(table, operation, own, first_try, *args), await commit_if_new(own)
 
-    def run(attempt: Work[Any]) -> Coroutine[Any, Any, Any]:
+    def run(attempt: _Attempt) -> Coroutine[Any, Any, Any]:
         # The delete of a row with children asks for locks if it must be repeated.
         if has_many_rows or operation.startswith("delete"):
             return run_escalating(db, attempt, *subject, has_many_rows=has_many_rows, **options)

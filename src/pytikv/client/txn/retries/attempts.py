@@ -218,7 +218,7 @@ class Attempts:
             self._backend.shared[Turns].commits.end(self._commit)
         now = self._backend.rt.now()
         self._attempt_s = now - self._attempt_began
-        has_moved = isinstance(error, KeyLocked) and error.key in self.replaceable_keys
+        has_moved = isinstance(error, KeyLocked) and error.key is not None and error.key in self.replaceable_keys
         if has_moved and self.has_free_moves and self._limit is not None:
             self._limit += 1
         self.replaceable_keys = ()
