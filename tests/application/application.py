@@ -31,7 +31,14 @@ from tests.application.workload.jobs import can_be_truncated, repair, upgrades
 from tests.application.workload.queries import only
 from tests.application.workload.reads import all_of
 from tests.application.workload.releases import Releases, View
-from tests.application.workload.tables import declaration, draw_schema, has_plain_tables, has_releases, is_managed
+from tests.application.workload.tables import (
+    declaration,
+    draw_schema,
+    has_pauses,
+    has_plain_tables,
+    has_releases,
+    is_managed,
+)
 from tests.application.workload.writes import first_rows
 
 
@@ -93,6 +100,7 @@ class Application:
         """What the operator has done."""
         if has_releases(draw):
             self.releases = draw_releases(draw, draw.choice(focus.releases))
+        if has_releases(draw) or has_pauses(draw):
             self.limits |= limits.draw_lease(seed)
 
     def __str__(self) -> str:

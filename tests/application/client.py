@@ -17,7 +17,7 @@ from pytikv.model.catalog import leases
 from pytikv.model.patterns import GroupCommit
 from pytikv.rt.tasks import Cancelled
 from tests.application.program import ProblemsFound, Program
-from tests.application.truth.answers import UNKNOWN, Call, Refusal
+from tests.application.truth.answers import UNKNOWN, Call, Refusal, refused_with
 from tests.application.truth.database import Database
 from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, Rules, rules_of
@@ -28,11 +28,14 @@ from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import Job, can_old_release_write, draw_job
 from tests.application.workload.pairs import change_pairs, read_pairs
-from tests.application.workload.reads import all_of, draw_read, overlapping_reads, without_class
+from tests.application.workload.reads import all_of, draw_read, multi_get, overlapping_reads, without_class
+from tests.application.workload.rereads import read_and_use
 from tests.application.workload.rivals import reads_of_parts, rival_of
+from tests.application.workload.tables import has_pauses
 from tests.application.workload.writes import (
     change_all,
     change_row,
+    clashing_insert,
     delete,
     draw_write,
     draw_write_by_key,
@@ -90,6 +93,7 @@ class Client:
             self.crossed_transactions: 3,
             self.explicit_transaction: 3,
             self.retried_transaction: 3,
+            self.late_transaction: 1,
             self.snapshot: 2,
             self.single_read: 3,
             self.single_write: 3,
@@ -100,6 +104,7 @@ class Client:
         }
         if self.is_alone and not any("expires" in table.options for table in self.draw.schema.tables.values()):
             kinds |= {self.lone_transaction: 12, self.overtaken_search: 1}
+            kinds |= {self.repeated_insert: 2, self.overtaken_read_committed: 1}
         if self.draw.has("GroupCommit", 0.4):
             kinds[self.grouped_calls] = 3
         # With several releases, the store may have other names for the fields than the program.
@@ -114,6 +119,7 @@ class Client:
                 kinds[self.delete_of_parent] = 12
         with self.surviving():
             await self._refill()
+            await self._pause(0.3)
             await self.draw.kind(kinds)(self.draw.table())
 
     async def _refill(self) -> None:
@@ -122,6 +128,12 @@ class Client:
             db = self.witness.guess()
             if len(db.stored[table.name]) < table.ids / 3 and self.draw.chance(0.5):
                 await self.single(new_rows(self.draw, db, table))
+
+    async def _pause(self, share: float) -> None:
+        """Sometimes be idle until the leases have nearly run out, or have just done so, or did so long ago."""
+        if has_pauses(self.draw) and self.draw.chance(share):
+            low, high = self.draw.choice([(0.9, 1), (1, 1.1), (1, 3)])
+            await self.rt.sleep(self.draw.uniform(low, high) * leases.LEASE_S)
 
     @contextlib.contextmanager
     def surviving(self) -> Iterator[None]:
@@ -164,6 +176,7 @@ class Client:
 
     async def _steps(self, activity: Activity, steps: list[Call | _Savepoint], txn: Any) -> None:
         for step in steps:
+            await self._pause(0.1)
             if isinstance(step, _Savepoint):
                 await self._savepoint(activity, step, txn)
                 continue
@@ -220,25 +233,48 @@ class Client:
         parent = self.draw.choice(self.rules.ending()).reference.parent
         await self.single(delete(self.draw, self.draw.schema.tables[parent]))
 
-    async def single(self, call: Call) -> Call | None:
-        """Make a call with the client in place of a transaction."""
-        activity = self.witness.begin(f"{self.name}: txn = db", self.rules)
+    async def repeated_insert(self, table: Table) -> None:
+        """The truth accepts the error of any broken rule. But the client must raise the one that a transaction does."""
+        call, txn = clashing_insert(self.draw, table), await self.db.begin()
+        activity = self._begin("txn = db.begin()", txn)
+        try:
+            await self._call(activity, call, txn)
+        finally:
+            await txn.rollback()
+        [(_, answer)] = activity.event.steps
+        await self._pause(0.3)
+        await self.single(refused_with(answer.name, call) if isinstance(answer, Refusal) else call)
+
+    async def single(self, call: Call, reader: Any = None) -> Call | None:
+        """Make a call that takes its own timestamp: with the client, or with a reader whose isolation is RC."""
+        title = "db" if reader is None else f"an {type(reader).__name__} with RC"
+        activity = self.witness.begin(f"{self.name}: txn = {title}", self.rules)
         try:
             with self.witness.following(activity), self._ending([activity]):
-                return await self._call(activity, call, self.db)
+                return await self._call(activity, call, reader or self.db)
         except BaseException:
             # The call may have committed all the same.
             activity.event.steps.append((call, UNKNOWN))
             raise
 
     async def snapshot(self, table: Table) -> None:
-        activity = self.witness.begin(f"{self.name}: txn = db.snapshot()")
-        snapshot = await self.db.snapshot()
+        options = {"cache": self.draw.chance(0.7)}
+        if self.draw.chance(0.3):
+            options |= {"ts": await self._past_ts(table), "stale_read": self.draw.chance(0.3)}
+        activity = self.witness.begin(f"{self.name}: txn = db.snapshot(**{options})")
+        snapshot = await self.db.snapshot(**options)
         activity.event.start_ts = ts = int(snapshot.ts)
         activity.event.window = ts, ts
         if self.rules is not None and self.draw.chance(0.5):
             await self.rt.sleep(self.draw.uniform(0, 3 * leases.LEASE_S))
         await self._steps(activity, self._draw_reads(table, 4), snapshot)
+
+    async def _past_ts(self, table: Table) -> int:
+        """Return a timestamp after which the rows may have changed, and the catalog too."""
+        ts = await self.db.current_timestamp()
+        await self.single_write(table)
+        await self._pause(0.7)
+        return int(ts)
 
     # --- jobs ---------------------------------------------------------------------------------------------------------
 
@@ -264,7 +300,8 @@ class Client:
                     await writer.single(draw_write_by_key(draw, job.table if draw.chance(0.7) else draw.table()))
 
         async with writer._overtaking(job.table) as overtake:
-            await self._at_once(self.job(job, overtake), write())
+            slow = [writer.slow_transaction(job.table)] if waits_for_leases and has_pauses(draw) else []
+            await self._at_once(self.job(job, overtake), write(), *slow)
 
     @contextlib.asynccontextmanager
     async def _overtaking(self, table: Table) -> AsyncIterator[Overtake]:
@@ -387,6 +424,19 @@ class Client:
 
         await self._transact(body, isolation="SI", pessimistic=True)
 
+    async def overtaken_read_committed(self, table: Table) -> None:
+        """With this isolation, a second read must not be answered from the first."""
+        read = multi_get(self.draw, table)
+        txn = await self.db.begin(isolation="RC")
+        reader = txn if self.draw.chance(0.5) else self.db.snapshot(isolation="RC")
+        try:
+            await self._pause(0.5)
+            await self.single(read, reader)
+            await self.single(rival_of([read], self.draw, table))
+            await self.single(read, reader)
+        finally:
+            await txn.rollback()
+
     async def crossed_transactions(self, table: Table) -> None:
         """Commit transactions at once, each of which writes what the next has read. Their checks meet locks."""
         subject = self._table_or_pairs(table)
@@ -415,16 +465,56 @@ class Client:
 
         await self._transact(body)
 
-    async def slow_transaction(self, table: Table) -> None:
-        """Stay open while the steps of a migration pass."""
+    async def late_transaction(self, table: Table) -> None:
+        """Begin at a given timestamp of the past."""
 
         async def body(activity: Activity, txn: AsyncTransaction) -> None:
-            await self._steps(activity, [put(self.draw, table)], txn)
+            await self._steps(activity, self._draw_steps(table, 2), txn)
+
+        try:
+            await self._transact(body, start_ts=await self._past_ts(table))
+        except errors.InvalidArgument as error:
+            # Such a transaction can neither set a reference nor delete a parent.
+            if "start_ts" not in str(error):
+                raise
+
+    async def slow_transaction(self, table: Table) -> None:
+        """Stay open while the steps of a migration or a build pass. The first write may come only after that."""
+        writes_first = self.draw.chance(0.6)
+
+        async def body(activity: Activity, txn: AsyncTransaction) -> None:
+            if writes_first:
+                await self._steps(activity, [put(self.draw, table)], txn)
             await self.rt.sleep(self.draw.uniform(0, 3 * leases.LEASE_S))
+            if not writes_first:
+                await self._steps(activity, [put(self.draw, table)], txn)
             if self.draw.chance(0.5):
                 await self._steps(activity, self._draw_steps(table, 2), txn)
 
         await self._transact(body)
+
+    async def write_after(self, is_over: Callable[[], bool]) -> None:
+        """Use a table, sleep through a whole command, and write. The transaction may begin before the command."""
+        table = self.draw.table()
+
+        async def wait() -> None:
+            while not is_over():
+                await self.rt.sleep(leases.LEASE_S / 4)
+
+        async def body(activity: Activity, txn: AsyncTransaction) -> None:
+            await wait()
+            await self._steps(activity, [put(self.draw, table), put(self.draw, table)], txn)
+
+        with self.surviving():
+            await self.short_write(table)
+            await self.rt.sleep(leases.LEASE_S)
+            if self.draw.chance(0.5):
+                await wait()
+                await self.single(put(self.draw, table))
+            else:
+                await self._transact(body)
+            await self.audit(table)
+        await wait()
 
     async def lone_transaction(self, table: Table) -> None:
         """While nothing else changes the rows, all isolation levels give the same answers, and no check fails."""
@@ -557,6 +647,8 @@ class Client:
     def _draw_opening(self, table: Table | None, *, may_write: bool) -> list[Call | _Savepoint]:
         """Draw the calls before a rival's write. Reads count also if their savepoint is rolled back."""
         draw = self.draw
+        if table and may_write and draw.chance(0.15):
+            return self._draw_rereads(table)
         if table and draw.chance(0.4):
             steps = [*draw.choice([overlapping_reads, reads_of_parts])(draw, table)]
         else:
@@ -569,6 +661,13 @@ class Client:
             steps[:count] = [_Savepoint(steps[:count], is_undone=True)]
         return steps
 
+    def _draw_rereads(self, table: Table) -> list[Call | _Savepoint]:
+        """What a transaction keeps of a read must not include the writes that it takes back."""
+        first, later = read_and_use(self.draw, table)
+        if self.draw.has("savepoints") and self.draw.chance(0.4):
+            return [_Savepoint([*first], is_undone=True), *later]
+        return [*first, *later]
+
     def _draw_steps(self, table: Table | None, most: int) -> list[Call | _Savepoint]:
         draw, steps = self.draw, []
         for _ in range(draw.randint(1, most)):
@@ -576,6 +675,8 @@ class Client:
                 steps.append(_Savepoint(self._draw_steps(table, 3), is_undone=draw.chance(0.7)))
             elif table is None or (draw.has("plain keys") and draw.chance(0.25)):
                 steps += [draw.choice([read_pairs, change_pairs])(draw) for _ in range(draw.randint(1, 2))]
+            elif draw.has("read_and_use", 0.7) and draw.chance(0.2):
+                steps += self._draw_rereads(table)
             else:
                 kind = draw.kind({draw_write_in_transaction: 1, draw_read: 1})
                 steps.append(kind(draw, table if draw.chance(0.7) else draw.table()))

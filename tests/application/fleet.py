@@ -18,6 +18,7 @@ from tests.application.truth.rules import Rules, rules_of
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import draw_stop
 from tests.application.workload.releases import View
+from tests.application.workload.tables import has_pauses
 
 Command = Callable[..., Awaitable[Any]]
 """`apply` or `finish`."""
@@ -60,10 +61,10 @@ class Fleet:
         rules.given_up = self.app.releases.given_up_by(view.release)
         return rules
 
-    async def _work(self, client: Client, view: View) -> None:
+    async def _work(self, client: Client, view: View, piece: Callable[[], Awaitable[None]] | None = None) -> None:
         with self._following_rules(view) as client.rules:
             try:
-                await client.work()
+                await (piece or client.work)()
             except SchemaError:
                 if view not in self.outdated:
                     raise
@@ -122,6 +123,8 @@ class ConcurrentFleet(Fleet):
         self._rt = rt
         self._demand = _Demand()
         self._busy: set[str] = set()
+        self._sleepers: tuple[str, ...] = ()
+        """The replicas that are idle during the present command, and so know only the schema before it."""
 
     async def _until(self, is_done: Callable[[], bool]) -> None:
         while not is_done():
@@ -139,7 +142,11 @@ class ConcurrentFleet(Fleet):
         client = self.client(view, db, rt)
         self._busy.discard(replica)
         while replica in self.views:
-            if self._demand.pieces and client.draw.chance(_POLL_S / self._demand.pause_s):
+            if replica in self._sleepers:
+                self._busy.add(replica)
+                await self._work(client, view, lambda: client.write_after(lambda: replica not in self._sleepers))
+                self._busy.discard(replica)
+            elif self._demand.pieces and client.draw.chance(_POLL_S / self._demand.pause_s):
                 self._demand.pieces -= 1
                 self._busy.add(replica)
                 await self._work(client, view)
@@ -159,8 +166,15 @@ class ConcurrentFleet(Fleet):
     async def run(self, command: Command, *, is_quiet: bool) -> None:
         # The replicas should have fresh leases when a command begins, and use what is left of them at its end.
         pieces = 0 if is_quiet else len(self.views)
+        if pieces > 2 and has_pauses(self._draw):
+            self._sleepers = self._draw.some(list(self.views), 1, 2)
+            # Their leases must have run out when their transactions begin.
+            await self._rt.sleep(1.5 * leases.LEASE_S)
         await self.serve(pieces)
-        await self._run(command, 0 if is_quiet else _PIECES_FOR_A_COMMAND)
+        try:
+            await self._run(command, 0 if is_quiet else _PIECES_FOR_A_COMMAND)
+        finally:
+            self._sleepers = ()
         await self.serve(pieces)
 
     async def _run(self, command: Command, pieces: int) -> None:

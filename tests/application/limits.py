@@ -111,7 +111,9 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         _COUNT,
     )
     | {"MANY": (9,)},
-    "model.rows": {"_MAX_KEYS": _COUNT, "_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
+    "model.rows": {"_MAX_KEYS": _COUNT, "_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES}
+    | {"_WARY_S": (0,)},
+    "model.queries.running.index_scan": {"_CACHED_BYTES": _BYTES},
     "model.schemas": {"WIDTH": (20, 40)},
     "model.storage": {"_FEW_ROWS": _COUNT, "_MANY_ROWS": (2, 3)},
     "model.upkeep": dict.fromkeys(["_NOTES", "_KNOWN_ENTRIES", "_BUCKETS"], _COUNT) | {"_LIST_BYTES": _BYTES},
@@ -119,7 +121,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
 }
 """The values that each limit may get."""
 
-_GATES = ("KEPT_BYTES", "FIRST_KEYS")
+_GATES = ("KEPT_BYTES", "FIRST_KEYS", "_WARY_S")
 """Whole mechanisms run only beyond these limits, so they are tiny more often."""
 
 FIXED: dict[str, dict[str, str]] = {
@@ -142,7 +144,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn.retries": "_SPREAD _MORE_EVIDENCE BUSY_PATIENCE _HEAD_START _LAST_LOOK _PAUSE_FACTOR _POLLS",
         "client.txn.retries.turns.losses": "_QUICKER",
         "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
-        "model": "*_S _ATTEMPTS _LOST_COMMITS _LOOP_TURNS",
+        "model": "*_S _ATTEMPTS _LOST_COMMITS _LOOP_TURNS _SHORT_SHARE",
         "model.migrations.runner": "_REPAIRS",
     },
     "beyond it, a call fails or a report is cut, but no method changes": {
@@ -196,7 +198,7 @@ def draw_limits(seed: int) -> dict[str, int]:
 
 
 def draw_lease(seed: int) -> dict[str, float]:
-    """Migrations spend most of their time waiting for leases. With short ones, more calls meet their steps."""
+    """With short leases, more calls meet the steps of a migration, and fewer rows expire during a pause."""
     return {"model.catalog.LEASE_S": random.Random(f"{seed} lease").choice([0.3, 0.3, 0.6, 2.0])}
 
 

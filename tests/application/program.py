@@ -129,6 +129,10 @@ async def as_list(call: Awaitable[Any]) -> list[Any]:
     return [await call]
 
 
+async def by_names(read: Awaitable[dict[model.Table[Any], Any]]) -> list[tuple[str, Any]]:
+    return [(table.name, rows) for table, rows in (await read).items()]
+
+
 async def without(prefix: bytes, read: Awaitable[Any]) -> Any:
     """Remove the prefix from the keys in a list or a dict of pairs."""
     found = await read

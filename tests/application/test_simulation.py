@@ -77,7 +77,7 @@ def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch)
         page._folded = page.fold(room._folded)
 
     monkeypatch.setattr(read_log._Room, "_fold_oldest", fold_into_the_page)
-    outcomes = map(KINDS["conflicts"], starting_at(20, 500))
+    outcomes = map(KINDS["conflicts"], starting_at(29, 500))
     failed = next(outcome for outcome in outcomes if not outcome.ok)
     text = failed.describe()
     assert re.search(r"(?s)^seed \d+.*KEPT_BYTES.* = Table\(.*commit_ts.*found: .*expected: ", text)
@@ -87,7 +87,7 @@ def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch)
 @pytest.mark.long
 def test_some_seed_finds_a_backfill_that_skips_checks_after_its_first_step(monkeypatch):
     monkeypatch.setattr(Checks, "allows_plain_updates", True)
-    failed = next(outcome for outcome in map(KINDS["jobs"], starting_at(18, 500)) if not outcome.ok)
+    failed = next(outcome for outcome in map(KINDS["jobs"], starting_at(48, 500)) if not outcome.ok)
     assert "CheckViolation" in failed.describe()
 
 

@@ -14,7 +14,7 @@ from typing import Any
 from unittest import mock
 
 from pytikv import AsyncTransaction, Outcome
-from pytikv.client.txn.for_tables.access import OwnTransaction
+from pytikv.client.txn.for_tables.access import OwnTransaction, has_given_start
 from pytikv.client.txn.for_tables.lending import SharedTransaction
 from pytikv.client.txn.state.buffer import DELETED, UNCHANGED
 from pytikv.model import Table
@@ -155,7 +155,9 @@ class Witness:
     def _events(self, activity: Activity, stored_commits: Mapping[int, int]) -> list[Event]:
         event = activity.event
         if activity.ended_at is not None and event.window is None:
-            later = (txn._start_ts for txn in self._made[activity.ended_at :] if txn._start_ts)
+            later = (
+                txn._start_ts for txn in self._made[activity.ended_at :] if txn._start_ts and not has_given_start(txn)
+            )
             event.window = activity.after_ts, next(later, _NEVER)
         steps = []
         for txn in filter(_is_of_program, activity.transactions):

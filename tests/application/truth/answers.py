@@ -27,6 +27,15 @@ class Refused(Exception):
     """The call must change nothing, and raise an error with one of these class names."""
 
 
+def refused_with(name: str, call: Call) -> Call:
+    """Return the same call, which must now raise just this error."""
+
+    def expect(db):
+        raise Refused(name)
+
+    return dataclasses.replace(call, expect=expect)
+
+
 @dataclasses.dataclass(frozen=True)
 class Refusal:
     """The error that a call has raised."""

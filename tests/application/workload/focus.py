@@ -45,6 +45,7 @@ WRITES = Focus(
         "overtaken_write": 5,
         "overtaken_search": 2,
         "racing_writes": 3,
+        "repeated_insert": 4,
         "audit": 2,
         "any_job": 2,
         "bulk_write": 10,
@@ -60,7 +61,7 @@ CONFLICTS = Focus(
     weights=_SIMPLE_CONDITIONS
     | dict.fromkeys(["snapshot", "single_read", "reflected_read", "any_job", "lone_transaction", "grouped_calls"], 0.2)
     | {"overtaken_transaction": 30, "crossed_transactions": 8, "explicit_transaction": 1, "single_write": 1}
-    | {"get": 5, "get_many": 3, "key_exists": 2, "by": 2},
+    | {"get": 5, "get_many": 3, "multi_get": 4, "key_exists": 2, "by": 2},
     parent_ids=(2, 3, 5),
     child_ids=(3, 5, 10),
     clients=(1, 1, 1, 2),
@@ -88,7 +89,8 @@ JOBS = Focus(
 )
 
 DEPLOYMENTS = Focus(
-    shares=_MANY_RULES | {"migrations": 1, "releases": 1, "unique indexes": 0.4, "plain tables": 0.4, "faults": 0.15},
+    shares=_MANY_RULES
+    | {"migrations": 1, "releases": 1, "unique indexes": 0.4, "plain tables": 0.4, "faults": 0.15, "pauses": 0.6},
     weights=_FEW_READS
     | _FEW_TRANSACTIONS
     | _SIMPLE_CONDITIONS

@@ -47,6 +47,26 @@ def get_many(draw: Draw, table: Table) -> Call:
     return Call(source, lambda db: [_part(db.get_until_commit(table, key), fields) for key in keys])
 
 
+def keys_of_tables(draw: Draw, table: Table) -> dict[str, list[Key]]:
+    """Draw keys of a table and of most others, in any order. Some are missing, and some come twice."""
+    tables = [one for one in draw.schema.tables.values() if one.name == table.name or draw.chance(0.8)]
+    draw.shuffle(tables)
+    return {one.name: [draw.likely_key(one) for _ in range(draw.choice([0, 1, 1, 2, 4]))] for one in tables}
+
+
+def multi_get(draw: Draw, table: Table, wanted: dict[str, list[Key]] | None = None) -> Call:
+    wanted, tables = wanted or keys_of_tables(draw, table), draw.schema.tables
+    fields = {name: draw.some(fields_of(tables[name]), 1, 2) for name in wanted if draw.chance(0.3)}
+
+    def rows(db, name):
+        return [_part(db.get_until_commit(tables[name], key), fields.get(name)) for key in wanted[name]]
+
+    keys = ", ".join(f"{name}: {list(map(given, keys))}" for name, keys in wanted.items())
+    parts = ", ".join(f"{name}: {names}" for name, names in fields.items())
+    source = f"by_names(multi_get(txn, {{{keys}}}, fields={{{parts}}}))"
+    return Call(source, lambda db: [(name, rows(db, name)) for name in wanted])
+
+
 def _part(row: Row | None, fields: tuple[str, ...] | None) -> Row | None:
     return row and {field: row[field] for field in fields or row}
 
@@ -235,6 +255,7 @@ READS = {
     earlier_query: 0.7,
     get: 1.5,
     get_many: 1,
+    multi_get: 1.5,
     key_exists: 0.5,
     by: 1,
     totals.count: 2,

@@ -45,6 +45,11 @@ def has_faults(draw: Draw) -> bool:
     return draw.has("faults", 0.35)
 
 
+def has_pauses(draw: Draw) -> bool:
+    """Tell whether clients are sometimes idle for about as long as a lease of the catalog."""
+    return draw.has("pauses", 0.4)
+
+
 def draw_schema(draw: Draw) -> Schema:
     if draw.has("text keys", 0.1):
         return Schema({_NAMES[0]: _table_with_text_keys(draw)})

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from tests.application.truth.answers import UNKNOWN, AnyOrder, Call, Refused
 from tests.application.truth.database import Database, empty, ts_at
 from tests.application.truth.query import PERMISSIONS, Query
-from tests.application.truth.schema import Key, Row, Table, values_of
+from tests.application.truth.schema import CHECKS, Key, Row, Table, values_of
 from tests.application.workload import reads
 from tests.application.workload.draw import NESTED, Draw, fields_of, nested_fields_of
 from tests.application.workload.queries import draw_fields, draw_projection, draw_query, first_of_union, merged_query
@@ -97,11 +97,11 @@ def _store_many(table: Table, method: str, rows: list[Row]) -> Call:
     return Call(source, lambda db: getattr(db, method)(table, rows))
 
 
-def _likely_row(draw: Draw, table: Table, method: str) -> Row:
+def _likely_row(draw: Draw, table: Table, method: str, **fixed: object) -> Row:
     """Draw a row, and mostly draw again if it would be refused."""
     db = draw.guess()
     for _ in range(draw.choice([1, 4])):
-        row = draw.row(table)
+        row = draw.row(table) | fixed
         if method == "put":
             old = db.get(table, table.key_of(row)) or row
             row["revision"] = old["revision"] if draw.chance(0.7) else draw.value(table, "revision")
@@ -110,12 +110,39 @@ def _likely_row(draw: Draw, table: Table, method: str) -> Row:
     return row
 
 
-def put(draw: Draw, table: Table) -> Call:
-    return _store(table, "put", _likely_row(draw, table, "put"))
+def _named(fields: tuple[str, ...], key: Key) -> Row:
+    return dict(zip(fields, key, strict=True)) if key else {}
 
 
-def insert(draw: Draw, table: Table) -> Call:
-    return _store(table, "insert", _likely_row(draw, table, "insert"))
+def put(draw: Draw, table: Table, key: Key = ()) -> Call:
+    return _store(table, "put", _likely_row(draw, table, "put", **_named(table.key_fields, key)))
+
+
+def insert(draw: Draw, table: Table, key: Key = ()) -> Call:
+    return _store(table, "insert", _likely_row(draw, table, "insert", **_named(table.key_fields, key)))
+
+
+def insert_child(draw: Draw, parent: Table, key: Key) -> Call:
+    reference = draw.choice(draw.schema.references_to(parent))
+    child = draw.schema.tables[reference.child]
+    return _store(child, "insert", _likely_row(draw, child, "insert", **_named(reference.fields, key)))
+
+
+def clashing_insert(draw: Draw, table: Table) -> Call:
+    """Draw an insert that often has several reasons to be refused."""
+    rows = [draw.row(table) for _ in range(draw.choice([1, 8]))]
+    row = min(rows, key=lambda row: all(CHECKS[check](row) for check in table.checks))
+    # Only an insert that need not read a parent leaves its key to the commit.
+    row |= {"parent": None, "owner": None} if draw.chance(0.5) else {}
+    row |= _named(table.key_fields, draw.likely_key(table))
+    others = draw.guess().rows(table)
+    if others and draw.chance(0.4):
+        other = draw.choice(others)
+        row |= {field: other[field] for field in ("code", "size", "tags")}
+    if table.references and draw.chance(0.3):
+        reference = draw.choice(table.references)
+        row[reference.fields[-1]] = draw.schema.tables[reference.parent].ids
+    return _store(table, "insert", row)
 
 
 def store_many(draw: Draw, table: Table) -> Call:
@@ -370,6 +397,7 @@ def move_between_pages(draw: Draw, table: Table) -> Call:
 WRITES = {
     put: 4,
     insert: 2,
+    clashing_insert: 1,
     store_many: 2,
     store_twice: 0.5,
     update: 4,
