@@ -87,7 +87,7 @@ def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch)
 @pytest.mark.long
 def test_some_seed_finds_a_backfill_that_skips_checks_after_its_first_step(monkeypatch):
     monkeypatch.setattr(Checks, "allows_plain_updates", True)
-    failed = next(outcome for outcome in map(KINDS["jobs"], starting_at(48, 500)) if not outcome.ok)
+    failed = next(outcome for outcome in map(KINDS["jobs"], starting_at(58, 500)) if not outcome.ok)
     assert "CheckViolation" in failed.describe()
 
 
