@@ -192,8 +192,6 @@ def test_one_slow_response_does_not_shut_the_best_path_out():
         await customers.put_many(db, [Customer(id) for id in range(50)])
         await orders.put_many(db, [Order(id, id % 50) for id in range(150)])
         await rt.sleep(5)
-        # The pages that are read beside the catalog after a pause are not timed.
-        await orders.get(db, 0)
         pauses.append(rt.sleep)
         costs = [await traffic.of(orders.select(customer=id, status="paid"), db) for id in range(4)]
         assert ([cost.requests for cost in costs[2:]], pauses) == ([3, 2], [])

@@ -204,8 +204,8 @@ def test_a_table_is_used_again_after_all_keys_were_deleted():
 
 @pytest.mark.long
 def test_the_catalog_is_read_about_once_in_a_lease(monkeypatch):
-    reads, read = [], Leases.read
-    monkeypatch.setattr(Leases, "read", lambda self, backend: reads.append(1) or read(self, backend))
+    reads, note = [], Leases._note
+    monkeypatch.setattr(Leases, "_note", lambda *args: reads.append(1) or note(*args))
 
     async def test(rt, db, other):
         await db.run(BY_CITY.put, User(0, "Oslo"))

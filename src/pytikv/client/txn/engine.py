@@ -27,6 +27,7 @@ _HOMES: Final = {
     "end_transaction": "pytikv.client.txn.writes.cleanup",
     "refuse_mixed_state": "pytikv.client.txn.writes.giving_up",
     "run_bounded": "pytikv.client.requests.by_region",
+    "scan_ahead": "pytikv.client.txn.reads.scan",
 }
 
 _PARTS: Final = LazyNames(globals(), _HOMES)
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from pytikv.client.txn.backend.sizes import batches as batches
     from pytikv.client.txn.gc.visibility import Visibility as Visibility
     from pytikv.client.txn.reads.scan import SnapshotScan as SnapshotScan
+    from pytikv.client.txn.reads.scan import scan_ahead as scan_ahead
     from pytikv.client.txn.reads.snapshot_reader import SnapshotReader as SnapshotReader
     from pytikv.client.txn.writes.cleanup import end_transaction as end_transaction
     from pytikv.client.txn.writes.ending import Ending as Ending

@@ -13,7 +13,6 @@ from typing import Any
 from pytikv.client.pages import Pages, Paging, Pair, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.operations.reads import QueryView
-from pytikv.client.txn.reads.scan import scan_ahead
 from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import IsVoid, Unused
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -112,7 +111,7 @@ class ReadsAhead(ParallelReads):
             reader = txn._reader or await txn._begin()
         else:
             reader = await txn._reads().reader()
-        jobs = [partial(scan_ahead, reader, spec) for spec in self._scans if not spec.is_empty]
+        jobs = [partial(engine.scan_ahead, reader, spec) for spec in self._scans if not spec.is_empty]
         await self.run([*jobs, partial(reader.read_ahead, list(dict.fromkeys(self._keys)))])
 
 

@@ -17,10 +17,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NoReturn
 
-from pytikv.client.txn.for_tables.access import backend_of, is_serializable
+from pytikv.client.txn.for_tables.access import ReadsAhead, backend_of, is_serializable
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.planning.plans import FIRST_KEYS, Node, Plan
-from pytikv.model.queries.running.loading import RowBatch
+from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.lockstep import PausedCall, paused_reads, send_cheapest
 from pytikv.model.queries.running.reads import Meter, Reads
 from pytikv.model.queries.running.sorting import ranks_of
@@ -98,6 +98,9 @@ class Trial:
 
     async def next_page(self) -> RowBatch:
         """See `Step`."""
+        # Options that start together are compared by their times, which pages that were read ahead would hide.
+        if len(self._running) > 1 and isinstance(self._reads.parallel, ReadsAhead):
+            return END
         while True:
             await self._advance()
             if len(self._running) > 1 or self._waiting:
