@@ -127,7 +127,7 @@ def test_a_pause_costs_everyday_calls_no_trip(kind):
 
 
 def hotel_calls(db, hotel):
-    """Return calls that take a number, which is another one in each run."""
+    """Return calls by their names. Each takes an id, and needs a different id each time it runs."""
     guests, rooms, bookings = hotel
 
     def in_run(work, **options):

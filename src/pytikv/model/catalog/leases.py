@@ -187,7 +187,10 @@ class Leases:
         return moment >= view.due or view.generation != self.generation
 
     def _has_aged(self, ts: int) -> bool:
-        """Tell whether the view is due at a timestamp only by its age. PD then gave that after the last `revoke`."""
+        """Tell whether the view is due at `ts` because of its age, and was not revoked.
+
+        PD has then issued `ts` after the last `revoke`, so a read at `ts` sees the change behind that call.
+        """
         view = self.latest
         return 0 < view.due <= ts and view.generation == self.generation
 
@@ -299,7 +302,7 @@ async def renew(txn: Reader, tables: Sequence[Leases]) -> None:
 
 
 async def _read(backend: TxnBackend, tables: Sequence[Leases], own: tuple[int, float] | None) -> list[View]:
-    """Read catalog rows in one request. `own` is the caller's timestamp from PD, and when it was requested."""
+    """Read catalog rows in one request. `own` is the result of the caller's `timestamp_from_pd`."""
     before = [(leases.latest, leases.generation) for leases in tables]
     ts, began_s = own or (0, -math.inf)
     is_fresh = backend.rt.now() - began_s < LEASE_S * _SHORT_SHARE

@@ -246,9 +246,9 @@ def can_read_ahead(txn: Reader) -> bool:
 
 
 async def read_ahead(txn: Reader, keys: Iterable[bytes]) -> dict[bytes, bytes]:
-    """Fetch keys together if `can_read_ahead`, so that their next read needs no request. Return the stored pairs.
+    """Fetch keys together, so that their next read needs no request. Return the stored pairs.
 
-    Only that next read counts at a serializable commit.
+    Check `can_read_ahead` first. Only the next read of a key counts at a serializable commit.
     """
     if isinstance(txn, AsyncSnapshot):
         return await (txn._reader or await txn._begin()).read_ahead(list(dict.fromkeys(keys)))
@@ -411,7 +411,8 @@ async def write_in_order(txn: AsyncTransaction, writes: Mapping[bytes, bytes | N
 async def commit_if_new(txn: AsyncTransaction) -> bool:
     """Commit an attempt now if it has left keys for the commit to check. Return False if one is taken or in use.
 
-    The caller then reads these keys. That finds a taken one at once, whereas a commit would wait for its lock or turn.
+    After False, the caller must read the keys. A read finds a taken key at once, whereas a second commit would wait for
+    the key's lock or for its turn.
     """
     inserted = {key for key, flags in txn._buffer.flagged() if flags & MUST_NOT_EXIST}
     if not inserted:

@@ -78,7 +78,7 @@ class ParallelReads:
 
 
 class ReadsAhead(ParallelReads):
-    """Finds nothing, and only collects what a query asks for. `send` then fetches that for the query's real run."""
+    """Collects the requests of a query instead of sending them. `send` fetches the answers for the real run."""
 
     __slots__ = ("_keys", "_scans")
 
@@ -96,11 +96,11 @@ class ReadsAhead(ParallelReads):
         return self
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool, keys_only: bool, paging: Paging) -> Pages:
-        """Return a scan that is collected when its first page is requested."""
+        """Return an empty scan. If the query asks it for a page, `send` fetches the first page of the real scan."""
         return _CollectedScan(self._scans, ScanSpec(start, end, None, reverse, keys_only, paging))
 
     async def get(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
-        """Collect keys."""
+        """Remember the keys for `send`, and return no pairs."""
         self._keys += keys
         return {}
 

@@ -274,7 +274,7 @@ class RowPages(Generic[R]):
         return await self._make_steps(counts)
 
     async def renew(self, *, counts: bool = False) -> None:
-        """If the lease is due, renew it beside the query's first requests. `counts`: it will run `count`."""
+        """If the lease is due, renew it beside the query's first requests. `counts`: the query only counts rows."""
         # Such a query cannot know its first requests, because they depend on other queries.
         if self.plan.pending is not None or self.reads.meter is not None:
             return
@@ -286,7 +286,10 @@ class RowPages(Generic[R]):
         await last.bindings.renew_beside(self.txn, ahead.send())
 
     async def collect_first_reads(self, rows: Rows[R], ahead: ReadsAhead, counts: bool) -> None:
-        """Run up to the first requests, as if all indexes were built. This gets no row, and uses up the object."""
+        """Collect the query's first requests in `ahead`, as if all its indexes were built.
+
+        Call this on a copy, because the object cannot run afterwards.
+        """
         self._rows, self._reads = rows, paused_reads(self.reads.collected_by(ahead), None)
         plan = self.plan = self.plan.in_layout(rows.layout)
         self._tree = plan.choices and plan.choices(frozenset())

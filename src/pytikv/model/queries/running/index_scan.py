@@ -162,7 +162,7 @@ class IndexScan(Generic[R]):
         return END
 
     def _keep(self, pairs: Sequence[Found]) -> None:
-        """Let a transaction keep the first rows of a scan. It often changes them next, and must read them for that."""
+        """Cache the first rows of a scan in the transaction, so that a later write of these rows needs no request."""
         kept: list[Found] = []
         for pair in pairs:
             self._cached_bytes += len(pair[0]) + len(pair[1])

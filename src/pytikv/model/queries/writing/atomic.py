@@ -119,6 +119,7 @@ class AtomicChange(Generic[R]):
         search = query._replace(limit=None) if judges_newer_rows and query.limit else query
         pages = RowPages(txn, self._rows, plan, search, reads_all=search.limit == query.limit)
         first = await noted(pages, pages.next_keys())
+        # The search comes first, because it renews the lease beside its own requests.
         self._rows = await self._rows.on(txn)
         judge = Judge(self._rows, pages.plan, query, txn, pages.results)
         return await self._accepted(txn, judge, first, lambda: noted(pages, pages.next_keys()))
