@@ -34,12 +34,14 @@ _FIRST_PROGRAM = "614617b1"
 
 
 @contextlib.contextmanager
-def start_worker(name: str, package: Path, url: str, *arguments: str) -> Iterator[Worker]:
-    """Start a worker with a shop of its own, and delete the shop afterwards."""
+def start_worker(
+    name: str, package: Path, url: str, *arguments: str, script: str = "shop_calls.py"
+) -> Iterator[Worker]:
+    """Start a worker with a prefix of its own, and delete its tables afterwards."""
     prefix = f"bench_{uuid.uuid4().hex[:8]}/"
     with pytikv.TransactionClient.connect(url) as db:
         try:
-            with contextlib.closing(Worker(name, "shop_calls.py", url, prefix, *arguments, package=package)) as worker:
+            with contextlib.closing(Worker(name, script, url, prefix, *arguments, package=package)) as worker:
                 yield worker
         finally:
             db.delete_range(prefix.encode(), prefix_end(prefix.encode()))

@@ -19,6 +19,10 @@ from pathlib import Path
 import loop
 
 import pytikv
+import pytikv.model.batch
+
+# Version 0.5.0 has this function only in its module.
+pytikv.model.multi_get = pytikv.model.batch.multi_get
 
 # A folder `shop` in PYTHONPATH takes the place of today's program.
 sys.path.append(str(Path(__file__).resolve().parent.parent))
@@ -52,7 +56,8 @@ def cases(url: str, prefix: str, seed: str, profile_file: str | None = None) -> 
         return await proceed(rpc)
 
     tables = Tables(prefix.encode())
-    plain = PytikvShop(run(pytikv.AsyncTransactionClient.connect(url, strict=True)), tables)
+    db = run(pytikv.AsyncTransactionClient.connect(url, strict=True))
+    plain = PytikvShop(db, tables)
     run(plain.load(population(_SIZE, random.Random(seed))))
     terminal = Terminal(_SIZE, random.Random(seed))
     warm_up = [terminal.next_call() for _ in range(_WARM_UP_CALLS)]
@@ -66,6 +71,12 @@ def cases(url: str, prefix: str, seed: str, profile_file: str | None = None) -> 
 
     def run_mix(n: int, shop: PytikvShop = plain) -> None:
         run(work(shop, itertools.islice(drawn, n)))
+
+    def run_mix_ahead(n: int) -> None:
+        # The import is here because the first program has no such form.
+        from shop import reading_ahead
+
+        run_mix(n, PytikvShop(db, tables, reading_ahead.form(db)))
 
     def count_calls(n: int) -> loop.More:
         with cProfile.Profile() as profile:
@@ -83,7 +94,7 @@ def cases(url: str, prefix: str, seed: str, profile_file: str | None = None) -> 
         return loop.More(requests=requests)
 
     run(work(plain, warm_up))
-    return {"mix": run_mix, "calls": count_calls, "requests": count_requests}
+    return {"mix": run_mix, "mix_ahead": run_mix_ahead, "calls": count_calls, "requests": count_requests}
 
 
 if __name__ == "__main__":
