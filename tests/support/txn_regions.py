@@ -106,6 +106,9 @@ class RoutedFake:
                 return answer
             return None if answer.not_found else answer.value
 
+    def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> None:
+        return None
+
     async def batch_get(
         self, region: Any, keys: Sequence[bytes], version: int, call: Call, context: RequestContext = DEFAULT_CONTEXT
     ) -> Any:

@@ -90,7 +90,13 @@ class Scan:
         while self._page is None or not self._page.found.keys:
             if self._span is None:
                 return []
-            await self._advance(self._span)
+            if self._count or not self._paging.falls_back or self._paging.long_after == 0:
+                await self._advance(self._span)
+                continue
+            # Most scans end with their first page, which is neither a try nor followed by a read ahead.
+            self._ambient, began = current_ambient(), self._source.rt.now()
+            page = await self._source.read(self._span, self._limit(), None, False)
+            self._accept(page if page.rest is None else page._replace(took_s=self._source.rt.now() - began))
         found, self._page = self._page.found, None
         return found.pairs(self._source.prefix_size)
 
@@ -160,7 +166,7 @@ class Scan:
     def _accept(self, page: Page) -> None:
         """Move behind `page`."""
         pairs, size = len(page.found.keys), self._size
-        if page.limit < self._limit():
+        if page.limit < size and page.limit < self._limit():
             size = page.limit
         self._page, self._span = page, page.rest
         self._count += pairs

@@ -215,8 +215,16 @@ class EmbeddedTxn(EmbeddedPd):
         request = kvrpcpb.GetRequest(key=key, version=version, need_commit_ts=need_commit_ts)
         return await self.send(KV_GET, _REGION, request, call or self.call(), context)
 
+    def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> None:
+        return None
+
     async def batch_get(
-        self, region: Any, keys: Sequence[bytes], version: int, call: Call, context: RequestContext = DEFAULT_CONTEXT
+        self,
+        region: Any,
+        keys: Sequence[bytes],
+        version: int,
+        call: Call | None,
+        context: RequestContext = DEFAULT_CONTEXT,
     ) -> Any:
         if context is DEFAULT_CONTEXT:
             await self._begin(0)
@@ -224,7 +232,7 @@ class EmbeddedTxn(EmbeddedPd):
             with contextlib.suppress(MvccError):
                 return await self._run(len(keys), self._get_all, keys, version)
         request = kvrpcpb.BatchGetRequest(keys=keys, version=version)
-        return await self.send(KV_BATCH_GET, region, request, call, context)
+        return await self.send(KV_BATCH_GET, region, request, call or self.call(), context)
 
     def _get_all(self, keys: Sequence[bytes], version: int) -> tuple[list[bytes], list[bytes]]:
         """Return the keys that exist, and their values."""
@@ -232,7 +240,8 @@ class EmbeddedTxn(EmbeddedPd):
         found = {key: value for key in keys if (value := get(key, version)) is not None}
         return list(found), list(found.values())
 
-    async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call, context: RequestContext) -> Any:
+    async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call | None, context: RequestContext) -> Any:
+        call = call or self.call()
         is_plain = context.isolation == DEFAULT_CONTEXT.isolation and not request.sample_step
         if is_plain and self.rt.now() < call.backoffer.deadline:
             if self._turn < 0:

@@ -49,9 +49,12 @@ class Rpc:
     path: bytes = b""
     only_leader: bool = False
     """Whether only the leader may serve a read, regardless of the options, because the request reads locks."""
+    last_refusal: int = dataclasses.field(init=False)
+    """Like `LAST_REFUSAL`. It is lower for reads, whose pairs have the field number of a write's error text."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "path", b"/tikvpb.Tikv/" + self.name.encode())
+        object.__setattr__(self, "last_refusal", REGION_ERROR if self.kind is Kind.READ else LAST_REFUSAL)
 
     @property
     def is_write(self) -> bool:

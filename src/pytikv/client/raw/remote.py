@@ -1,6 +1,7 @@
 """The raw backend for a cluster.
 
-Single keys use the *fast path* of `client.requests.remote_view` if possible, batches `client.requests.by_region`.
+Single keys and reads in one region use the *fast path* of `client.requests.remote_view` if possible. Other batches use
+`client.requests.by_region`.
 
 Ranges are processed region by region. In API v1 a range may be open, but requests need an end. Reads use `ABOVE_ALL`, a
 key above all that TiKV accepts. Deletions, where the length is checked, use the largest allowed key, and then delete
@@ -192,7 +193,14 @@ class RemoteRaw(RemoteView):
     async def batch_get(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         wire = self._wire(keys)
         batch = GetBatch(self.config, keys, wire, self.prefix_size, self._get_size)
-        failed = await self._run(batch, wire)
+        call = None
+        if self._reads_at_leader and 0 < len(wire) <= self._get_size.pairs:
+            region = self._fast_region(min(wire), max(wire) + b"\x00")
+            if region is not None:
+                call = await self._send(batch.rpc, region, batch.encode(wire), batch.take)
+                if call is None:
+                    return batch.found
+        failed = await self._run(batch, wire, call)
         if failed:
             raise to_raise(next(iter(failed.values())))
         return batch.found
@@ -206,7 +214,9 @@ class RemoteRaw(RemoteView):
     async def batch_delete(self, keys: Sequence[bytes]) -> dict[bytes, TikvError]:
         return await self._run(DeleteBatch(self.config), self._wire(keys))
 
-    async def _run(self, batch: Batch[ItemT], items: Sequence[ItemT]) -> dict[bytes, TikvError]:
+    async def _run(
+        self, batch: Batch[ItemT], items: Sequence[ItemT], call: Call | None = None
+    ) -> dict[bytes, TikvError]:
         """Send a batch in parts, divided by region and size. Return the errors by user key."""
 
         async def divide(some: Sequence[ItemT], own: Call) -> list[tuple[CachedRegion, Sequence[ItemT]]]:
@@ -220,7 +230,7 @@ class RemoteRaw(RemoteView):
             batch.take(await self._sender.send(batch.rpc, region, batch.encode(some), own))
 
         rt, limit = self.rt, self.config.batch_concurrency
-        call = self._call()
+        call = call or self._call()
         failed: dict[bytes, TikvError] = {}
         for part, error in await run_by_region(rt, items, call, divide, send, limit=limit, stops=False, smaller=halves):
             call.settle(error)
@@ -239,8 +249,15 @@ class RemoteRaw(RemoteView):
         self, span: Span, limit: int, *, reverse: bool, keys_only: bool, max_bytes: int | None = None
     ) -> Page:
         """See `RawBackend`. A page ends at the border of a region."""
-        call = self._call()
-        call.limit_response(max_bytes)
+        # A limit on the response needs a stream of its own, which the fast path does not have.
+        if max_bytes is None and self._reads_at_leader and (region := self._fast_region(*span)) is not None:
+            answer = await self._send_scan(rpcs.RAW_SCAN, region, self._encode_scan(*span, limit, reverse, keys_only))
+            if not isinstance(answer, Call):
+                return _read_page(answer, span, None, limit, reverse)
+            call = answer
+        else:
+            call = self._call()
+            call.limit_response(max_bytes)
         while True:
             call.can_ask_less = limit > 1
             try:
@@ -254,26 +271,18 @@ class RemoteRaw(RemoteView):
 
     async def _scan_region(self, span: Span, limit: int, reverse: bool, keys_only: bool, call: Call) -> Page:
         piece = await first_piece(self._map, *span, call, reverse=reverse)
-        start, end = piece.start_key, piece.end_key
+        body = self._encode_scan(piece.start_key, piece.end_key, limit, reverse, keys_only)
+        data = await self._sender.send(rpcs.RAW_SCAN, piece.region, body, call)
+        return _read_page(data, span, after_piece(span, piece, reverse), limit, reverse)
+
+    def _encode_scan(self, start: bytes, end: bytes, limit: int, reverse: bool, keys_only: bool) -> bytes:
         if reverse:
             # A reverse request starts at its upper end.
             start, end = end or ABOVE_ALL, start
         request = kvrpcpb.RawScanRequest(
             start_key=start, end_key=end, limit=limit, key_only=keys_only, cf=self.config.cf, reverse=reverse
         )
-        found = await self._read_page(piece.region, request, call)
-        if len(found.keys) >= limit:
-            return Page(found, after_key(span, found.keys[-1], reverse), limit)
-        return Page(found, after_piece(span, piece, reverse), limit)
-
-    async def _read_page(self, region: CachedRegion, request: kvrpcpb.RawScanRequest, call: Call) -> Columns:
-        data = await self._sender.send(rpcs.RAW_SCAN, region, request.SerializeToString(), call)
-        found = decode_columns(data, request.end_key if request.reverse else request.start_key)
-        if found is None:
-            kvs = rpcs.RAW_SCAN.read(data).kvs
-            check_pairs(kvs)
-            found = Columns([kv.key for kv in kvs], [kv.value for kv in kvs], len(data))
-        return found
+        return request.SerializeToString()
 
     async def delete_range(self, start: bytes, end: bytes) -> None:
         self._check_writable()
@@ -381,6 +390,19 @@ def _read_get(data: bytes) -> bytes | None:
     if answer.error:
         raise raw_error(answer.error)
     return None if answer.not_found else answer.value
+
+
+def _read_page(data: bytes, span: Span, rest: Span | None, limit: int, reverse: bool) -> Page:
+    """Return the page in the response to a scan of `span`. `rest` is its part after the region that responded."""
+    # A reverse scan that leaves a rest has ended at the border of a region.
+    found = decode_columns(data, rest[1] if reverse and rest is not None else span[0])
+    if found is None:
+        kvs = rpcs.RAW_SCAN.read(data).kvs
+        check_pairs(kvs)
+        found = Columns([kv.key for kv in kvs], [kv.value for kv in kvs], len(data))
+    if len(found.keys) >= limit:
+        rest = after_key(span, found.keys[-1], reverse)
+    return Page(found, rest, limit)
 
 
 def _read_put(data: bytes) -> None:

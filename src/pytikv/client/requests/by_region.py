@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.resilience.admission import gather_parts
+from pytikv.codec import memcomparable
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConfigError, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
@@ -57,27 +58,42 @@ class RegionMap:
     """Finds regions by wire keys."""
 
     def __init__(self, rt: Runtime, codec: KeyCodec, regions: RegionCache, locator: RegionLoader) -> None:
-        self._rt = rt
         self._codec = codec
         self._regions = regions
         self._locator = locator
+        self._now = rt.now
+        self._region_key = memcomparable.encode if codec.is_memcomparable else bytes
         self._wire_border = lru_cache(_CACHED_BORDERS)(codec.wire_border)
 
     async def find(self, key: bytes, call: Call, until: bytes | None = None) -> CachedRegion:
         """Return the region that holds a key. `until`: the caller continues up to this wire key."""
-        region = self._cached(key)
+        # The sender must learn of a failed attempt before a look-up can end the call.
+        region = self._cached(key) if call.handed_over is None else call.handed_over.region
         if region is not None:
             return region
         until = None if until is None else self._codec.region_border(until)
         return await self._locator.locate(self._codec.region_key(key), call.backoffer.deadline, until)
 
     def _cached(self, wire_key: bytes) -> CachedRegion | None:
-        return self._regions.locate(self._codec.region_key(wire_key), self._rt.now())
+        return self._regions.locate(self._region_key(wire_key), self._now())
+
+    def holding(self, start_key: bytes, end_key: bytes) -> CachedRegion | None:
+        """Return the region that holds all of a non-empty range, if the cache has one."""
+        region = self._regions.locate(self._region_key(start_key), self._now())
+        if region is None or not region.end_key:
+            return region
+        try:
+            return region if end_key and end_key <= self._wire_border(region.end_key) else None
+        except ValueError:
+            # `border` explains this when the range is divided.
+            return None
 
     async def find_below(self, wire_key: bytes, call: Call) -> CachedRegion:
         """Return the region that holds the keys just below `wire_key` (`b""`: the last region)."""
+        if call.handed_over is not None:
+            return call.handed_over.region
         key = self._codec.region_border(wire_key)
-        region = self._regions.locate_end(key, self._rt.now())
+        region = self._regions.locate_end(key, self._now())
         return region if region is not None else await self._locator.locate_end(key, call.backoffer.deadline)
 
     def border(self, border: bytes) -> bytes:
@@ -89,6 +105,8 @@ class RegionMap:
 
     async def group(self, items: Sequence[Any], key_of: KeyOf, call: Call) -> list[tuple[CachedRegion, Sequence[Any]]]:
         """Group items by region. There is at least one item, and keys are distinct. May sort the items."""
+        if call.handed_over is not None:
+            return [(call.handed_over.region, items)]
         key = items[0] if key_of is None else key_of(items[0])
         region = self._cached(key)
         if len(items) == 1:

@@ -8,11 +8,11 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable, Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from pytikv.calls.context import CallContext
 from pytikv.calls.outcome import count_writes, settle
-from pytikv.client.connections.rpcs import LAST_REFUSAL, Rpc
+from pytikv.client.connections.rpcs import Rpc
 from pytikv.errors import ConnectionFailed, Outcome, TikvError
 from pytikv.types import Peer
 from pytikv.wire.errors import RpcError
@@ -34,13 +34,22 @@ Asked = tuple[Peer, RpcResult | None]
 
 def response_in(rpc: Rpc, result: RpcResult | None) -> bytes | None:
     """Return the response if the replica has executed the request, otherwise None."""
-    if type(result) is bytes and (not result or result[0] > LAST_REFUSAL or not rpc.is_refused(result)):
+    if type(result) is bytes and (not result or result[0] > rpc.last_refusal or not rpc.is_refused(result)):
         return result
     return None
 
 
 class RegionStale(Exception):
     """The region has changed: locate the keys again. The wait is already over. Internal."""
+
+
+class FailedAttempt(NamedTuple):
+    """An attempt on the fast path that has failed, before its call had any state."""
+
+    region: CachedRegion
+    asked: Asked
+    waited_s: float
+    way: str
 
 
 @dataclasses.dataclass(slots=True)
@@ -68,6 +77,8 @@ class Call:
     added to the request. If it raises RpcError or ConnectionFailed, the attempt has failed."""
     uses_side_channel: bool = False
     """Whether the present request passes the queues of the pool's connections (`connections.side_channels`)."""
+    handed_over: FailedAttempt | None = None
+    """The first attempt of the call's next request. `RegionMap` finds its region, and the sender continues after it."""
 
     @property
     def metadata(self) -> Metadata:
@@ -87,6 +98,8 @@ class Call:
 
     def fork(self) -> Call:
         """Return the state for one parallel part of the call."""
+        # An attempt for all keys is not the attempt of any part.
+        self.handed_over = None
         part = Call(self.backoffer.fork(), self.lost, self.explained)
         part.context, part.needs_own_stream, part.late_stores = self.context, self.needs_own_stream, self.late_stores
         return part

@@ -62,11 +62,12 @@ def rpc_timeout_s(config: ClientConfig) -> float:
 class ContextMaker:
     """Makes the contexts for one set of options. Thread-safe."""
 
-    def __init__(self, config: ClientConfig, codec: KeyCodec, cluster_id: int) -> None:
-        self._rpc_timeout_s = rpc_timeout_s(config)
+    def __init__(self, config: ClientConfig, codec: KeyCodec, cluster_id: int, usual_s: float | None = None) -> None:
+        self.usual_s = rpc_timeout_s(config) if usual_s is None else usual_s
+        """The time limit in the cached contexts."""
         self._options = self._encode_options(config, codec, cluster_id)
         self._head_key = b"head" + self._options
-        self._usual = _MAX_EXECUTION_MS + varint(max(1, int(self._rpc_timeout_s * 1000)))
+        self._usual = _MAX_EXECUTION_MS + varint(max(1, int(self.usual_s * 1000)))
         self.key = self._options + self._usual
         """The key of these options in the caches of routes, for requests to the leader."""
 
@@ -118,7 +119,7 @@ class ContextMaker:
         more = extra.fields if read_as is _AS_LEADER else read_as.value + extra.fields
         if whose is None:
             # Cached contexts have the usual time.
-            if extra.is_kept and not is_retry and -_ROUNDING_S <= seconds - self._rpc_timeout_s <= _ROUNDING_S:
+            if extra.is_kept and not is_retry and -_ROUNDING_S <= seconds - self.usual_s <= _ROUNDING_S:
                 return self.kept(region, route, more)
         else:
             more = whose.fields + more

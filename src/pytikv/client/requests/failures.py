@@ -110,7 +110,7 @@ class FailureHandler:
             if not (is_from_stranger(error) and self._asks_for_address(request, peer)):
                 self._on_final_error(request, store, error, cause)
             return
-        self._look_for_way(request, peer)
+        self.look_for_way(request.region, peer)
         is_first = request.selector.attempts(peer) == 1
         is_timeout = error.status == Status.DEADLINE_EXCEEDED
         # The store is doubted first, because the call may end below.
@@ -166,7 +166,7 @@ class FailureHandler:
         if reason in _MISMATCH:
             await self._on_mismatch(request, peer, error)
             return
-        self._look_for_way(request, peer)
+        self.look_for_way(request.region, peer)
         # An attempt that ended at the deadline had too little time to blame the store.
         if self._rt.now() >= backoffer.deadline:
             self._stores.entry(peer.store_id).doubt()
@@ -194,9 +194,9 @@ class FailureHandler:
         except TikvError:
             return True
 
-    def _look_for_way(self, request: Request, peer: Peer) -> None:
+    def look_for_way(self, region: CachedRegion, peer: Peer) -> None:
         """With forwarding, search for a way to the store in the background, whatever becomes of this call."""
-        neighbours = [one.store_id for one in request.region.meta.peers]
+        neighbours = [one.store_id for one in region.meta.peers]
         self._stores.on_failure(self._stores.entry(peer.store_id), neighbours)
 
     def _asks_for_address(self, request: Request, peer: Peer) -> bool:

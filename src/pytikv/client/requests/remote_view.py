@@ -1,32 +1,37 @@
-"""The common base of the raw and transactional backends for a cluster, with the way of a request for one key.
+"""The common base of the raw and transactional backends for a cluster, with the fast path of requests.
 
-Usually the region is in the cache and the leader's store is healthy. Then a request is one look-up, one concatenation,
-one command on a channel, and a check of the response's first byte. The encoded context is cached with the route to the
-leader. With ambient settings (`pytikv.deadline`, `pytikv.context`, a service class), the context is encoded for the
-call.
+The fast path serves requests for one key, and the batch reads and scans that lie in one region. Usually that region is
+in the cache and the leader's store is healthy. Then a request is one look-up, one concatenation, one command on a
+channel, and a check of the response's first byte. The encoded context is cached with the route to the leader. With
+ambient settings (`pytikv.deadline`, `pytikv.context`, a service class), the context is encoded for the call.
 
-In all other cases, `requests.sender` takes over with the result so far, so that the outcome of a write stays known. A
-call with a user token starts there, because it needs its own request with metadata.
+In all other cases, `requests.sender` takes over with the result so far (`Call.handed_over`), so that the outcome of a
+write stays known and no request is repeated without need. A call with a user token starts there, because it needs its
+own request with metadata.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, overload
 
+from pytikv._properties import cached_property
 from pytikv.calls.current import Ambient, current_ambient, end_of_call
 from pytikv.client.connections.backoff import TIKV_RPC
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
 from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.regions.cache import CachedRegion
+from pytikv.client.requests.background_limits import current_limits
 from pytikv.client.requests.by_region import RegionMap
-from pytikv.client.requests.call import Asked, Call, RegionStale, RpcResult, response_in
+from pytikv.client.requests.call import Call, FailedAttempt, RegionStale, RpcResult, response_in
 from pytikv.client.requests.cluster import Cluster
-from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra, rpc_timeout_s
-from pytikv.client.requests.sender import RequestSender
+from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra
+from pytikv.client.requests.sender import Patience, RequestSender
 from pytikv.client.resilience.admission import StillQueued
+from pytikv.codec import memcomparable
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConnectionFailed, TikvError
+from pytikv.introspection.frames import is_interrupt
 from pytikv.observe.state import ClusterStats
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig
@@ -35,9 +40,6 @@ from pytikv.wire.errors import RpcError
 T = TypeVar("T")
 
 _NOTHING: Final = Ambient()
-
-_FirstAttempt = tuple[CachedRegion, Asked, float, str]
-"""A failed attempt: the region, the peer and its result, the seconds that the attempt took, and its way."""
 
 
 class RemoteView:
@@ -57,12 +59,10 @@ class RemoteView:
         self._now = cluster.rt.now
         # The time of a service class can change at any time, so it is treated like an ambient setting.
         self._ambient = current_ambient if config.service_class is None else _always_ambient
-        self._rpc_timeout_s = rpc_timeout_s(config)
-        self._region_key = codec.region_key if codec.is_memcomparable else None
+        self._region_key = memcomparable.encode if codec.is_memcomparable else None
         self._find_cached = cluster.regions.locate
         self._channel: Callable[[str, float], Coroutine[Any, Any, AnyChannel]] = cluster.pool.channel
         self._contexts = contexts
-        self._context_key = contexts.key
         self._reads_at_leader = config.replica_read == "leader" and config.hedge_after_ms is None
         cluster.follow(self)
 
@@ -112,36 +112,80 @@ class RemoteView:
         """See `client.lifetime.Backend`."""
         self._cluster.abandon(forked=forked)
 
-    def _call(self, began: float | None = None) -> Call:
-        return self._sender.call(end_of_call(self._now() if began is None else began, self.config))
+    def _call(self, began: float | None = None, handed_over: FailedAttempt | None = None) -> Call:
+        call = self._sender.call(end_of_call(self._now() if began is None else began, self.config))
+        call.handed_over = handed_over
+        return call
 
+    @cached_property
+    def _scan_contexts(self) -> ContextMaker:
+        """A scan has the whole time of its call; see `attempt_time`."""
+        return ContextMaker(self.config, self.codec, self._cluster.cluster_id, self.config.timeout)
+
+    def _fast_region(self, start_key: bytes, end_key: bytes) -> CachedRegion | None:
+        """Return the region of a non-empty range, if a read at its leader can take the fast path."""
+        # The requests of background jobs must wait for a slot.
+        if current_limits.get() is not None:
+            return None
+        region = self._map.holding(start_key, end_key)
+        return region if region is not None and self._now() < region.leader.store.sound_until else None
+
+    @overload
     async def _send(
         self,
         rpc: Rpc,
-        key: bytes,
+        to: bytes,
+        body: bytes,
+        read: Callable[[bytes], T],
+        extra: Extra = ...,
+        *,
+        at_leader: bool = ...,
+    ) -> T: ...
+    @overload
+    async def _send(
+        self,
+        rpc: Rpc,
+        to: CachedRegion,
+        body: bytes,
+        read: Callable[[bytes], T],
+        extra: Extra = ...,
+        *,
+        is_scan: bool = ...,
+    ) -> T | Call: ...
+    async def _send(
+        self,
+        rpc: Rpc,
+        to: bytes | CachedRegion,
         body: bytes,
         read: Callable[[bytes], T],
         extra: Extra = NO_EXTRA,
         *,
         at_leader: bool = True,
-    ) -> T:
-        """Send a command for one key, and return what `read` makes of the response.
+        is_scan: bool = False,
+    ) -> T | Call:
+        """Send a command, and return what `read` makes of the response. Raises the TikvError that ends the call.
 
-        `at_leader`: whether to ask the leader first. Raises the TikvError that ends the call.
+        `to` is the command's only key, or a region from `_fast_region`. Several keys may have to be divided after a
+        failure, so then the result is a `Call`, with which the caller sends the same request through the sender.
+        `at_leader`: whether to ask the leader first.
         """
         now = self._now()
-        place = key if self._region_key is None else self._region_key(key)
-        region = self._find_cached(place, now) if at_leader else None
-        asked: _FirstAttempt | None = None
+        region: CachedRegion | None = None
+        failed: FailedAttempt | None = None
+        if not isinstance(to, bytes):
+            region = to
+        elif at_leader:
+            region = self._find_cached(to if self._region_key is None else self._region_key(to), now)
         if region is not None and now < region.leader.store.sound_until:
             route, ambient = region.leader, self._ambient()
             if ambient is None:
-                deadline = now + self._rpc_timeout_s
-                context = route.contexts.get(self._context_key) if extra is NO_EXTRA else None
+                contexts = self._scan_contexts if is_scan else self._contexts
+                deadline = now + contexts.usual_s
+                context = route.contexts.get(contexts.key) if extra is NO_EXTRA else None
                 if context is None:
-                    context = self._contexts.kept(region.meta, route, extra.fields)
+                    context = contexts.kept(region.meta, route, extra.fields)
             else:
-                context, deadline = self._ambient_context(region, now, ambient, extra)
+                context, deadline = self._ambient_context(region, now, ambient, extra, is_scan)
             if context:
                 result: RpcResult
                 way = route.store.way
@@ -151,48 +195,62 @@ class RemoteView:
                 except (RpcError, ConnectionFailed) as error:
                     result = to_keep(error)
                 except StillQueued:
-                    call = self._call(now)
-                    if self._now() >= call.backoffer.deadline:
+                    # Nothing was sent, so the sender queues again while the call has time.
+                    if self._now() >= end_of_call(now, self.config):
                         raise
-                    return read(await self._send_with_care(rpc, key, body, call, extra))
+                    return await self._hand_over(rpc, to, body, read, extra, self._call(now))
                 except self.rt.Cancelled:
                     self._sender.on_given_up(region, route.store)
                     raise
                 if (data := response_in(rpc, result)) is not None:
                     return read(data)
-                asked = region, (route.peer, result), self._now() - now, way
-        return read(await self._send_with_care(rpc, key, body, self._call(now), extra, asked))
+                failed = FailedAttempt(region, (route.peer, result), self._now() - now, way)
+        return await self._hand_over(rpc, to, body, read, extra, self._call(now, failed))
 
-    def _ambient_context(self, region: CachedRegion, now: float, ambient: Ambient, extra: Extra) -> tuple[bytes, float]:
+    async def _send_scan(self, rpc: Rpc, region: CachedRegion, body: bytes, extra: Extra = NO_EXTRA) -> bytes | Call:
+        """Like `_send` for a scan, which may outlast `rpc_timeout` as long as its store leads the region."""
+        began, route = self._now(), region.leader
+        patience = Patience(self._sender, region, route, began)
+        attempt = self._send(rpc, region, body, bytes, extra, is_scan=True)
+        try:
+            return await self.rt.with_deadline(attempt, patience.until, patience.extend)
+        except TimeoutError as error:
+            if isinstance(error, TikvError) or is_interrupt(error):
+                raise
+            return self._call(began, FailedAttempt(region, (route.peer, patience.error()), 0.0, patience.way))
+
+    def _ambient_context(
+        self, region: CachedRegion, now: float, ambient: Ambient, extra: Extra, is_scan: bool
+    ) -> tuple[bytes, float]:
         """Return the context and the deadline of a call with ambient settings.
 
         The context is empty if the call has no time left or a user token.
         """
-        deadline = min(now + self.config.rpc_timeout, end_of_call(now, self.config))
+        deadline = end_of_call(now, self.config)
+        if not is_scan:
+            deadline = min(deadline, now + self.config.rpc_timeout)
         whose = ambient.context
         if deadline <= now or (whose is not None and whose.user_token is not None):
             return b"", deadline
         return self._contexts.make(region.meta, region.leader, deadline - now, extra, whose), deadline
 
-    async def _send_with_care(
-        self,
-        rpc: Rpc,
-        key: bytes,
-        body: bytes,
-        call: Call,
-        extra: Extra = NO_EXTRA,
-        asked: _FirstAttempt | None = None,
-    ) -> bytes:
-        """Like `_send`, with any replica and through all failures. `asked`: the first attempt, if there was one."""
-        region, first, waited_s, way = asked or (None, None, 0.0, "")
+    async def _hand_over(
+        self, rpc: Rpc, to: bytes | CachedRegion, body: bytes, read: Callable[[bytes], T], extra: Extra, call: Call
+    ) -> T | Call:
+        """Finish `_send` without the fast path."""
+        if isinstance(to, bytes):
+            return read(await self._send_with_care(rpc, to, body, call, extra))
+        return call
+
+    async def _send_with_care(self, rpc: Rpc, key: bytes, body: bytes, call: Call, extra: Extra = NO_EXTRA) -> bytes:
+        """Like `_send` for one key, with any replica and through all failures."""
         try:
             while True:
-                if region is None:
-                    region = await self._map.find(key, call)
+                region = await self._map.find(key, call)
                 try:
-                    return await self._sender.send(rpc, region, body, call, extra, first, waited_s, way)
+                    return await self._sender.send(rpc, region, body, call, extra)
                 except RegionStale:
-                    region, first, waited_s = None, None, 0.0
+                    continue
         except TikvError as error:
             call.settle(error)
             raise

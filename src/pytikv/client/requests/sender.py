@@ -2,8 +2,8 @@
 
     choose a replica -> channel -> send -> region error? -> verdict -> wait -> update the caches -> again
 
-`replica_selector` chooses the replicas, and `requests.failures` handles what goes wrong. Most requests for single keys
-need none of this: `requests.remote_view` asks the leader, and only a failure comes here.
+`replica_selector` chooses the replicas, and `requests.failures` handles what goes wrong. Most reads and raw writes need
+none of this: `requests.remote_view` asks the leader, and only a failure comes here.
 
 Reads that may use any replica are measured (`read_times`), so that they leave a slow store. They may also be hedged
 (`hedge_after_ms`): if the first replica takes long, a second replica is asked too.
@@ -11,7 +11,7 @@ Reads that may use any replica are measured (`read_times`), so that they leave a
 `send` raises `RegionStale` if the caller must locate its keys again; the wait for this is already over.
 
 Every request follows a moved leader, even if the old leader never responds. PD is asked for the leader while a long
-attempt waits (`_ask_patiently`, `_ask_again`), and after a call has given up (`on_given_up`).
+attempt waits (`Patience`, `_ask_again`), and after a call has given up (`on_given_up`).
 
 Limits: `MAX_ATTEMPTS` attempts per replica, the call's deadline, and `attempt_time` for each RPC. Requests of
 background jobs also wait for a slot (`background_limits`).
@@ -84,23 +84,16 @@ class RequestSender(FailureHandler):
             call.context, call.needs_own_stream = context, context.user_token is not None
         return call
 
-    async def send(
-        self,
-        rpc: Rpc,
-        region: CachedRegion,
-        body: bytes,
-        call: Call,
-        extra: Extra = NO_EXTRA,
-        asked: Asked | None = None,
-        waited_s: float = 0.0,
-        way: str = "",
-    ) -> bytes:
+    async def send(self, rpc: Rpc, region: CachedRegion, body: bytes, call: Call, extra: Extra = NO_EXTRA) -> bytes:
         """Send a request without its context to `region`, and return the response's bytes without region errors.
 
-        `asked`: the leader that the caller has already asked, and the result, which took `waited_s` on `way`.
         Raises RegionStale, or the TikvError that ends the call.
         """
-        request = Request(rpc, region, body, call, extra, self._is_for_leader(rpc, extra), waited_s, way)
+        request = Request(rpc, region, body, call, extra, self._is_for_leader(rpc, extra))
+        asked: Asked | None = None
+        if call.handed_over is not None:
+            _, asked, request.waited_s, request.way = call.handed_over
+            call.handed_over = None
         leader = region.leader
         try:
             if asked is None and request.is_for_leader and self._rt.now() < leader.store.sound_until:
@@ -256,29 +249,14 @@ class RequestSender(FailureHandler):
 
     async def _ask_patiently(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         """Ask the leader, and wait beyond `rpc_timeout` unless PD names another leader or the way has failed."""
-        rt, region, store = self._rt, request.region, route.store
-        began = search_at = rt.now()
-        way = store.way
-
-        def extend() -> float | None:
-            nonlocal search_at
-            if store.forwarder and store.way != way:
-                return None
-            if rt.now() >= search_at:
-                search_at = rt.now() + self._config.rpc_timeout
-                self._look_for_way(request, route.peer)
-            if region.named is not None and region.named[0] >= began and region.named[1] != route.store.id:
-                return None
-            self._loader.check_leader_soon(region)
-            return rt.now() + _LOOK_EVERY_S
-
+        patience = Patience(self, request.region, route, self._rt.now())
         attempt = self._ask_now(request, route, read_as, is_dedicated)
         try:
-            return await rt.with_deadline(attempt, began + self._config.rpc_timeout, extend)
+            return await self._rt.with_deadline(attempt, patience.until, patience.extend)
         except TimeoutError as error:
             if isinstance(error, TikvError) or is_interrupt(error):
                 raise
-            return RpcError(Status.DEADLINE_EXCEEDED, _MOVED if store.way == way else "no response on the old way")
+            return patience.error()
 
     async def _ask_again(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         """Ask a store that was late before, and wait for as long as it is alive and leads the region."""
@@ -430,6 +408,39 @@ class RequestSender(FailureHandler):
             call.backoffer.note(f"store {store.id} at {store.address} does not answer")
             return False
         return True
+
+
+class Patience:
+    """Decides how long an attempt at the leader may go on after `rpc_timeout`. For `Runtime.with_deadline`."""
+
+    __slots__ = ("_began", "_region", "_route", "_search_at", "_sender", "until", "way")
+
+    def __init__(self, sender: RequestSender, region: CachedRegion, route: Route, now: float) -> None:
+        self._sender = sender
+        self._region = region
+        self._route = route
+        self._began = self._search_at = now
+        self.way = route.store.way
+        self.until = now + sender._config.rpc_timeout
+
+    def extend(self) -> float | None:
+        """Return when to look again, or None if PD names another leader or the way has failed."""
+        sender, region, store = self._sender, self._region, self._route.store
+        if store.forwarder and store.way != self.way:
+            return None
+        now = sender._rt.now()
+        if now >= self._search_at:
+            self._search_at = now + sender._config.rpc_timeout
+            sender.look_for_way(region, self._route.peer)
+        if region.named is not None and region.named[0] >= self._began and region.named[1] != store.id:
+            return None
+        sender._loader.check_leader_soon(region)
+        return now + _LOOK_EVERY_S
+
+    def error(self) -> RpcError:
+        """Return the result of an attempt that `extend` has ended."""
+        is_same_way = self._route.store.way == self.way
+        return RpcError(Status.DEADLINE_EXCEEDED, _MOVED if is_same_way else "no response on the old way")
 
 
 def _unary(

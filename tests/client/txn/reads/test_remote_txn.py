@@ -20,6 +20,7 @@ from pytikv.client.resilience.admission import StillQueued
 from pytikv.client.resilience.guard import Refused
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, GcState, RequestContext
 from pytikv.client.txn.gc.pd_gc import PdGc
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.remote.backend import RemoteTxn
@@ -477,11 +478,8 @@ def test_late_responses_are_asked_for_in_parts(make: Any, monkeypatch: pytest.Mo
         return RpcError(Status.DEADLINE_EXCEEDED, "no answer within the deadline")
 
     # The test does without PD's safe points.
-    async def visible(*_: object) -> None:
-        pass
-
+    monkeypatch.setattr(Visibility, "allows", lambda *_: True)
     model.fault = fault
-    monkeypatch.setattr(SnapshotReader, "ensure_visible", visible)
     reader = SnapshotReader(backend, 5, ReadOptions())
     assert len(model.rt.run(reader.batch_get([b"k%02d" % n for n in range(40)]))) == 40
 

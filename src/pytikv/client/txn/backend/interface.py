@@ -178,8 +178,21 @@ class TxnBackend(Backend, Protocol):
         """
         ...
 
+    def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> Any:
+        """Return the region of a non-empty range if a read in it can take a fast path, otherwise None.
+
+        For such a region, `batch_get` and `scan` need no `call`. If their one attempt fails, they return a `Call`. The
+        caller then starts again with it as if there were no fast path, and its first request deals with the failure.
+        """
+        ...
+
     async def batch_get(
-        self, region: Any, keys: Sequence[bytes], version: int, call: Call, context: RequestContext = DEFAULT_CONTEXT
+        self,
+        region: Any,
+        keys: Sequence[bytes],
+        version: int,
+        call: Call | None,
+        context: RequestContext = DEFAULT_CONTEXT,
     ) -> Any:
         """Like `send`, for KvBatchGet of at least one key in one region.
 
@@ -188,7 +201,7 @@ class TxnBackend(Backend, Protocol):
         """
         ...
 
-    async def scan(self, region: Any, request: Any, call: Call, context: RequestContext) -> Any:
+    async def scan(self, region: Any, request: Any, call: Call | None, context: RequestContext) -> Any:
         """Like `send`, for KvScan. Returns `Columns` if the response contains only pairs, or the ScanResponse."""
         ...
 

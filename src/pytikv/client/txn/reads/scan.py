@@ -16,13 +16,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import compress
+from typing import Any
 
+from pytikv.calls.current import end_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Pair, ScanSpec, Span, after_key, fewer
 from pytikv.client.pieces import after_piece
-from pytikv.client.requests.by_region import Piece
-from pytikv.client.requests.call import RegionStale
+from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.scanning import Scan
+from pytikv.client.txn.backend.interface import RequestContext
 from pytikv.client.txn.gc.long_reads import current_long_read
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, hides_records
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
@@ -108,43 +110,74 @@ class _SnapshotPages:
         backend, context = reader.backend, reader.context
         if (long_read := current_long_read()) is not None and long_read.is_due(self.rt.now()):
             await long_read.hold(backend, reader.start_ts)
-        call = backend.call()
+        began = self.rt.now()
+        answer = None
+        # A limit on the response needs a stream of its own, which the fast path does not have.
+        if max_bytes is None and (region := backend.fast_region(*span, context)) is not None:
+            answer = await backend.scan(region, self._request(*span, limit), None, context)
+            if isinstance(answer, Columns) and reader._visibility.allows(reader.start_ts):
+                return self._page(answer, span, None, limit)
+        if isinstance(answer, Call):
+            call, answer = answer, None
+        else:
+            call = backend.call(end_of_call(began, self.options))
         call.limit_response(max_bytes)
+        return await self._read_past_locks(span, limit, is_ahead, call, answer)
+
+    async def _read_past_locks(self, span: Span, limit: int, is_ahead: bool, call: Call, answer: Any) -> Page:
+        """Like `read`, through all failures. `answer` is None, or the response to a request for the whole `span`."""
+        reader = self._reader
+        context, rest = reader.context, None
         while True:
-            piece = await backend.first_piece(*span, call, reverse=self._reverse)
-            call.can_ask_less = limit > 1
-            try:
-                answer = await backend.scan(piece.region, self._request(piece, limit), call, context)
-            except RegionStale:
-                continue
-            except AnswerTooLarge:
-                if limit == 1 or max_bytes is not None:
-                    raise
-                limit = fewer(limit)
-                continue
+            if answer is None:
+                answer, rest, limit = await self._ask(span, limit, call, context)
             found, locks = (answer, []) if isinstance(answer, Columns) else self._before_locks(answer)
             if locks and not is_ahead:
                 context = await reader.resolve(locks, call, context)
                 if not found.keys:
+                    answer = None
                     continue
             await reader.ensure_visible(call)
-            if self._keys_only:
-                found.values = ()
-            shown = self._shown(found) if self._hidden else found
-            if locks:
-                return Page(shown, self._from_key(span, locks[0].key) if found.keys else span, limit, is_blocked=True)
-            if len(found.keys) >= limit:
-                return Page(shown, after_key(span, found.keys[-1], self._reverse), limit)
-            return Page(shown, after_piece(span, piece, self._reverse), limit)
+            if not locks:
+                return self._page(found, span, rest, limit)
+            rest = self._from_key(span, locks[0].key) if found.keys else span
+            return Page(self._shown(found), rest, limit, is_blocked=True)
+
+    async def _ask(self, span: Span, limit: int, call: Call, context: RequestContext) -> tuple[Any, Span | None, int]:
+        """Ask the first region of `span`. Return its answer, the span after that region, and the final limit."""
+        backend = self._reader.backend
+        while True:
+            piece = await backend.first_piece(*span, call, reverse=self._reverse)
+            request = self._request(piece.start_key, piece.end_key, limit)
+            call.can_ask_less = limit > 1
+            try:
+                answer = await backend.scan(piece.region, request, call, context)
+            except RegionStale:
+                continue
+            except AnswerTooLarge:
+                if limit == 1 or call.max_response_bytes is not None:
+                    raise
+                limit = fewer(limit)
+                continue
+            return answer, after_piece(span, piece, self._reverse), limit
+
+    def _page(self, found: Columns, span: Span, rest: Span | None, limit: int) -> Page:
+        """Return the page for an answer without locks. `rest` is the part of `span` after the region that answered."""
+        if len(found.keys) >= limit:
+            rest = after_key(span, found.keys[-1], self._reverse)
+        if self._keys_only or self._hidden:
+            found = self._shown(found)
+        return Page(found, rest, limit)
 
     def _shown(self, found: Columns) -> Columns:
-        if not found.keys or found.keys[0 if self._reverse else -1] < self._hidden:
+        if self._keys_only:
+            found.values = ()
+        if not self._hidden or not found.keys or found.keys[0 if self._reverse else -1] < self._hidden:
             return found
         kept = [not key.startswith(self._hidden) for key in found.keys]
         return Columns(list(compress(found.keys, kept)), list(compress(found.values, kept)))
 
-    def _request(self, piece: Piece, limit: int) -> kvrpcpb.ScanRequest:
-        low, high = piece.start_key, piece.end_key
+    def _request(self, low: bytes, high: bytes, limit: int) -> kvrpcpb.ScanRequest:
         if self._reverse:
             # A reverse request starts at its upper end.
             low, high = high or ABOVE_ALL, low

@@ -1,7 +1,7 @@
 """Reads keys at a timestamp, for transactions and snapshots.
 
 If a read meets a lock, the lock is resolved (`locks.resolver`) and the key read again, after a wait if the lock's
-transaction is alive. The reader remembers which locks to ignore or to read behind. `get` adds nothing to the backend's
+transaction is alive. The reader remembers which locks to ignore or to read behind. Reads add nothing to the backend's
 fast path until that happens. The keys of a batch are read from all regions at once, and their locks resolved together.
 
 What is remembered is valid for the reader's timestamp, up to `_MAX_IDS` transactions of each kind. A reader at the
@@ -30,7 +30,7 @@ from pytikv.client.pages import PageSize, Pair, ScanSpec
 from pytikv.client.requests.by_region import halves, run_by_region
 from pytikv.client.requests.call import Call
 from pytikv.client.scanning import Scan
-from pytikv.client.txn.backend.interface import RequestContext, TxnBackend, shared_service
+from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.locks.decisions import longest_pause_s
@@ -165,12 +165,12 @@ class SnapshotReader:
         missing = [key for key in keys if key not in cache] if cache else keys
         values: dict[bytes, Any] = {}  # None: the key does not exist
         if missing:
-            found: _Values = {}
-            call = self.backend.call()
+            began = self._now()
             prefix = self._prefix
             wire = [prefix + key for key in missing] if prefix else missing
-            await self._read(wire, call, found)
-            await self.ensure_visible(call)
+            found = await self._read(wire, began)
+            if not self._visibility.allows(self.start_ts):
+                await self._visibility.ensure(self.start_ts, self._deadline(began))
             # Usually all keys exist and come in the order of the request.
             is_as_asked = not prefix and list(found) == missing
             values = found if is_as_asked else dict(zip(missing, map(found.get, wire), strict=True))
@@ -199,19 +199,37 @@ class SnapshotReader:
                 taken[key] = value
         return taken
 
-    async def _read(self, wire: Sequence[bytes], call: Call, found: _Values) -> None:
-        """Read keys into `found`: from all regions at once, then resolve the locks and read the locked keys again."""
-        context = self.context
-        limit = self.backend.config.batch_concurrency
-        while wire:
-            locks: _Locks = {}
-            read = partial(self._read_part, context, found, locks)
-            await run_by_region(
-                self.backend.rt, wire, call, self._divide, read, limit=limit, stops=True, smaller=halves
-            )
+    async def _read(self, wire: Sequence[bytes], began: float) -> _Values:
+        """Return the values of those keys that exist. Keys that fit into one request take the backend's fast path."""
+        backend, context, size = self.backend, self.context, self._batch_size()
+        found: _Values = {}
+        locks: _Locks = {}
+        call = None
+        region = backend.fast_region(min(wire), max(wire) + b"\x00", context) if len(wire) <= size.pairs else None
+        if region is not None:
+            answer = await backend.batch_get(region, wire, self.start_ts, None, context)
+            if isinstance(answer, Call):
+                call = answer
+            else:
+                self._take(answer, wire, size, found, locks)
+                if not locks:
+                    return found
+        await self._read_by_region(wire, call or backend.call(self._deadline(began)), context, found, locks)
+        return found
+
+    async def _read_by_region(
+        self, wire: Sequence[bytes], call: Call, context: RequestContext, found: _Values, locks: _Locks
+    ) -> None:
+        """Read keys into `found` from all regions at once. If there are `locks`, resolve them and read their keys."""
+        rt, limit = self.backend.rt, self.backend.config.batch_concurrency
+        while True:
             if locks:
                 context = await self.resolve(list(locks.values()), call, context)
-            wire = list(locks)
+                wire, locks = list(locks), {}
+            read = partial(self._read_part, context, found, locks)
+            await run_by_region(rt, wire, call, self._divide, read, limit=limit, stops=True, smaller=halves)
+            if not locks:
+                return
 
     async def _divide(self, wire: Sequence[bytes], call: Call) -> list[tuple[Any, Sequence[bytes]]]:
         most = self._batch_size().pairs
@@ -224,9 +242,13 @@ class SnapshotReader:
         """Read keys of one region into `found` and `locks`."""
         call.can_ask_less = len(keys) > 1
         answer = await self.backend.batch_get(region, keys, self.start_ts, call, context)
+        self._take(answer, keys, self._batch_size(), found, locks)
+
+    def _take(self, answer: Any, keys: Sequence[bytes], size: PageSize, found: _Values, locks: _Locks) -> None:
+        """Put the answer to a request for `keys` into `found` and `locks`, and let `size` learn from it."""
         if isinstance(answer, tuple):
             found.update(zip(*answer, strict=True))
-            self._batch_size().learn(len(answer[1]), sum(map(len, answer[1])))
+            size.learn(len(answer[1]), sum(map(len, answer[1])))
         elif answer.HasField("error"):
             # After an error of the whole request, the pairs are incomplete.
             locks.update(dict.fromkeys(keys, self.lock_in(answer.error)))
@@ -237,14 +259,15 @@ class SnapshotReader:
                     locks[pair.key or lock.key] = lock
                 else:
                     found[pair.key] = pair.value
-            self._batch_size().learn(len(answer.pairs), sum([len(pair.value) for pair in answer.pairs]))
+            size.learn(len(answer.pairs), sum([len(pair.value) for pair in answer.pairs]))
 
     def _batch_size(self) -> PageSize:
         """Return the number of keys per request.
 
         All readers of a client share this size, because most read only once.
         """
-        return shared_service(self.backend, PageSize, lambda _: PageSize(KEYS_PER_REQUEST, KEYS_PER_REQUEST))
+        shared = self.backend.shared
+        return shared.get(PageSize) or shared.setdefault(PageSize, PageSize(KEYS_PER_REQUEST, KEYS_PER_REQUEST))
 
     def lock_in(self, error: kvrpcpb.KeyError) -> kvrpcpb.LockInfo:
         """Return the lock in a store's error. Any other error is raised."""

@@ -1,7 +1,7 @@
 """The transactional backend for a cluster: sends requests to the stores and to PD.
 
-Messages are kvproto's, except for the two hot reads: KvGet uses hand-made bytes on the fast path of
-`client.requests.remote_view`, and KvBatchGet responses are read as columns (`codec.columns`).
+Messages are kvproto's, except for the hot reads, which take the fast path of `client.requests.remote_view`: KvGet uses
+hand-made bytes, and the responses to KvBatchGet and KvScan are read as columns (`codec.columns`).
 
 The encoded form of up to `_CACHED_CONTEXTS` request contexts is cached. Contexts that name locks are not stored with
 the routes to the replicas, because each serves one reader for a moment.
@@ -156,20 +156,42 @@ class RemoteTxn(RemoteView):
             return await self._send(rpcs.KV_GET, key, body, read, extra, at_leader=self._is_at_leader(extra))
         return read(await self._send_with_care(rpcs.KV_GET, key, body, call, extra))
 
+    def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> Any:
+        is_at_leader = self._reads_at_leader if context is DEFAULT_CONTEXT else self._is_at_leader(self._extra(context))
+        return self._fast_region(start_key, end_key) if is_at_leader and not context.isolation else None
+
     async def batch_get(
-        self, region: Any, keys: Sequence[bytes], version: int, call: Call, context: RequestContext = DEFAULT_CONTEXT
+        self,
+        region: Any,
+        keys: Sequence[bytes],
+        version: int,
+        call: Call | None,
+        context: RequestContext = DEFAULT_CONTEXT,
     ) -> Any:
         if context.isolation:
             await self._require_isolation(call)
         body = kvrpcpb.BatchGetRequest(keys=keys, version=version).SerializeToString()
-        data = await self._sender.send(rpcs.KV_BATCH_GET, region, body, call, self._extra(context))
+        extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
+        data: bytes | Call
+        if call is None:
+            data = await self._send(rpcs.KV_BATCH_GET, region, body, bytes, extra)
+        else:
+            data = await self._sender.send(rpcs.KV_BATCH_GET, region, body, call, extra)
+        if isinstance(data, Call):
+            return data
         return decode_batch(data, keys) or rpcs.KV_BATCH_GET.read(data)
 
-    async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call, context: RequestContext) -> Any:
+    async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call | None, context: RequestContext) -> Any:
         if context.isolation:
             await self._require_isolation(call)
+        body = request.SerializeToString()
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
-        data = await self._sender.send(rpcs.KV_SCAN, region, request.SerializeToString(), call, extra)
+        if call is None:
+            data = await self._send_scan(rpcs.KV_SCAN, region, body, extra)
+        else:
+            data = await self._sender.send(rpcs.KV_SCAN, region, body, call, extra)
+        if isinstance(data, Call):
+            return data
         lowest_key = request.end_key if request.reverse else request.start_key
         return decode_columns(data, lowest_key) or rpcs.KV_SCAN.read(data)
 
