@@ -49,9 +49,9 @@ class Steps(telemetry.Sink):
 
     def on_end(self, record):
         if record.method.endswith(("batch_get", "scan")):
-            self.seen.append(
-                (record.method, record.status, [(s.kind, s.name, s.status, s.store) for s in record.steps])
-            )
+            # Steps in the background may end at the same instant as the call's own.
+            steps = sorted((step.kind, step.name, step.status, step.store) for step in record.steps)
+            self.seen.append((record.method, record.status, steps))
 
 
 class Reader:
@@ -117,6 +117,8 @@ def compare(request, play, monkeypatch):
             async with await AsyncTransactionClient._open(scene.rt, URL, {}) as db:
                 await db.run(lambda txn: txn.batch_put(PAIRS))
         for argument in arguments:
+            # The order of events at the same instant must not depend on the cases before.
+            scene.world._choose.seed(0)
             steps.seen = []
             found.append((await case(Reader(scene, is_raw), argument), steps.seen))
             scene.world.network.heal()
