@@ -82,6 +82,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_MAX_DEPTH": (1, 2),
         "_MAX_FIRSTS": _COUNT,
         "_MAX_FORMS": _COUNT,
+        "_MAX_JUDGED": _COUNT,
         "_MAX_KEYS": _COUNT,
         "_MAX_LEADING": (1, 2),
         "_MAX_SCANS": _COUNT,

@@ -552,7 +552,7 @@ class Select(Subquery, Generic[T]):
     def _as_subquery(self) -> Query:
         if self._value is None:
             raise WrongType('a query in in_ must give one field: call values("field") on it')
-        return self._query.in_any_order()
+        return self._query.in_any_order()._replace(is_subquery=True)
 
     def _check_plan(self, query: Query) -> Sequence[Condition]:
         return self._queries.plan(query).filters

@@ -71,7 +71,7 @@ def test_a_query_that_does_not_state_the_condition_is_told_to(db):
     ids=lambda value: repr(value)[:30],
 )
 def test_a_query_may_be_narrower_than_the_condition(db, where, stated, found):
-    query = filled(db, index=[Index("email", where=where)]).select(stated)
+    query = filled(db, index=[Index("email", where=where)]).select(stated).allow_scan()
     assert "index 'email'" in query.explain()
     assert query.order_by("email").all(db) == found
     assert query.count(db) == len(found)
@@ -244,3 +244,41 @@ def test_the_children_of_a_row_are_in_an_index_of_the_rows_that_have_a_parent(db
     # This question is also about None, which the index lacks.
     others = users.select(c.spent <= 0).allow_scan().values("deleted")
     assert users.select(~c.deleted.in_(others), id=1).all(db) == []
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda users, db: users.select(email="Ann@X", deleted=None).all(db),
+        lambda users, db: users.select(c.credit == 5, IS_LIVE).order_by(c.email.lower()).limit(1).all(db),
+        lambda users, db: users.select(lambda user: user.credit == 5, deleted=None).all(db),
+        lambda users, db: users.select((c.id == 1) | (c.spent == 9), deleted=None).all(db),
+    ],
+)
+def test_the_condition_of_a_partial_index_does_not_hide_a_scan(db, read):
+    users = filled(db, unique=[LOGIN])
+    with pytest.warns(UserWarning, match=r"reads all rows of the partial index 'login'.*allow_scan") as warned:
+        assert read(users, db) == [ANN]
+    assert [one.filename for one in warned] == [__file__]
+    assert "Ann" not in str(warned[0].message)
+    # A second warning would fail the test.
+    assert read(users, db) == [ANN]
+
+
+def test_queries_that_mean_to_read_a_partial_index_or_can_search_give_no_warning(db):
+    users = filled(db, unique=[LOGIN], index=["spent", Index("role", where=c.credit > 0)])
+    others = Table("other", User, key="id")
+    others.put_many(db, USERS)
+    by_email = users.select(email="Ann@X", deleted=None)
+    queries = [
+        by_email.allow_scan(),
+        by_email.using("login"),
+        by_email.where(spent=0),
+        users.select(c.credit == 5),
+        users.select(c.credit == 5, deleted=None),
+        users.select((c.email.lower() == "ann@x") | (c.id == 9), deleted=None),
+        users.select(c.id.in_(others.select(id=1).values("id")), deleted=None),
+    ]
+    assert [query.all(db) for query in queries] == [[ANN]] * len(queries)
+    assert users.select(deleted=None).count(db) == 2
+    assert others.select(others.c.id.in_(by_email.values("id")), id=1).all(db) == [ANN]

@@ -24,6 +24,7 @@ from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.planning.plans import (
     FIRST_KEYS,
     AfterSubqueries,
+    CheapestOf,
     Node,
     Plan,
     Tree,
@@ -81,7 +82,16 @@ class Optimizer(Generic[R]):
             plan.pending = plan.pending._replace(plan_with=functools.partial(self._with_results, query, left_out))
         if plan.index is not None:
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
+            if plan.index.condition is not None and not _searches(plan):
+                self._warn_of_scan(query, plan.index.name, left_out)
         return plan
+
+    def _warn_of_scan(self, query: Query, index: str, left_out: frozenset[str]) -> None:
+        """Warn if only the condition of a partial index has spared a query the refusal of a scan."""
+        # A subquery may be asked about single rows instead, and the others are not the query as it was written.
+        if query.scan or query.is_subquery or query.has_results or left_out:
+            return
+        self._planner.warn_of_scan(query, index, lambda: any(map(_searches, self._options(_Task(query, left_out)))))
 
     def _with_named_index(self, query: Query) -> Plan:
         """Plan a query with `using`, which leaves only the choice between reading and asking its subqueries."""
@@ -270,6 +280,19 @@ def _asking_changes_order(query: Query, plan: Plan) -> bool:
         return False
     with_subqueries = [one for one in query.conditions if subqueries_of([one])]
     return any(subject.field in plan.index.read_fields for one in with_subqueries for subject in one.subjects())
+
+
+def _searches(node: Node) -> bool:
+    """Tell whether a node has a way that does not read a whole table or index."""
+    match node:
+        case CheapestOf():
+            return any(map(_searches, node.options))
+        case AfterSubqueries():
+            return _searches(node.preview)
+        case UnionOf():
+            return True
+        case Plan():
+            return bool(node.searched)
 
 
 def _is_few_keys(plan: Plan) -> bool:

@@ -6,8 +6,8 @@ not be in the index with that condition, and a row of the index with `a == None`
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence, Set
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence, Set
+from typing import Any, Final
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.evaluation import is_unset_class
@@ -18,7 +18,12 @@ from pytikv.model.queries.language.leaves import OneOf, one_of
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.rules import expression_of
 from pytikv.model.records.classes import Records
+from pytikv.model.records.terms import Term
 from pytikv.model.storage.table_schema import TableSchema
+from pytikv.settings.strictness import warn_caller
+
+_MAX_JUDGED: Final = 256
+"""The number of kinds of queries for which a table looks whether they read a whole index."""
 
 
 class PartialIndexes:
@@ -31,6 +36,28 @@ class PartialIndexes:
         self._may_be_unset = {term for term in terms if any(map(is_unset_class, records.classes_of(term.text) or ()))}
         self._last: tuple[Expression | None, frozenset[str]] = (None, frozenset())
         """The last question of `implied_by` and its answer. A query for children asks it again for each parent."""
+        self._records = records
+        self._judged: set[object] = set()
+
+    def warn_of_scan(self, query: Query, index: str, can_search: Callable[[], bool]) -> None:
+        """Warn once if a query that does not allow a scan filters all rows of an index, unless it `can_search`.
+
+        The index may have nearly all rows of the table. Earlier releases ran such queries, so they are not refused.
+        """
+        fields = frozenset([subject.field for condition in query.conditions for subject in condition.subjects()])
+        kind = (index, fields, tuple(map(type, query.conditions)), query.where is not None)
+        if kind in self._judged or len(self._judged) >= _MAX_JUDGED:
+            return
+        self._judged.add(kind)
+        stated = {field for name in self.implied_by(query) for field in self.conditions[name].fields}
+        filtered = sorted({Term.parse(field).field for field in fields} - stated)
+        if (not filtered and query.where is None) or can_search():
+            return
+        text = (
+            f"has no key or index for a query by {' and '.join(filtered) or 'a function'}, so the query reads all rows "
+            f"of the partial index {index!r}: add an index, or call allow_scan()"
+        )
+        warn_caller(str(self._records.error(text)))
 
     def implied_by(self, query: Query) -> frozenset[str]:
         """Return the indexes whose condition each row of a query meets."""

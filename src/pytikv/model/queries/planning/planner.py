@@ -46,6 +46,7 @@ class Planner(Generic[R]):
         self._is_text = layout.schema.is_text
         self._builder = PlanBuilder(layout, types, has_points=has_points)
         self._partial = self._builder.partial
+        self.warn_of_scan = self._partial.warn_of_scan
         self._paths: dict[Shape, AccessPath] = {}
         self._candidates: dict[Shape, list[AccessPath]] = {}
 
