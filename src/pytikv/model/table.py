@@ -365,7 +365,8 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         """Return the row with these values in a unique index, or None: `users.by(txn, email="a@b")`.
 
         The fields of the key work too. For an index over elements, pass one element. Raises RowError if no unique
-        index has exactly these fields. A partial index is used only if no full one over these fields is built.
+        index has exactly these fields, or parts that are computed from them, as `c.email.lower()` is. A partial index
+        is used only if no full one over these fields is built.
         """
         self._parser.check_unique_values(fields, is_strict(txn))
         return reading(self.rows.schema, "by", txn, row_by, self.rows, self.queries.types, fields)

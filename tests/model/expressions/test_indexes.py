@@ -282,3 +282,23 @@ def test_queries_that_mean_to_read_a_partial_index_or_can_search_give_no_warning
     assert [query.all(db) for query in queries] == [[ANN]] * len(queries)
     assert users.select(deleted=None).count(db) == 2
     assert others.select(others.c.id.in_(by_email.values("id")), id=1).all(db) == [ANN]
+
+
+def test_by_computes_the_parts_of_a_unique_index(db):
+    users = filled(db, unique=[LOGIN, Index(c.address.city.casefold(), "spent")])
+    assert users.by(db, email="aNN@x") == ANN
+    assert users.by(db, email="nobody@x") is None
+    assert users.by(db, address=Address("bern"), spent=0) == BOB
+    with db.begin(pessimistic=True) as txn:
+        assert users.by_for_update(txn, email="BOB@straße") == BOB
+    with pytest.raises(RowError, match="several rows with None"):
+        users.by(db, address=None, spent=0)
+    with pytest.raises(RowError, match="'email'"):
+        users.by(db, email=5)
+
+
+def test_by_prefers_the_field_itself_and_does_not_choose_between_computed_parts(db):
+    assert filled(db, unique=[LOGIN, "email"]).by(db, email="ANN@x") == OLD_ANN
+    twice = Table("twice", User, key="id", unique=[c.email.lower(), c.email.casefold()])
+    with pytest.raises(RowError, match=r"several unique indexes .* email\.lower\(\); email\.casefold\(\): use select"):
+        twice.by(db, email="a")

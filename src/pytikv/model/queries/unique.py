@@ -12,6 +12,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.columns import FieldTypes, converted
 from pytikv.model.queries.language.values import equal_numbers, is_nan
+from pytikv.model.records.terms import Term
 from pytikv.model.records.values import ValueType
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.pending import read_ahead_to_write
@@ -26,6 +27,8 @@ async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mappi
     if fields.keys() == set(rows.schema.key_fields):
         return await rows.get(txn, _key(rows, fields))
 
+    if types.terms:
+        fields = _as_parts(rows, types, fields)
     if (last := await rows.bindings.outdated(txn)) is not None:
         await renew_beside_entries(txn, last, types, fields, is_to_write=False)
     rows = rows.bindings.known(txn) or await rows.on(txn)
@@ -55,6 +58,8 @@ async def row_by_for_update(
     if fields.keys() == set(rows.schema.key_fields):
         return (await rows.get_for_update(txn, [_key(rows, fields)]))[0]
 
+    if types.terms:
+        fields = _as_parts(rows, types, fields)
     if (last := await rows.bindings.outdated(txn)) is not None:
         await renew_beside_entries(txn, last, types, fields, is_to_write=True)
     rows = rows.bindings.known(txn) or await rows.on(txn)
@@ -82,6 +87,30 @@ async def renew_beside_entries(
         await last.bindings.renew_beside(txn, read_ahead_to_write(txn, keys))
     else:
         await last.bindings.renew_beside(txn, read_ahead(txn, keys))
+
+
+def _as_parts(rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]) -> Mapping[str, object]:
+    """Return the parts of the unique index that are computed from some fields, unless one has the fields themselves."""
+    unique = [one for one in rows.schema.indexes.values() if one.is_unique]
+    if any(fields.keys() == set(one.fields) for one in unique):
+        return fields
+    computed = [one for one in unique if fields.keys() == {Term.parse(name).field for name in one.fields}]
+    if not computed:
+        return fields
+    if len({frozenset(one.fields) for one in computed}) > 1:
+        names = "; ".join(" and ".join(one.fields) for one in computed)
+        raise rows.records.error(f"has several unique indexes that compute their parts, namely {names}: use select")
+    return {name: _part(types, Term.parse(name), fields) for name in computed[0].fields}
+
+
+def _part(types: FieldTypes[R], term: Term, fields: Mapping[str, object]) -> object:
+    value = fields[term.field]
+    if value is None or term.is_field:
+        return value
+    if not term.members:
+        # A function would take a value of another type for None.
+        value = converted(types.of(term.field), value)
+    return term.of(value)
 
 
 def _is_partial(index: IndexSchema) -> bool:
