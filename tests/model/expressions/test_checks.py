@@ -6,7 +6,8 @@ import pickle
 
 import pytest
 
-from pytikv.model import CheckViolation, Ref, SchemaError, Table, bulk, columns
+from pytikv import WrongType
+from pytikv.model import CheckViolation, Ref, RowError, SchemaError, Table, bulk, columns
 from tests.model.expressions.users import ANN, BOB, IS_LIVE, User, c
 
 CHECKS = {"credit": c.credit >= c.spent, "tags": c.tags.length() <= 2}
@@ -112,3 +113,20 @@ def test_a_check_refuses_an_expired_row_that_would_not_be_stored(db):
     codes.put(db, Code(1, "taken", None))
     with pytest.raises(CheckViolation):
         codes.put(db, Code(0, "taken", datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)))
+
+
+def test_a_check_with_a_sum_is_told_what_works(db):
+    with pytest.raises(WrongType, match=r"A query can .* A check takes neither: .*__post_init__"):
+        Table("user", User, key="id", checks={"sum": c.credit + c.spent <= 10})
+
+    @dataclasses.dataclass
+    class Limited(User):
+        def __post_init__(self):
+            if self.credit + self.spent > 10:
+                raise ValueError("the sum is too high")
+
+    users = Table("user", Limited, key="id")
+    users.put(db, Limited(1, "a", credit=5))
+    with pytest.raises(RowError, match="the sum is too high"):
+        users.update(db, 1, spent=6)
+    assert users.get(db, 1).spent == 0

@@ -142,8 +142,9 @@ class Formula(Operand):
 
     def _no_condition(self, *_: object) -> NoReturn:
         raise WrongType(
-            f"{shown(self)} is a value for update, and cannot be compared. For a condition, give the class a property "
-            "and compare that, or pass a function of the record"
+            f"{shown(self)} is a value for update, and cannot be compared. A query can take a function of the record, "
+            "or you can give the class a property and compare that. A check takes neither: raise an error in the "
+            "class's __post_init__ or validator instead"
         )
 
     __bool__ = __lt__ = __le__ = __gt__ = __ge__ = __eq__ = __ne__ = _no_condition
