@@ -21,9 +21,6 @@ import loop
 import pytikv
 import pytikv.model.batch
 
-# Version 0.5.0 has this function only in its module.
-pytikv.model.multi_get = pytikv.model.batch.multi_get
-
 # A folder `shop` in PYTHONPATH takes the place of today's program.
 sys.path.append(str(Path(__file__).resolve().parent.parent))
 from shop.calls import MIX, Call, Terminal, UnknownItem
@@ -73,6 +70,8 @@ def cases(url: str, prefix: str, seed: str, profile_file: str | None = None) -> 
         run(work(shop, itertools.islice(drawn, n)))
 
     def run_mix_ahead(n: int) -> None:
+        # Version 0.5.0 has this function only in its module.
+        pytikv.model.multi_get = pytikv.model.batch.multi_get
         # The import is here because the first program has no such form.
         from shop import reading_ahead
 

@@ -12,7 +12,7 @@ import operator
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from pytikv.client.pages import Paging
+from pytikv.client.pages import Paging, ScanSpec
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.parallel_reads import ParallelReads
@@ -120,7 +120,7 @@ async def _sample(
     count = 0
     last = b""
     for low, high in pieces:
-        pages = ParallelReads(snapshot).scan(low, high, reverse=False, keys_only=True, paging=_PAGING)
+        pages = ParallelReads(snapshot).scan(ScanSpec(low, high, None, reverse=False, keys_only=True, paging=_PAGING))
         while page := await pages.next_page():
             while (at := stride * (len(borders) + 1) - count) < len(page):
                 # With the border directly after a key, the step that handles this key can tell that its part is done.

@@ -257,7 +257,7 @@ def test_a_table_remembers_a_bounded_number_of_shapes():
     for fields in itertools.permutations(SORTABLE):
         for value in (None, [], (None, None)):
             table.explain(scan=True, **dict.fromkeys(fields, value))
-    assert 0 < len(table.queries.planner._paths) <= MAX_SHAPES
+    assert 0 < len(table.queries.planner._compiled) <= MAX_SHAPES
 
 
 def test_with_text_keys_an_order_loses_no_row_that_has_none(db, new_prefix):

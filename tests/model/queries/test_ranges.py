@@ -60,9 +60,9 @@ def test_after_large_pairs_a_wave_has_a_single_range(db, table, monkeypatch):
 def test_first_pages_are_shared_with_room_for_an_uneven_spread(db, table, monkeypatch):
     firsts, scan = [], ParallelReads.scan
 
-    def noting(reads, *bounds, **options):
-        firsts.append(options["paging"].first)
-        return scan(reads, *bounds, **options)
+    def noting(reads, spec):
+        firsts.append(spec.paging.first)
+        return scan(reads, spec)
 
     monkeypatch.setattr(ParallelReads, "scan", noting)
     for options, wanted in [

@@ -28,6 +28,7 @@ from pytikv.client.txn.for_tables.access import (
     Reader,
     backend_of,
     conditions_of,
+    fixed_ts,
     has_writes,
     is_serializable,
     read_ts,
@@ -239,6 +240,17 @@ class Catalog:
             raise error
         if isinstance(txn, AsyncTransaction) and is_serializable(txn) and (self, index) not in conditions_of(txn):
             conditions_of(txn)[self, index] = self._stays_ready(backend, view, index)
+
+    def may_search(self, txn: Reader, index: str) -> bool:
+        """Tell whether `require` is known to pass, and has nothing to note. Every query by an index asks this."""
+        backend, leases, view = self._fitting
+        moment = fixed_ts(txn, backend())
+        if moment is None or view is None or leases.cached(moment) is not view or self.declaration.upgrades_to:
+            return False
+        since = self._duties(view.value).usable.get(index)
+        if since is None or since > moment:
+            return False
+        return not (isinstance(txn, AsyncTransaction) and is_serializable(txn)) or (self, index) in conditions_of(txn)
 
     def _stays_ready(self, backend: TxnBackend, view: View, index: str) -> RowCondition:
         """Return the condition that writers have maintained an index ever since a view."""

@@ -118,11 +118,11 @@ class Queries(Generic[R]):
 
         return next_results
 
-    def plan(self, query: Query) -> Plan:
+    def plan(self, query: Query, *, is_subquery: bool = False) -> Plan:
         """Return the plan by which a query reads its rows. Raises RowError if it cannot run."""
         if query.is_distinct:
             return self.grouping.plan_of_distinct(query)
-        return self.optimizer.plan(query)
+        return self.optimizer.plan(query, is_subquery=is_subquery)
 
     def explain(self, txn: object, query: Query, finish: Finish = as_they_are) -> object:
         """Describe a query, and run it unless `txn` is None."""
@@ -146,7 +146,8 @@ class Queries(Generic[R]):
         if query.is_distinct and query.is_sliced:
             return await self.grouping.distinct(reads.txn, query)
         query = query._replace(max_distinct=None)
-        pages = RowPages(reads.txn, self.rows, self.optimizer.plan(query), query, reads_all=True, reads=reads)
+        plan = self.optimizer.plan(query, is_subquery=True)
+        pages = RowPages(reads.txn, self.rows, plan, query, reads_all=True, reads=reads)
         return await noted(pages, pages.rest())
 
     async def first(self, txn: Reader, query: Query, finish: Finish = as_they_are) -> object:

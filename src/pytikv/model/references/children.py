@@ -14,7 +14,7 @@ import itertools
 from collections.abc import Container, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.pages import Pages, Paging
+from pytikv.client.pages import Pages, Paging, ScanSpec
 from pytikv.client.txn.for_tables.access import ParallelReads, backend_of, note_later_read, now_ts, snapshot_at
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog import link_refusals
@@ -87,7 +87,7 @@ class ChildSearch:
                 parent, start, end = self._waiting.popleft()
                 hits += [Hit(parent, *pair) for pair in self._decided_keys.pairs(start, end)]
                 earlier += self._own_hits(parent, start, end)
-                pages = reads.scan(start, end, reverse=False, keys_only=self._keys_only, paging=self._paging)
+                pages = reads.scan(ScanSpec(start, end, None, False, self._keys_only, self._paging))
                 self._open.append((parent, pages))
             earlier += await self._fetch(reads)
             hits += [hit for hit in earlier if hit.key not in self._decided]

@@ -257,9 +257,10 @@ class Rows(Generic[R]):
         """Return the rows of encoded keys, None if missing. A query passes its own `read`."""
         if not encoded_keys:
             return []
-        await self.renew(txn, encoded_keys)
-        if (rows := await self._readable(txn)) is not self:
-            return await rows.load(txn, encoded_keys, read)
+        if self.bindings.known(txn) is not self or not self.catalog.may_read(txn):
+            await self.renew(txn, encoded_keys)
+            if (rows := await self._readable(txn)) is not self:
+                return await rows.load(txn, encoded_keys, read)
         records = await self._load(txn, read or txn.batch_get, encoded_keys)
         if self._expiry is not None and read is None and is_serializable(txn):
             await self._rely_on(txn, encoded_keys, records, self._expiry)

@@ -33,6 +33,7 @@ from pytikv.client.txn.for_tables.access import (
     has_writes,
     has_written,
     in_order,
+    in_own_snapshot,
     is_observed,
     note_source,
     record_call,
@@ -166,7 +167,10 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
         return in_order(txn, recorded, table, operation, txn, work, *args)
     if isinstance(txn, AsyncSnapshot):
         return recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args)
-    return reading(table, operation, reader_of(txn), work, *args)
+    reader = reader_of(txn)
+    if isinstance(reader, AsyncSnapshot) and not is_observed(reader):
+        return in_own_snapshot(reader, work, *args)
+    return reading(table, operation, reader, work, *args)
 
 
 def reading_long(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:

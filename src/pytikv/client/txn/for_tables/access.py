@@ -193,6 +193,15 @@ def reads_before(txn: Reader, backend: object, ts: int) -> bool:
     return own is not None and own < ts and txn._backend is backend
 
 
+def fixed_ts(txn: Reader, backend: object) -> int | None:
+    """Return the one timestamp of all reads, if a transaction or snapshot has this backend and knows it already."""
+    if txn._backend is not backend:
+        return None
+    if isinstance(txn, AsyncTransaction):
+        return None if txn._options.isolation == "RC" else txn._start_ts
+    return None if txn._reader is None or txn._ts == MAX_TIMESTAMP else txn._last_ts
+
+
 def has_given_start(txn: AsyncTransaction) -> bool:
     """Tell whether a transaction began at a timestamp that the program gave."""
     return txn._options.start_ts is not None
@@ -223,6 +232,13 @@ async def read_ts(txn: Reader) -> int:
         return txn.start_ts
     reader = txn._reader or await txn._begin()
     return int(reader.start_ts)
+
+
+async def in_own_snapshot(snapshot: AsyncSnapshot, work: Callable[..., Awaitable[T]], *args: object) -> T:
+    """Await `work(snapshot, *args)` with a new snapshot that no other task has, so its timestamp needs no sharing."""
+    if has_one_timestamp(snapshot):
+        await snapshot._begin_alone()
+    return await work(snapshot, *args)
 
 
 def timestamp_from_pd(txn: Reader) -> tuple[int, float] | None:

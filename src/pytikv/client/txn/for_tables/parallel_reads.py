@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from pytikv.client.pages import Pages, Paging, Pair, ScanSpec
+from pytikv.client.pages import Pages, Pair, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.serializable.parts import Part
@@ -60,9 +60,28 @@ class ParallelReads:
         with txn._life:
             await engine.run_bounded(rt, jobs, limit)
 
-    def scan(self, start: bytes, end: bytes, *, reverse: bool, keys_only: bool, paging: Paging) -> Pages:
-        """Return a scan of `[start, end)`. Nothing is sent before its first page."""
-        txn, spec = self._txn, ScanSpec(start, end, None, reverse, keys_only, paging)
+    async def is_short(self, spec: ScanSpec) -> bool:
+        """Fetch the first page of a scan, and tell whether it is the last. Check `can_read_ahead` first.
+
+        Call this outside the jobs of `run`. The page counts as read only when the next such `scan` takes it over.
+        """
+        reader = await self._reader()
+        if not reader.scans_ahead or spec not in reader.scans_ahead:
+            # A page that nobody has taken over must not stay for the life of a snapshot.
+            reader.scans_ahead = None
+            await self.run([partial(engine.scan_ahead, reader, spec)])
+        begun = (reader.scans_ahead or {}).get(spec)
+        return begun is not None and begun[0].is_done
+
+    async def _reader(self) -> engine.SnapshotReader:
+        txn = self._txn
+        if isinstance(txn, AsyncSnapshot):
+            return txn._reader or await txn._begin()
+        return await txn._reads().reader()
+
+    def scan(self, spec: ScanSpec) -> Pages:
+        """Return a scan without a limit. Nothing is sent before its first page."""
+        txn = self._txn
         if isinstance(txn, AsyncSnapshot):
             return txn._pages(spec)
         assert self.own is not None
@@ -95,9 +114,9 @@ class ReadsAhead(ParallelReads):
         """Return this object, like `apart`."""
         return self
 
-    def scan(self, start: bytes, end: bytes, *, reverse: bool, keys_only: bool, paging: Paging) -> Pages:
+    def scan(self, spec: ScanSpec) -> Pages:
         """Return an empty scan. If the query asks it for a page, `send` fetches the first page of the real scan."""
-        return _CollectedScan(self._scans, ScanSpec(start, end, None, reverse, keys_only, paging))
+        return _CollectedScan(self._scans, spec)
 
     async def get(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
         """Remember the keys for `send`, and return no pairs."""
@@ -106,11 +125,7 @@ class ReadsAhead(ParallelReads):
 
     async def send(self) -> None:
         """Fetch the collected keys and the first pages of the collected scans, all at once."""
-        txn = self._txn
-        if isinstance(txn, AsyncSnapshot):
-            reader = txn._reader or await txn._begin()
-        else:
-            reader = await txn._reads().reader()
+        reader = await self._reader()
         jobs = [partial(engine.scan_ahead, reader, spec) for spec in self._scans if not spec.is_empty]
         await self.run([*jobs, partial(reader.read_ahead, list(dict.fromkeys(self._keys)))])
 

@@ -464,6 +464,8 @@ class FieldTypes(Generic[R]):
         self.records = records
         self.by_element = frozenset(one.each for one in indexes if one.each is not None)
         """The fields that are indexed by their elements."""
+        self.plain: set[str] = set()
+        """Those fields that `of` has seen whose keys hold the whole value, in a single class."""
         whole = [one for one in indexes if one.where is None]
         self._in_keys = {*key_fields, *(field for index in whole for field in index.fields)}
         self._types: dict[str, ValueType] = {}
@@ -483,6 +485,8 @@ class FieldTypes(Generic[R]):
             is_untyped = is_bare_property or (records.kind == "protobuf" and field.classes is None)
             subject = Subject(records.table, records.cls, name, is_untyped)
             found = self._types[name] = ValueType(subject, field.hint, field.classes, needs_zone=needs_zone)
+            if not found.is_loose and name not in self.by_element:
+                self.plain.add(name)
         return found
 
     def of_element(self, name: str) -> ValueType:

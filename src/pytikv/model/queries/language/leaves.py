@@ -191,6 +191,10 @@ class Between(Partial):
         return f"({low}) & ({high})"
 
 
+PLAIN: Final = frozenset({OneOf, Between})
+"""The classes of most conditions. They have no inner conditions, and can be searched in only one way."""
+
+
 def are_texts_or_numbers(one: object, other: object) -> bool:
     """Tell whether each of two values is a text or a number."""
     return isinstance(one, (str, *NUMBERS)) and isinstance(other, (str, *NUMBERS))

@@ -57,8 +57,6 @@ class Query(NamedTuple):
     """Whether the results of subqueries have been put into its conditions."""
     asks_subqueries: bool = False
     """Whether each subquery that can be asked about rows is asked, and not read whole."""
-    is_subquery: bool = False
-    """Whether it gives values to a condition of another query."""
 
     @property
     def is_distinct(self) -> bool:

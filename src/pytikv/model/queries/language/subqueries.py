@@ -21,7 +21,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read, spelled
 from pytikv.model.queries.language.field_comparisons import FieldComparison
-from pytikv.model.queries.language.leaves import Leaf, one_of
+from pytikv.model.queries.language.leaves import PLAIN, Leaf, one_of
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
 from pytikv.model.records.values import Subject, ValueType, comparable
@@ -283,6 +283,8 @@ def subqueries_of(conditions: Iterable[Condition], is_negated: bool = False) -> 
 
 def subqueries_in(query: Query) -> list[Use]:
     """Like `subqueries_of`, for a query that may be a subquery itself."""
+    if PLAIN.issuperset(map(type, query.conditions)):
+        return []
     return subqueries_of(query.conditions, query.is_negated)
 
 

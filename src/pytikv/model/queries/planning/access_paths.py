@@ -14,6 +14,7 @@ import dataclasses
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from pytikv._properties import cached_property
 from pytikv.model.queries.planning.density import Density
 from pytikv.model.queries.planning.searches import SINGLE, Kind
 from pytikv.model.storage.layout import Layout
@@ -58,7 +59,7 @@ class Ties(NamedTuple):
     """Number of key parts after `parts` to ignore when sorting ties; see `number_classes`."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
+@dataclasses.dataclass(frozen=True)
 class AccessPath:
     """The key (`index` is None) or an index, and how a query uses it."""
 
@@ -67,6 +68,8 @@ class AccessPath:
     served: int
     """Number of leading parts whose conditions the path uses."""
     ends_in_range: bool
+    has_one_value: bool = False
+    """Whether each of these parts is searched for a single value, so that the path has one range."""
     is_backward: bool = False
     """Whether the path gives the query's order when it is read from its end."""
     merged: int = 0
@@ -74,13 +77,16 @@ class AccessPath:
     ties: Ties | None = None
     needs_sort: bool = False
     """Whether the path does not give the order at all."""
-    has_alternatives: bool = False
-    """Whether another path may be cheaper."""
     density: Density = dataclasses.field(default_factory=Density, compare=False, repr=False)
 
-    @property
+    @cached_property
+    def searched(self) -> list[str]:
+        """The fields whose searches the ranges serve."""
+        return [part.field for part in self.parts[: self.served]]
+
+    @cached_property
     def finds_single_keys(self) -> bool:
-        """Whether the query has values for all parts of the key or of a unique index."""
+        """Whether the query has values for all parts of the key or of a unique index. A list of them may be empty."""
         is_unique = self.index is None or self.index.is_unique
         return is_unique and self.served == len(self.parts) and not self.ends_in_range
 

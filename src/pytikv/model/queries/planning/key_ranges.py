@@ -90,42 +90,68 @@ class PlanBuilder(Generic[R]):
         return frozenset({*covered, *(one.subject.field for one in kept)}).difference([index.each])
 
     def along(self, request: Request, path: AccessPath) -> Plan:
-        """Return the plan that reads a path. Raises TooManyRanges, and RowError for a value that no key can have."""
-        query = request.query
-        name = None if path.index is None else path.index.name
-        served: list[Search] = []
-        filters = dict.fromkeys(query.conditions)
-        for part in path.parts[: path.served]:
-            served.append(search := request.searches[part.field])
-            for condition in search.replaces:
-                filters.pop(condition, None)
-        if name in self.partial.conditions:
-            for condition in self.partial.guaranteed(name, filters):
-                del filters[condition]
-
-        ranges, points = self._ranges(request, path, served)
+        """Put the values of a query into a path. Raises TooManyRanges, and RowError for a value that no key has."""
+        query, searches, asks_subqueries, _, _ = request
+        layout, index = self._layout, path.index
+        name = None if index is None else index.name
+        served = list(map(searches.__getitem__, path.searched))
+        ranges, points = self._one_range(path, served) if path.has_one_value else self._ranges(request, path, served)
         is_reversed = query.reverse != path.is_backward
-        spans = self._layout.groups_of(name, sorted(ranges, reverse=is_reversed), points)
         plan = Plan(
-            self._layout, path.index, spans, list(filters), is_reversed, self.facts[name], {}, query.conditions, points
+            layout,
+            path,
+            index,
+            layout.groups_of(name, sorted(ranges, reverse=is_reversed), points),
+            self._filters(query, name, served),
+            is_reversed,
+            self.facts[name],
+            {},
+            query.conditions,
+            searches,
+            points,
+            path.merged,
+            path.ties,
+            asks_subqueries,
+            query.has_results or asks_subqueries,
         )
-        plan.merged, plan.ties, plan.has_alternatives = path.merged, path.ties, path.has_alternatives
-        plan.searches, plan.asks_subqueries = request.searches, request.asks_subqueries
-        plan.has_subqueries = query.has_results or request.asks_subqueries
-        plan.searched = [part.field for part in path.parts[: path.served]]
-        plan.finds_single_keys = path.finds_single_keys
-        plan.has_repeats = _has_repeats(path, served)
+        if index is not None and index.each is not None:
+            at = index.fields.index(index.each)
+            plan.has_repeats = at >= len(served) or served[at].kind != "value"
         if path.merged and ranges:
             self._merge(request, path, plan, ranges)
-        if len(ranges) > 1 and self._may_coalesce(path) and not is_reversed:
-            plan.density = path.density
+        plan.may_coalesce = len(ranges) > 1 and not is_reversed and self._may_coalesce(path)
         if path.needs_sort:
             plan.sort, plan.max_sorted = query.order, query.max_sorted
         elif plan.filters and query.breaks_ties:
             plan.ties = ties_across_classes(plan) or plan.ties
         if len(ranges) <= MAX_RANGES:
-            plan.point_shards = self._layout.schema.shards or 1
+            plan.point_shards = layout.schema.shards or 1
         return plan
+
+    def _filters(self, query: Query, index: str | None, served: Sequence[Search]) -> list[Condition]:
+        """Return the conditions that neither the searches nor the condition of a partial index make true."""
+        filters = dict.fromkeys(query.conditions)
+        for search in served:
+            for condition in search.replaces:
+                filters.pop(condition, None)
+        if index in self.partial.conditions:
+            for condition in self.partial.guaranteed(index, filters):
+                del filters[condition]
+        return list(filters)
+
+    def _one_range(self, path: AccessPath, served: Sequence[Search]) -> tuple[_Ranges, frozenset[bytes]]:
+        """Like `_ranges`, for searches of single values, which no limit concerns."""
+        values = tuple(itertools.chain(*map(_values_of, served)))
+        one = self._layout.encoding.equals(path.index, values)
+        ranges = {one: values}
+        return ranges, self._points(path, ranges) if path.finds_single_keys else _NO_POINTS
+
+    def _points(self, path: AccessPath, ranges: _Ranges) -> frozenset[bytes]:
+        if not self._has_points:
+            return _NO_POINTS
+        # Any number of rows may have None in a unique index.
+        is_key = path.index is None
+        return frozenset([start for (start, _), values in ranges.items() if is_key or None not in values])
 
     def _may_coalesce(self, path: AccessPath) -> bool:
         has_small_entries = path.index is not None and not path.index.covering
@@ -169,9 +195,7 @@ class PlanBuilder(Generic[R]):
         ranges = dict(zip(self._layout.encoding.equal_ranges(path.index, combinations), combinations, strict=True))
         if not has_points:
             return ranges, _NO_POINTS
-        # Any number of rows may have None in a unique index.
-        is_key = path.index is None
-        points = frozenset([start for (start, _), values in ranges.items() if is_key or None not in values])
+        points = self._points(path, ranges)
         self._limit_ranges(path, len(ranges) - len(points), most)
         return ranges, points
 
@@ -232,13 +256,6 @@ def _most_ranges(request: Request, longest: int) -> int:
         return max(MAX_RANGES, longest)
     # The earlier calls prefer a filter even for one long list, which keeps their order and their cursors.
     return MAX_RANGES
-
-
-def _has_repeats(path: AccessPath, served: Sequence[Search]) -> bool:
-    if path.index is None or path.index.each is None:
-        return False
-    at = path.index.fields.index(path.index.each)
-    return at >= len(served) or served[at].kind != "value"
 
 
 def _union(ranges: Iterable[Range]) -> list[Range]:

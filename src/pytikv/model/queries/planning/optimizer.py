@@ -12,14 +12,16 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.binding import Bound, with_lists_joined, with_results
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, NoneOf
-from pytikv.model.queries.language.leaves import Between, OneOf
+from pytikv.model.queries.language.leaves import PLAIN
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Use, leaves_of, readable_in, subqueries_of
+from pytikv.model.queries.planning.access_paths import AccessPath
+from pytikv.model.queries.planning.key_ranges import Request
 from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.planning.plans import (
     FIRST_KEYS,
@@ -42,8 +44,6 @@ _MAX_DEPTH: Final = 16
 """A condition in which `&` and `|` are nested more deeply is also only a filter."""
 _MAX_LEADING: Final = 4
 """With more subqueries, they are either all read or all asked."""
-_PLAIN: Final = frozenset({OneOf, Between})
-"""The conditions that can be searched in only one way."""
 _NOTHING: Final = frozenset[str]()
 
 
@@ -54,6 +54,24 @@ class _Task(NamedTuple):
     left_out: frozenset[str]
 
 
+class _Choices(NamedTuple):
+    """The `Choices` of a query. The last two fields are arguments of `Optimizer.tree`."""
+
+    optimizer: Optimizer[Any]
+    query: Query
+    sorts: bool
+    is_allowed: bool
+
+    def tree(self, left_out: frozenset[str] = _NOTHING) -> Tree | None:
+        return self.optimizer.tree(self.query, self.sorts, self.is_allowed, left_out)
+
+    def along(self, fixed: Plan, path: AccessPath) -> Tree | None:
+        # Whether such a query may run, or must sort and count its rows, depends on its other ways.
+        if self.sorts or not self.is_allowed or fixed.has_subqueries:
+            return None
+        return self.optimizer.tree_along(self.query, fixed, path)
+
+
 class Optimizer(Generic[R]):
     """Plans the queries of one table with all their choices. Threads may share it."""
 
@@ -61,7 +79,7 @@ class Optimizer(Generic[R]):
         self._planner = planner
         self._key_fields = frozenset(key_fields)
 
-    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> Plan:
+    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, is_subquery: bool = False) -> Plan:
         """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
         if not query.is_select or query.anchor:
             return self._planner.plan(query)
@@ -71,33 +89,31 @@ class Optimizer(Generic[R]):
             plan = self._planner.plan(query, left_out)
         except RowError:
             plan = self._planner.whole_table(query)
-            if self._tree(query, plan.sort is not None, False, left_out) is None:
+            if self.tree(query, plan.sort is not None, False, left_out) is None:
                 self._refuse_order_of_terms(query, left_out)
                 raise
             plan.is_stand_in = True
 
         if plan.is_stand_in or self._has_choices(query, plan):
-            plan.choices = functools.partial(self._tree, query, plan.sort is not None, not plan.is_stand_in)
+            plan.choices = _Choices(self, query, plan.sort is not None, not plan.is_stand_in)
         if plan.pending is not None:
             plan.pending = plan.pending._replace(plan_with=functools.partial(self._with_results, query, left_out))
         if plan.index is not None:
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
-            if plan.index.condition is not None and not _searches(plan):
-                self._warn_of_scan(query, plan.index.name, left_out)
+            # A subquery may be asked about single rows instead, and the others are not the query as it was written.
+            is_as_written = not (is_subquery or query.has_results or left_out)
+            if plan.index.condition is not None and not plan.path.served and is_as_written and not query.scan:
+                self._planner.warn_of_scan(query, plan.index.name, functools.partial(self._can_search, query))
         return plan
 
-    def _warn_of_scan(self, query: Query, index: str, left_out: frozenset[str]) -> None:
-        """Warn if only the condition of a partial index has spared a query the refusal of a scan."""
-        # A subquery may be asked about single rows instead, and the others are not the query as it was written.
-        if query.scan or query.is_subquery or query.has_results or left_out:
-            return
-        self._planner.warn_of_scan(query, index, lambda: any(map(_searches, self._options(_Task(query, left_out)))))
+    def _can_search(self, query: Query) -> bool:
+        return any(map(_searches, self._options(_Task(query, _NOTHING))))
 
     def _with_named_index(self, query: Query) -> Plan:
         """Plan a query with `using`, which leaves only the choice between reading and asking its subqueries."""
         plan = self._planner.plan(query)
         if plan.pending is not None and not _asking_changes_order(query, plan) and self._has_choices(query, plan):
-            plan.choices = functools.partial(self._tree, query, plan.sort is not None, True)
+            plan.choices = _Choices(self, query, plan.sort is not None, True)
         return plan
 
     def _with_results(self, query: Query, left_out: frozenset[str], results: Results) -> Plan:
@@ -110,6 +126,9 @@ class Optimizer(Generic[R]):
             return None
 
     def _has_choices(self, query: Query, plan: Plan) -> bool:
+        is_plain = PLAIN.issuperset(map(type, query.conditions))
+        if is_plain and not (plan.has_alternatives or query.has_results):
+            return False
         if query.needs_order and plan.depends_on_number_class():
             # A cursor is a position of this plan, so no other one could give or continue it.
             return False
@@ -123,13 +142,13 @@ class Optimizer(Generic[R]):
             return True
         if plan.has_alternatives:
             return True
-        if _PLAIN.issuperset(map(type, query.conditions)):
+        if is_plain:
             return False
         return any(map(self._may_divide, query.conditions)) or bool(self._planner.further_searches(query))
 
     # --- trees --------------------------------------------------------------------------------------------------------
 
-    def _tree(self, query: Query, sorts: bool, is_allowed: bool, left_out: frozenset[str]) -> Tree | None:
+    def tree(self, query: Query, sorts: bool, is_allowed: bool, left_out: frozenset[str]) -> Tree | None:
         """Return all ways to the rows, or None if the query cannot run.
 
         Args:
@@ -142,7 +161,21 @@ class Optimizer(Generic[R]):
         if not options or not (is_allowed or self._may_replace_plan(query, options, left_out)):
             return None
         root = cheapest_of(options)
-        if not query.needs_order or (sorts and not gives_order(root)):
+        if sorts and not gives_order(root):
+            return Tree(root, None, {})
+        return self._in_order(query, root)
+
+    def tree_along(self, query: Query, fixed: Plan, path: AccessPath) -> Tree | None:
+        """Like `tree`, with a single one of the `candidate_paths` of the shape of `fixed`."""
+        if path is fixed.path:
+            return self._in_order(query, fixed)
+        try:
+            return self._in_order(query, self._planner.along(Request(query, fixed.searches), path))
+        except RowError:
+            return None
+
+    def _in_order(self, query: Query, root: Node) -> Tree:
+        if not query.needs_order:
             return Tree(root, None, {})
         constants = self._planner.constants(query)
         return Tree(root, self._deciding(query.order, constants), constants, query.breaks_ties)
@@ -292,7 +325,7 @@ def _searches(node: Node) -> bool:
         case UnionOf():
             return True
         case Plan():
-            return bool(node.searched)
+            return node.path.served > 0
 
 
 def _is_few_keys(plan: Plan) -> bool:
@@ -319,7 +352,7 @@ def _names_few_rows(plan: Plan) -> bool:
         return 0 < len(plan.points) <= FIRST_KEYS
     # An empty list may stand in for a subquery that is not read yet, and that can have any number of values.
     from_subqueries = [one.subject.field for one, is_negated in leaves_of(plan.conditions, Bound) if not is_negated]
-    return plan.finds_single_keys and set(plan.searched).isdisjoint(from_subqueries)
+    return plan.path.finds_single_keys and set(plan.path.searched).isdisjoint(from_subqueries)
 
 
 def _sets_to_read(readable: Sequence[Use]) -> Iterator[list[Use]]:

@@ -118,8 +118,7 @@ class PathChoice(Generic[R]):
         return bool(path.served or _implied_condition(self._shape, path))
 
     def _searches_anchor(self, path: AccessPath) -> bool:
-        searched = {part.field for part in path.parts[: path.served]}
-        return self._shape.named is not None or searched.issuperset(self._shape.anchor)
+        return self._shape.named is not None or set(path.searched).issuperset(self._shape.anchor)
 
     def _best_of(self, paths: list[AccessPath], *, prefers_keys: bool) -> AccessPath | None:
         best = max(paths, key=self.rank, default=None)
@@ -183,7 +182,10 @@ class PathChoice(Generic[R]):
             served += 1
             if kind not in EQUAL:
                 return AccessPath(index, parts, served, True)
-        return AccessPath(index, parts, served, False)
+        # With text keys, None has no range at all.
+        single = ("value",) if self._schema.is_text else ("value", "none")
+        has_one_value = all(self._kinds[part.field] in single for part in parts[:served])
+        return AccessPath(index, parts, served, False, has_one_value)
 
     # --- errors -------------------------------------------------------------------------------------------------------
 
@@ -396,7 +398,7 @@ def _may_stop_early(choice: PathChoice[Any], shape: Shape, path: AccessPath) -> 
 
 
 def _merits(shape: Shape, path: AccessPath, facts: IndexFacts) -> _Merits:
-    searched = frozenset(part.field for part in path.parts[: path.served])
+    searched = frozenset(path.searched)
     needs_no_rows = False
     if shape.fields is not None and not shape.has_function:
         filtered = {field for field, _ in shape.kinds} - searched

@@ -1,5 +1,9 @@
 """Turn a query into a plan: what to search (`searches`), by which path (`path_choice`), and where (`key_ranges`).
 
+The choice of a path depends only on the query's `Shape`, so it is made once for each shape, and kept as a `Compiled`.
+A call then only finds its shape, and encodes its values. Whatever a value can change in a plan is part of the shape, as
+None, an empty or long list, the class of a number and the partial indexes that apply, or raises in `key_ranges`.
+
 There is no I/O here. An index that is not built is left out (`Plan.fallback`), so queries go on as before when a
 release declares a better one.
 
@@ -10,10 +14,9 @@ appears once, at its first matching entry.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
-from collections.abc import Callable, Iterator, Mapping
-from typing import Final, Generic, TypeVar
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.binding import Bound, on_terms, with_results
@@ -35,6 +38,16 @@ MAX_SHAPES: Final = 256
 _NOTHING: Final = frozenset[str]()
 
 
+class Compiled(NamedTuple):
+    """What all queries of a shape have in common."""
+
+    fixed: AccessPath | None
+    """The path that looks best, or None if the shape has none."""
+    candidates: Sequence[AccessPath]
+    """The paths of a `Select` that may be the cheapest."""
+    has_alternatives: bool
+
+
 class Planner(Generic[R]):
     """Plans the queries of one table. Threads may share it. Without `has_points`, single keys are ranges too."""
 
@@ -46,13 +59,15 @@ class Planner(Generic[R]):
         self._is_text = layout.schema.is_text
         self._builder = PlanBuilder(layout, types, has_points=has_points)
         self._partial = self._builder.partial
+        self._compiled: dict[Shape, Compiled] = {}
+        self.along = self._builder.along
         self.warn_of_scan = self._partial.warn_of_scan
-        self._paths: dict[Shape, AccessPath] = {}
-        self._candidates: dict[Shape, list[AccessPath]] = {}
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> Plan:
         """Return the plan for the path that looks best. Raises RowError: no suitable index, or too many ranges."""
-        return self._with_pending(query, functools.partial(self._best, left_out))
+        if subqueries_in(query):
+            return self._with_pending(query, functools.partial(self._best, left_out))
+        return self._best(left_out, query, False)
 
     def whole_table(self, query: Query) -> Plan:
         """Return the plan that checks every row of the table, and sorts if the query needs an order."""
@@ -71,10 +86,9 @@ class Planner(Generic[R]):
 
         `plan_of` gets a query, and whether that query has subqueries left that must be asked.
         """
-        subqueries = subqueries_in(query)
+        subqueries, readable = subqueries_in(query), readable_in(query)
         if not subqueries:
             return plan_of(query, False)
-        readable = readable_in(query)
 
         def plan_with(results: Results) -> Plan:
             return plan_of(with_results(query, results), len(readable) < len(subqueries))
@@ -98,7 +112,7 @@ class Planner(Generic[R]):
         request = self._request(query, bool(subqueries_in(query)), left_out)
         plans = self._candidate_plans(request, one_of)
         for field, search in self.further_searches(query):
-            if not any(field in plan.searched for plan in plans):
+            if not any(field in plan.path.searched for plan in plans):
                 continue
             # A scan of the table is safe here, because it only competes with a path that searches.
             other = request._replace(query=query._replace(scan=True), searches={**request.searches, field: search})
@@ -114,9 +128,11 @@ class Planner(Generic[R]):
 
     def _candidate_plans(self, request: Request, one_of: frozenset[str]) -> list[Plan]:
         plans = []
-        for path in self._candidate_paths(self._shape(request)._replace(one_of=one_of)):
+        shape = self._shape(request)._replace(one_of=one_of)
+        for path in (self._compiled.get(shape) or self._compile(shape)).candidates:
             try:
                 plans.append(self._builder.along(request, path))
+                plans[-1].shape = shape
             except TooManyRanges as error:
                 searches = {**request.searches, error.field: FILTER}
                 narrow = self._candidate_plans(request._replace(searches=searches), one_of)
@@ -144,12 +160,18 @@ class Planner(Generic[R]):
 
     def constants(self, query: Query) -> dict[str, object]:
         """Return the fields for which a query allows a single value, with that value as keys have it."""
-        searches = self._request(query, False).searches.items()
+        searches = searches_of(query.conditions, self._types, trusts_types=self._is_text).items()
         single = {field: search.values[0] for field, search in searches if search.kind in SINGLE}
         return {field: value for field, value in single.items() if field not in self._types.by_element}
 
     def _best(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> Plan:
-        plan = self._with_fewest_ranges(self._request(query, asks_subqueries, left_out))
+        request = self._request(query, asks_subqueries, left_out)
+        try:
+            plan = self._plan(request, self._shape(request))
+        except TooManyRanges:
+            plan = None
+        # This stands outside the handler, so that its errors have no such context.
+        plan = plan or self._with_fewest_ranges(request)
         if query.named is None and plan.index is not None:
             plan.fallback = functools.partial(self._without, left_out | {plan.index.name}, query, asks_subqueries)
         return plan
@@ -264,31 +286,22 @@ class Planner(Generic[R]):
         return frozenset(field for field in optional if field not in searches or searches[field].finds_none())
 
     def _plan(self, request: Request, shape: Shape) -> Plan:
-        path = self._paths.get(shape) or self._choose(shape)
+        compiled = self._compiled.get(shape) or self._compile(shape)
+        # An error is not kept, because each caller must get one of its own.
+        path = compiled.fixed or PathChoice(self._layout, self._records, shape).best(prefers_keys=self._has_points)
         plan = self._builder.along(request, path)
-        plan.shape = shape
+        plan.shape, plan.has_alternatives = shape, compiled.has_alternatives
         return plan
 
-    def _choose(self, shape: Shape) -> AccessPath:
-        if len(self._paths) >= MAX_SHAPES:
-            self._paths.clear()
-        choice = PathChoice(self._layout, self._records, shape)
-        path = choice.best(prefers_keys=self._has_points)
-        if shape.is_select and candidate_paths(choice, shape, self._builder.facts, path) != [path]:
-            path = dataclasses.replace(path, has_alternatives=True)
-        self._paths[shape] = path
-        return path
-
-    def _candidate_paths(self, shape: Shape) -> list[AccessPath]:
-        found = self._candidates.get(shape)
-        if found is None:
-            if len(self._candidates) >= MAX_SHAPES:
-                self._candidates.clear()
-            choice, fixed = PathChoice(self._layout, self._records, shape), None
-            with contextlib.suppress(RowError):
-                fixed = choice.best(prefers_keys=True)
-            found = self._candidates[shape] = candidate_paths(choice, shape, self._builder.facts, fixed)
-        return found
+    def _compile(self, shape: Shape) -> Compiled:
+        if len(self._compiled) >= MAX_SHAPES:
+            self._compiled.clear()
+        choice, fixed = PathChoice(self._layout, self._records, shape), None
+        with contextlib.suppress(RowError):
+            fixed = choice.best(prefers_keys=self._has_points)
+        candidates = candidate_paths(choice, shape, self._builder.facts, fixed) if shape.is_select else []
+        compiled = self._compiled[shape] = Compiled(fixed, candidates, shape.is_select and candidates != [fixed])
+        return compiled
 
 
 def _has_subquery_values(query: Query) -> bool:

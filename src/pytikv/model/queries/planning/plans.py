@@ -16,13 +16,12 @@ import bisect
 import dataclasses
 import operator
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.subqueries import Results, Use
-from pytikv.model.queries.planning.access_paths import Shape, Ties
-from pytikv.model.queries.planning.density import Density
+from pytikv.model.queries.planning.access_paths import AccessPath, Shape, Ties
 from pytikv.model.queries.planning.searches import FILTER, SINGLE, Search
 from pytikv.model.storage.key_encoding import Range, path_name
 from pytikv.model.storage.layout import Layout, Span
@@ -52,13 +51,26 @@ class Pending(NamedTuple):
     """As in the `Query` that has the subqueries."""
 
 
+class Choices(Protocol):
+    """The ways to the rows of a query that has several."""
+
+    def tree(self, left_out: frozenset[str] = ...) -> Tree | None:
+        """Return all ways that need none of some indexes, or None if the query cannot run without these."""
+        ...
+
+    def along(self, fixed: Plan, path: AccessPath) -> Tree | None:
+        """Return the way by one path of the shape of `fixed`, or None if that path cannot search these values."""
+        ...
+
+
 @dataclasses.dataclass(slots=True)
 class Plan:
     """How to run a query. A *position* is a stored key of its ranges, without the head."""
 
     layout: Layout
+    path: AccessPath
     index: IndexSchema | None
-    """The index to use, or None for the key."""
+    """That of the path, or None for the key."""
     spans: list[list[Span]]
     """Groups of ranges, read one after the other. The ranges of a group must be merged by `rank`."""
     filters: list[Condition]
@@ -67,40 +79,36 @@ class Plan:
     facts: IndexFacts
     ignored: Mapping[bytes, int]
     """If lists of values are merged: for the start of each range, the length of the values that the order ignores."""
-    conditions: Sequence[Condition] = ()
+    conditions: Sequence[Condition]
     """All conditions of the query, also those that the ranges meet."""
-    points: frozenset[bytes] = frozenset()
+    searches: Mapping[str, Search]
+    points: frozenset[bytes]
     """The starts of the ranges that hold no other key than their start. Each has a single span, even with shards."""
-    finds_single_keys: bool = False
-    """Whether the path searches whole keys or unique values. This holds even if an empty list gives no `points`."""
+    merged: int
+    """The number of leading parts that the order ignores."""
+    ties: Ties | None
+    asks_subqueries: bool
+    """Whether some filters have subqueries, which are asked about each row."""
+    has_subqueries: bool
     point_shards: int = 1
     """How often `identity` has the range of a point. The cursors of earlier versions have it for each shard."""
-    merged: int = 0
-    """The number of leading parts that the order ignores."""
-    ties: Ties | None = None
     sort: tuple[Part, ...] | None = None
     """The order in which the rows are sorted in memory. Positions are then ranks."""
     max_sorted: int | None = None
     """The most rows that may be sorted. None: any number."""
     has_repeats: bool = False
     """Whether the ranges may hold several entries of one row."""
-    has_subqueries: bool = False
-    density: Density | None = dataclasses.field(default=None, compare=False)
-    """Set if the ranges are those of single values with small entries, which one scan may read together."""
+    may_coalesce: bool = False
+    """Whether the ranges are those of single values with small entries, which one scan may read together."""
     pending: Pending | None = None
     """If this is set, the plan only shows the path. Its ranges and filters lack the values of the subqueries."""
     fallback: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
     """Returns the next best plan, for when the index is not built. None if there is no other plan."""
     shape: Shape | None = dataclasses.field(default=None, compare=False)
-    searches: Mapping[str, Search] = dataclasses.field(default_factory=dict[str, Search], compare=False)
-    searched: Sequence[str] = ()
-    """The fields whose searches the ranges serve."""
-    asks_subqueries: bool = False
-    """Whether some filters have subqueries, which are asked about each row."""
     has_alternatives: bool = False
     """Whether another path may be cheaper."""
-    choices: Callable[[frozenset[str]], Tree | None] | None = dataclasses.field(default=None, compare=False)
-    """If this is set, the plan itself does not run. The function gets the indexes to avoid, and returns the `Tree`."""
+    choices: Choices | None = dataclasses.field(default=None, compare=False)
+    """If this is set, the plan itself does not run."""
     is_stand_in: bool = False
     """Whether only `choices` can find the rows. The plan, which would read the whole table, then serves for cursors."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)

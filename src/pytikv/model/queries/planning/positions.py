@@ -177,7 +177,7 @@ def _leading_values(plan: Plan, mark: Mark, fields: Sequence[str]) -> tuple[list
     size = count = 0
     for at, field in enumerate(stored):
         search = plan.searches.get(field, FILTER)
-        if at < plan.merged or (at < len(plan.searched) and search.kind == "value"):
+        if at < plan.merged or (at < plan.path.served and search.kind == "value"):
             values.append(search.values[0])
         elif field in known:
             values.append(known[field])

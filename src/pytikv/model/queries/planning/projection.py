@@ -26,13 +26,13 @@ class Projection(NamedTuple):
     """Whether each stored key is a row of the result, and nothing else is wanted of it."""
 
 
-_RECORDS: Final = Projection(None)
+RECORDS: Final = Projection(None)
 
 
 def projection_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = True) -> Projection:
     """Return what a query must read. `trusts_entries` is false if the reader may see entries that no row has."""
     if query.fields is None:
-        return _RECORDS
+        return RECORDS
     index, declared = plan.index, rows.records.fields.keys()
     wants_nothing = not query.fields and plan.sort is None and not may_drop_rows(rows, plan, query)
     if index is None and wants_nothing:
@@ -43,20 +43,20 @@ def projection_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bo
     filtered += [part.field for part in plan.sort or ()]
     fields = (*query.fields, *filtered)
     if query.where is not None or not declared >= set(filtered) or not _are_exact(rows, plan, fields):
-        return _RECORDS
+        return RECORDS
     if index is None:
         return Projection(_unique(fields))
 
     # Only the record tells which of its entries in an index over elements is the first.
     if plan.has_repeats:
-        return _RECORDS
+        return RECORDS
     with_expiry = fields if rows.schema.expires is None else (*fields, rows.schema.expires)
     if trusts_entries and plan.facts.held.issuperset(with_expiry):
         return Projection(_unique(with_expiry), from_entries=True, keys_only=wants_nothing)
 
     # Checking a row against its entry takes the fields of the index, and for a property or condition any field.
     if index.where is not None or index.each is not None or rows.layout.is_computed(index):
-        return _RECORDS
+        return RECORDS
     return Projection(_unique(fields + index.fields))
 
 

@@ -62,6 +62,23 @@ def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts
 
     With `trusts_types`, each value is searched only in its own class, whatever the field's type is.
     """
+    found: dict[str, Search] = {}
+    for condition in conditions:
+        # Most conditions give one value for a field with one class, and there is nothing to combine or convert.
+        if type(condition) is not OneOf or len(condition.values) != 1:
+            break
+        field, [value] = condition.subject.field, condition.values
+        if field in found or field not in types.plain:
+            break
+        found[field] = Search("none" if value is None else "value", [value], None, [condition])
+    else:
+        return found
+    return _combined_searches(conditions, types, trusts_types=trusts_types)
+
+
+def _combined_searches(
+    conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool
+) -> dict[str, Search]:
     by_field: dict[str, _Usable] = {}
     for condition in conditions:
         searched = on_terms(condition, types.terms) if types.terms else condition

@@ -12,11 +12,11 @@ import functools
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
-from pytikv.client.txn.for_tables.access import Reader, ReadsAhead, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, ReadsAhead, can_read_ahead, is_serializable, reads_newest
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use
-from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, Tree, UnionOf
+from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Choices, Node, Plan, Tree, UnionOf
 from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, plan_near, position_of, rank_of
 from pytikv.model.queries.planning.projection import projection_of
 from pytikv.model.queries.running.index_scan import Demand, IndexScan, trusts_entries
@@ -28,9 +28,18 @@ from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.rereading import RereadingSort
 from pytikv.model.queries.running.semi_join import read_whole
 from pytikv.model.queries.running.sorting import AfterRank, Sort, Sorting, Union, ranks_of
-from pytikv.model.queries.running.steps import Deferred, Fields, Matching, RowErrors, Step, call_in_trial
+from pytikv.model.queries.running.steps import (
+    Deferred,
+    Fields,
+    Matching,
+    OnePage,
+    RowErrors,
+    Step,
+    all_rows,
+    call_in_trial,
+)
 from pytikv.model.queries.running.trial import Trial
-from pytikv.model.queries.running.trial_history import history_of
+from pytikv.model.queries.running.trial_history import histories_of
 from pytikv.model.queries.running.usage import Usage
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
@@ -103,7 +112,8 @@ class RowPages(Generic[R]):
     @property
     def last_key(self) -> bytes | None:
         """The stored key up to which a single path was read, once a page was returned."""
-        return self.runs[0].last_key
+        pairs = self.runs[0].last_pairs
+        return pairs[-1][0] if pairs else None
 
     @property
     def main_plan(self) -> Plan:
@@ -172,7 +182,7 @@ class RowPages(Generic[R]):
         self._reads_all = True
         step = await self._begin(counts=True)
         if isinstance(step, IndexScan) and step.projection.keys_only:
-            while pairs := await self.next_stored():
+            while not self.is_done and (pairs := await self.next_stored()):
                 self.accept(len(pairs))
         else:
             while await self.next_page():
@@ -270,8 +280,46 @@ class RowPages(Generic[R]):
             rows = await self._rows.on(self.txn)
         self._rows, is_resumed = rows, self._after is not None
         plan = self.plan = await prepared(self.txn, rows, self.plan, is_resumed=is_resumed, reads=self.reads)
-        self._tree = plan.choices and await tree_of(self.txn, rows, plan)
+        if plan.choices is not None:
+            if (page := await self._by_last_winner(plan.choices)) is not None:
+                self._step = OnePage(page)
+                return self._step
+            self._tree = await tree_of(self.txn, rows, plan)
         return await self._make_steps(counts)
+
+    async def _by_last_winner(self, choices: Choices) -> RowBatch | None:
+        """Return all rows by the path that has won the last trial, if it is still short. None: a trial must decide.
+
+        That trial takes the path's first page over. It also decides after an error, which another path may not meet.
+        """
+        txn, plan = self.txn, self.plan
+        last = histories_of(self._rows).last.get(plan.shape)
+        if last is None or not self._can_start_again():
+            return None
+        place = last.history.short_winner(is_serializable=is_serializable(txn))
+        path = None if place is None else last.paths[place]
+        self._tree = path and choices.along(plan, path)
+        if path is None or self._tree is None:
+            return None
+        try:
+            if path.index is not None and path.index is not plan.index:
+                await self._rows.catalog.require(txn, path.index.name, asks_again=False)
+            step = await self._make_steps(counts=False)
+            page = await all_rows(step, self._left) if await self.runs[0].is_short() else None
+        except (RowError, SchemaError):
+            page = None
+        if page is None or self._errors.by_key:
+            self._errors, self._step = RowErrors(), None
+            return None
+        last.history.note_short_again(last.paths, plan.searches)
+        return page
+
+    def _can_start_again(self) -> bool:
+        """Tell whether the query can read all its rows by one path, and give them up unnoticed."""
+        reads = self.reads
+        if not self._reads_all or self._to_skip or self._query.where is not None:
+            return False
+        return reads.meter is None and not reads.is_explained and can_read_ahead(self.txn)
 
     async def renew(self, *, counts: bool = False) -> None:
         """If the lease is due, renew it beside the query's first requests. `counts`: the query only counts rows."""
@@ -292,7 +340,7 @@ class RowPages(Generic[R]):
         """
         self._rows, self._reads = rows, paused_reads(self.reads.collected_by(ahead), None)
         plan = self.plan = self.plan.in_layout(rows.layout)
-        self._tree = plan.choices and plan.choices(frozenset())
+        self._tree = plan.choices and plan.choices.tree()
 
         async def first_page() -> RowBatch:
             step = await self._make_steps(counts)
@@ -369,6 +417,7 @@ class _StepBuilder(Generic[R]):
         self.results: dict[Use, Collection[Row]] = {}
         """The subqueries that were read whole."""
         self._rows = rows
+        self._root = tree.root
         self._order = tree.order
         self._breaks_ties = tree.breaks_ties
         self._query = query
@@ -384,7 +433,7 @@ class _StepBuilder(Generic[R]):
         """Return the step for a node. `is_arm`: it is within a union, and so has only some of the rows."""
         match node:
             case CheapestOf():
-                history = history_of(self._rows, self._shape, node.options)
+                history = histories_of(self._rows).of(self._shape, node.options, is_outermost=node is self._root)
                 if isinstance(reads.parallel, ReadsAhead):
                     # The real run must start the same options.
                     history = copy.deepcopy(history)

@@ -14,19 +14,19 @@ from collections.abc import Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from pytikv.client.pages import Paging
-from pytikv.client.txn.for_tables.access import Reader, has_writes, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, has_writes, is_serializable, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import FIRST_KEYS, Plan
-from pytikv.model.queries.planning.projection import may_drop_rows, needed_groups, projection_of
+from pytikv.model.queries.planning.projection import RECORDS, may_drop_rows, needed_groups, projection_of
 from pytikv.model.queries.running.filtering import Filter
 from pytikv.model.queries.running.loading import END, Loader, RowBatch, rereads_rows
-from pytikv.model.queries.running.ranges import FIRST_PAGE, KeysAlong, StoredPages
+from pytikv.model.queries.running.ranges import FIRST_PAGE, KeysAlong, StoredPages, open_pages
 from pytikv.model.queries.running.reads import Meter, Reads
 from pytikv.model.queries.running.steps import MAX_HELD, Estimate, RowErrors, fail_option, in_form
 from pytikv.model.queries.running.ties import TiesByKey
-from pytikv.model.queries.running.usage import followed, for_projection
+from pytikv.model.queries.running.usage import Usage, followed
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
 
@@ -80,7 +80,7 @@ def paging_for(plan: Plan, demand: Demand, *, keys_only: bool, meter: Meter | No
     if meter is not None:
         # One more pair shows that a short path ends.
         page = FIRST_KEYS + 1
-        if plan.index is None and not (meter.is_preferred and plan.searched):
+        if plan.index is None and not (meter.is_preferred and plan.path.served):
             # Rows are larger than entries, so their first page is shorter.
             page = min(first, FIRST_PAGE)
         return Paging(page, growth=_TRIAL_GROWTH, long_after=None), min(first, FIRST_KEYS)
@@ -107,26 +107,33 @@ class IndexScan(Generic[R]):
         self.plan = plan
         self.rows_read = 0
         """The number of stored rows or index entries that were looked at."""
-        self.last_key: bytes | None = None
-        """The stored key of the last pair that `next_stored` has returned."""
+        self.last_pairs: Sequence[Found] = ()
+        """The last pairs that `next_stored` has returned."""
         self.rows_found = 0
-        self.projection = projection_of(rows, plan, query, trusts_entries=trusts_entries(txn))
+        self.projection = RECORDS
+        if query.fields is not None:
+            self.projection = projection_of(rows, plan, query, trusts_entries=trusts_entries(txn))
         self._rows = rows
         self._query = query
         self._demand = demand
         self._after = after
         self._keys_only = demand.counts and self.projection.keys_only
         self._meter = reads.meter
+        self._is_tried = reads.meter is not None
+        """Whether another path takes over if this one fails."""
         self._may_drop_rows = may_drop_rows(rows, plan, query)
         self._wanted = demand.rows
 
         self._filter: Filter | None = None
         if plan.filters:
             self._filter = Filter(reads, rows.records, plan, query, self.projection.fields, errors)
-        reads, self.usage = followed(reads, plan)
-        self._reads = for_projection(reads, rows, plan, self.projection, counts_keys=self._keys_only)
-        self._loader = Loader(txn, rows, plan, self.projection, self._reads)
-        self._stored: StoredPages | TiesByKey | None = None
+        self.usage: Usage | None = None
+        if reads.own is not None and reads.own.reads is not None:
+            self.usage = Usage(plan)
+            reads = followed(reads, self.usage, rows, self.projection, counts_keys=self._keys_only)
+        self._reads = reads
+        self._loader = Loader(txn, rows, plan, self.projection, reads)
+        self._stored: StoredPages | None = None
         self._size = 0
         self._ahead: list[Found] = []
         """In a trial: the pairs that were read before their turn, to learn where the ranges end."""
@@ -146,6 +153,13 @@ class IndexScan(Generic[R]):
     def is_used(self) -> bool:
         """Whether the result depends on what this path has read. In a trial, that is true only of some options."""
         return self._meter is None or not self._meter.is_void()
+
+    async def is_short(self) -> bool:
+        """Before the first page, send the request with which a trial would begin, and tell whether it has all pairs."""
+        meter, self._is_tried = Meter(None), True
+        meter.is_preferred = is_serializable(self._txn)
+        self._stored = self._open(self._after, self._demand, meter, keys_only=self._keys_only)
+        return await self._stored.is_short()
 
     async def next_page(self) -> RowBatch:
         """See `Step`."""
@@ -191,7 +205,7 @@ class IndexScan(Generic[R]):
             page = await self._loader.load(pairs)
         except Exception as error:
             # A validator may raise anything, also for a row that another option never reads.
-            if self._meter is None or isinstance(error, TikvError):
+            if not self._is_tried or isinstance(error, TikvError):
                 raise
             fail_option(error)
         page.plan, page.usage = self.plan, self.usage
@@ -219,7 +233,7 @@ class IndexScan(Generic[R]):
     async def next_stored(self, most: int | None = None) -> Sequence[Found]:
         """Return up to `most` stored rows or entries (None: a page of the scan), and none at the end."""
         if self._stored is None:
-            self._stored = self._open(self._after, self._demand, keys_only=self._keys_only)
+            self._stored = self._open(self._after, self._demand, self._meter, keys_only=self._keys_only)
         most = self._pairs_wanted() or most
         if self._meter is not None:
             pairs = await self._next_in_trial(self._stored, most)
@@ -227,8 +241,7 @@ class IndexScan(Generic[R]):
             pairs = await self._stored.next_page(most)
             self._count(pairs)
         self._size = min(MAX_FETCHED, 2 * self._size)
-        if pairs:
-            self.last_key = pairs[-1][0]
+        self.last_pairs = pairs or self.last_pairs
 
         # Without a fixed timestamp, the page may come from an index that was dropped meanwhile.
         if self.plan.index is not None and reads_newest(self._txn):
@@ -237,7 +250,7 @@ class IndexScan(Generic[R]):
             self.usage.took(pairs)
         return pairs
 
-    async def _next_in_trial(self, stored: StoredPages | TiesByKey, most: int | None) -> Sequence[Found]:
+    async def _next_in_trial(self, stored: StoredPages, most: int | None) -> Sequence[Found]:
         """Read ahead of the rows. If all are needed, the cheap keys alone can show which path has fewer."""
         ahead = 1
         if self._demand.takes_all and self.plan.asks_subqueries:
@@ -280,29 +293,28 @@ class IndexScan(Generic[R]):
         # Without an index, the pairs are whole rows. So a separate scan of only the keys finds the position.
         is_separate = self.plan.index is None and not self._keys_only
         demand = self._demand._replace(rows=count) if is_separate else self._demand
-        stored = self._stored = self._open(None, demand, keys_only=self._keys_only or is_separate)
+        stored = self._stored = self._open(None, demand, self._meter, keys_only=self._keys_only or is_separate)
         position = None
         while self.rows_read < count and (pairs := await stored.next_page(min(count - self.rows_read, MAX_FETCHED))):
             self._count(pairs)
             position = pairs[-1][0][self.plan.head_size :]
         self.returned(self.rows_read)
         if is_separate and not stored.is_done:
-            self._stored = self._open(position, self._demand._replace(rows=self._wanted), keys_only=False)
+            self._stored = self._open(position, self._demand._replace(rows=self._wanted), self._meter, keys_only=False)
         return self.rows_read
 
-    def _open(self, after: bytes | None, demand: Demand, *, keys_only: bool) -> StoredPages | TiesByKey:
-        plan, meter = self.plan, self._meter
+    def _open(self, after: bytes | None, demand: Demand, meter: Meter | None, *, keys_only: bool) -> StoredPages:
+        plan = self.plan
         if self._query.anchor and demand.rows is not None and not self._may_drop_rows:
             # This query runs for each of many values, and its limit says exactly what it needs.
             meter = None
         elif meter is not None and demand.takes_all and not self._query.anchor:
             meter.expect(sum(map(len, plan.spans)) - len(plan.points))
         paging, self._size = paging_for(plan, demand, keys_only=keys_only, meter=meter)
-        along = None if keys_only else self._groups_along()
-        open_pages = functools.partial(StoredPages, self._reads, keys_only=keys_only, along=along)
+        along = self._groups_along() if plan.points and not keys_only else None
         if plan.ties is None:
-            return open_pages(plan, after, paging)
-        return TiesByKey(open_pages, plan, plan.ties, after, paging)
+            return open_pages(self._reads, keys_only, along, plan, after, paging)
+        return TiesByKey(functools.partial(open_pages, self._reads, keys_only, along), plan, plan.ties, after, paging)
 
     def _groups_along(self) -> KeysAlong | None:
         """Return the function that gives the keys of the groups that are needed with a row's main value, if any."""

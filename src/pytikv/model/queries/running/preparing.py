@@ -33,7 +33,7 @@ async def prepared(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool, 
     elif is_resumed:
         # The position belongs to this index, so no other one will do.
         await rows.catalog.require(txn, plan.index.name)
-    else:
+    elif not rows.catalog.may_search(txn, plan.index.name):
         # The next best plan may have to read its subqueries.
         plan = await _usable_plan(txn, rows, plan)
         if plan.pending is not None:
@@ -75,11 +75,11 @@ async def tree_of(txn: Reader, rows: Rows[R], plan: Plan) -> Tree | None:
     if plan.pending is not None:
         # Check now, because a trial would ignore this error whenever another option wins.
         check_with_none(plan.pending.subqueries)
-    tree = plan.choices(frozenset(await _unbuilt(txn, rows, plan, asks_again=False)))
+    tree = plan.choices.tree(frozenset(await _unbuilt(txn, rows, plan, asks_again=False)))
     if tree is not None or (plan.pending is None and not plan.is_stand_in):
         return tree
     errors = await _unbuilt(txn, rows, plan, asks_again=True)
-    tree = plan.choices(frozenset(errors))
+    tree = plan.choices.tree(frozenset(errors))
     if tree is None:
         raise next(iter(errors.values()))
     return tree

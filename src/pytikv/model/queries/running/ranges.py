@@ -1,7 +1,9 @@
 """Read the stored pairs of a plan's ranges, in the order of the query.
 
-The ranges are opened in *waves*, whose requests leave together. Ranges that are single keys are one batch get, and each
-other range is a scan. The first wave has about as many ranges as the query needs rows, and later waves grow unless
+Most plans have `OneRange`, which is one scan.
+
+Several ranges are opened in *waves*, whose requests leave together. Ranges that are single keys are one batch get, and
+each other range is a scan. The first wave has about as many ranges as the query needs rows, and later waves grow unless
 their pairs are large. When a scan needs another page, the scans that will soon need one fetch theirs too.
 """
 
@@ -10,9 +12,9 @@ from __future__ import annotations
 import collections
 import itertools
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, Protocol
 
-from pytikv.client.pages import LARGE_PAGE_BYTES, Paging
+from pytikv.client.pages import LARGE_PAGE_BYTES, Pages, Paging, ScanSpec
 from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model.queries.planning.density import MAX_ENTRIES, Density
 from pytikv.model.queries.planning.plans import Plan
@@ -56,24 +58,85 @@ class _Keys:
         return [(key, found[key]) for key in self._keys if key in found]
 
 
-class StoredPages:
-    """The rows or index entries of a plan that follow the position `after`, as they are stored."""
+class StoredPages(Protocol):
+    """The rows or index entries of a plan, as they are stored."""
+
+    @property
+    def is_done(self) -> bool:
+        """Whether it is known without a request that no pair is left."""
+        ...
+
+    async def next_page(self, most: int | None) -> Sequence[Found]:
+        """Return up to `most` pairs (None: all that are there). There are none only at the end."""
+        ...
+
+    async def is_short(self) -> bool:
+        """Before the first page, tell whether one request has all pairs. If it is sent, its response is not lost."""
+        ...
+
+
+def open_pages(
+    reads: Reads, keys_only: bool, along: KeysAlong | None, plan: Plan, after: bytes | None, paging: Paging
+) -> StoredPages:
+    """Return the pairs of a plan that follow the position `after`. Nothing is sent yet."""
+    groups = plan.following(after)
+    if len(groups) == 1 and len(groups[0]) == 1 and not plan.points:
+        [[(head, start, end)]] = groups
+        return OneRange(reads, ScanSpec(head + start, head + end, None, plan.reverse, keys_only, paging))
+    return _Waves(reads, plan, groups, paging, keys_only=keys_only, along=along)
+
+
+class OneRange(OpenRange):
+    """The `StoredPages` of a single range."""
+
+    __slots__ = ("_reads", "_spec")
+
+    def __init__(self, reads: Reads, spec: ScanSpec) -> None:
+        super().__init__(reads.parallel.scan(spec))
+        self._reads = reads
+        self._spec = spec
+
+    @property
+    def is_done(self) -> bool:
+        """See `StoredPages`."""
+        return not (self.held or self.can_fetch)
+
+    async def is_short(self) -> bool:
+        """See `StoredPages`."""
+        return await self._reads.parallel.is_short(self._spec)
+
+    async def next_page(self, most: int | None) -> Sequence[Found]:
+        """See `StoredPages`."""
+        if self.can_fetch and not self.held:
+            await self._reads.run([self.fetch])
+            if (meter := self._reads.meter) is not None:
+                meter.spend(self.fetched_bytes())
+        return self.take(most)
+
+
+class _Waves:
+    """The `StoredPages` of some groups of ranges."""
 
     def __init__(
-        self, reads: Reads, plan: Plan, after: bytes | None, paging: Paging, *, keys_only: bool, along: KeysAlong | None
+        self,
+        reads: Reads,
+        plan: Plan,
+        groups: list[list[Span]],
+        paging: Paging,
+        *,
+        keys_only: bool,
+        along: KeysAlong | None,
     ) -> None:
-        self._reads = reads.parallel
-        self._run = reads.run
-        self._meter = reads.meter
+        self._reads = reads
         self._read_along = reads.along
         self._plan = plan
         self._paging = paging
         self._keys_only = keys_only
         self._along = along
         self._points = plan.points if reads.has_points else frozenset[bytes]()
-        self._waiting = plan.following(after)[::-1]
+        self._waiting = groups[::-1]
         self._open: collections.deque[OpenGroup] = collections.deque()
-        self._density = plan.density if reads.own is None and reads.meter is None else None
+        self._density = plan.path.density if plan.may_coalesce and reads.own is None and reads.meter is None else None
         self._coalesced: dict[OpenGroup, CoalescedScan] = {}
         """The open groups whose scans may leave a rest."""
 
@@ -85,11 +148,12 @@ class StoredPages:
 
     @property
     def is_done(self) -> bool:
-        """Whether it is known without a request that no pair is left."""
         return not self._waiting and not self._coalesced and all(group.is_done for group in self._open)
 
+    async def is_short(self) -> bool:
+        return False
+
     async def next_page(self, most: int | None) -> Sequence[Found]:
-        """Return up to `most` pairs (None: all that are there). There are none only at the end."""
         while not (found := self._take(most)):
             if self._open:
                 await self._fetch_more(most)
@@ -127,7 +191,8 @@ class StoredPages:
         for are_keys, run in itertools.groupby(wave, self._is_key) if self._points else [(False, iter(wave))]:
             if are_keys:
                 keys = [span.head + span.start for (span,) in run]
-                self._open.append(OpenGroup([OpenRange(_Keys(self._reads, keys, self._along, self._read_along))]))
+                pages = _Keys(self._reads.parallel, keys, self._along, self._read_along)
+                self._open.append(OpenGroup([OpenRange(pages)]))
             elif self._density is None:
                 self._open += [self._scans(group, len(wave), is_first=group is wave[0]) for group in run]
             else:
@@ -173,12 +238,12 @@ class StoredPages:
             paging = _share(paging, groups)
         if len(group) > 1:
             paging = _share(paging, len(group)).shared_by(len(group))
-        ranges = []
-        for span in group:
-            start, end = span.head + span.start, span.head + span.end
-            pages = self._reads.scan(start, end, reverse=plan.reverse, keys_only=self._keys_only, paging=paging)
-            ranges.append(OpenRange(pages, len(span.head), plan.ignored_at(span.start)))
+        ranges = [OpenRange(self._scan(one, one, paging), len(one.head), plan.ignored_at(one.start)) for one in group]
         return OpenGroup(ranges, reverse=plan.reverse)
+
+    def _scan(self, first: Span, last: Span, paging: Paging) -> Pages:
+        start, end = first.head + first.start, last.head + last.end
+        return self._reads.parallel.scan(ScanSpec(start, end, None, self._plan.reverse, self._keys_only, paging))
 
     # --- values that lie close together ------------------------------------------------------------------------------
 
@@ -187,11 +252,8 @@ class StoredPages:
             if len(run) == 1:
                 self._open.append(self._scans(run, len(wave), is_first=run == wave[0]))
                 continue
-            start, end = run[0].head + run[0].start, run[-1].head + run[-1].end
             paging = Paging(density.page_size(run), reads_ahead=False)
-            scan = CoalescedScan(
-                self._reads.scan(start, end, reverse=False, keys_only=self._keys_only, paging=paging), run
-            )
+            scan = CoalescedScan(self._scan(run[0], run[-1], paging), run)
             self._open.append(OpenGroup([OpenRange(scan)]))
             self._coalesced[self._open[-1]] = scan
 
@@ -221,9 +283,9 @@ class StoredPages:
         await self._fetch(due)
 
     async def _fetch(self, ranges: Sequence[OpenRange]) -> None:
-        await self._run([one.fetch for one in ranges])
-        if self._meter is not None:
-            self._meter.spend(sum([one.fetched_bytes() for one in ranges]))
+        await self._reads.run([one.fetch for one in ranges])
+        if (meter := self._reads.meter) is not None:
+            meter.spend(sum([one.fetched_bytes() for one in ranges]))
 
     def _early(self, pairs: int) -> list[OpenRange]:
         """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""

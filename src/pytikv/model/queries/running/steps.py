@@ -1,4 +1,4 @@
-"""What all steps of a running query have in common, and the small steps `Matching` and `Deferred`.
+"""What all steps of a running query have in common, and the small steps `Matching`, `Deferred` and `OnePage`.
 
 A step returns its rows in pages, and gets them from the steps below it:
 
@@ -195,6 +195,33 @@ class Deferred:
         if self._inner is None:
             return Estimate()
         return Estimate(rows_left=0) if self._is_sure else self._inner.estimate()
+
+
+class OnePage:
+    """Rows that were read already."""
+
+    def __init__(self, page: RowBatch) -> None:
+        self._page = page
+        self.is_done = False
+
+    async def next_page(self) -> RowBatch:
+        """See `Step`."""
+        page, self._page, self.is_done = self._page, END, True
+        return page
+
+    def estimate(self) -> Estimate:
+        """See `Step`."""
+        return Estimate(rows_left=0)
+
+
+async def all_rows(step: Step, wanted: int | None) -> RowBatch:
+    """Return the rows of a single path as one page, until it has `wanted` rows."""
+    whole = END
+    while (wanted is None or len(whole.rows) < wanted) and not step.is_done and (page := await step.next_page()).rows:
+        if whole.rows:
+            page = RowBatch([*whole.pairs, *page.pairs], [*whole.rows, *page.rows], page.plan, page.usage)
+        whole = page
+    return whole
 
 
 def reader_of_fields(records: Records[Any], fields: Fields) -> Callable[[Any, str], object]:

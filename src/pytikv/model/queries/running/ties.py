@@ -31,7 +31,7 @@ Open = Callable[[Plan, bytes | None, Paging], StoredPages]
 
 
 class TiesByKey:
-    """Like `StoredPages`, for a plan with `ties`. `open_pages` reads a plan as it is stored."""
+    """The `StoredPages` of a plan with `ties`. `open_pages` reads a plan as it is stored."""
 
     def __init__(self, open_pages: Open, plan: Plan, ties: Ties, after: bytes | None, paging: Paging) -> None:
         self._open_pages = open_pages
@@ -60,6 +60,10 @@ class TiesByKey:
     def is_done(self) -> bool:
         """See `StoredPages`."""
         return not self._ready and self._has_read_all()
+
+    async def is_short(self) -> bool:
+        """See `StoredPages`."""
+        return await self._pages.is_short()
 
     def _has_read_all(self) -> bool:
         return not self._run and self._turned is None and self._pages.is_done

@@ -49,6 +49,8 @@ class _Option:
         self.meter = meter
         self.call = PausedCall(step.next_page, meter)
         self.rows_found = 0
+        self.is_short = False
+        """Whether its first request has reached the end of its ranges."""
 
 
 class Trial:
@@ -127,7 +129,7 @@ class Trial:
         page = self._given.add(option.meter, page)
         if not page.rows:
             return page
-        self._history.note_winner(option.place, option.call.cost, option.meter.requests)
+        self._note_winner(option)
         option.meter.counts = True
         if self._given.order is not None:
             # This option has found all earlier rows too.
@@ -220,10 +222,15 @@ class Trial:
         if winner is None:
             self._keep([self._running[at] for at in still_running(estimates)])
         else:
-            self._declare_winner(self._running[winner])
+            option = self._running[winner]
+            option.is_short = option.meter.requests == 1
+            self._declare_winner(option)
+
+    def _note_winner(self, option: _Option) -> None:
+        self._history.note_winner(option.place, option.call.cost, option.meter.requests, is_short=option.is_short)
 
     def _declare_winner(self, option: _Option) -> None:
-        self._history.note_winner(option.place, option.call.cost, option.meter.requests)
+        self._note_winner(option)
         self._waiting = []
         self._keep([option])
 

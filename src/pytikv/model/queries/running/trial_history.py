@@ -5,6 +5,7 @@ The history decides when each option starts, and which one wins if several are s
 * An option is *preferred* if queries have searched it for more different values. An index on the customer then comes
   before one on the status, whose few ranges are shared by all transactions and are full of deleted entries.
 * The options after the last winner start late, and so usually not at all.
+* A last winner that was short starts alone. If it is short again, the query needs no trial; see `executor`.
 * So does an option whose first response was slow. The store's work on deleted entries shows only as time.
 * In a serializable transaction, an option with far fewer values than the preferred one starts later still.
 """
@@ -19,7 +20,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.queries.language.conditions import AllOf
 from pytikv.model.queries.language.leaves import Between, OneOf
 from pytikv.model.queries.language.subqueries import Use, innermost_first
-from pytikv.model.queries.planning.access_paths import Shape
+from pytikv.model.queries.planning.access_paths import AccessPath, Shape
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, UnionOf
 from pytikv.model.queries.planning.searches import Search
 from pytikv.model.rows.by_key import Rows
@@ -57,6 +58,8 @@ class History:
         self._winner: int | None = None
         """The place of the option that has won last."""
         self._was_cheap = False
+        self._was_short = False
+        self._preferred = 0
         self._free_requests: dict[int, int] = {}
         self._values: list[set[int]] = [set() for _ in range(options)]
         self._was_serializable = False
@@ -67,8 +70,10 @@ class History:
 
     def starts(self, options: Sequence[Node], *, is_serializable: bool, tries_all: bool) -> list[Start]:
         """Take note of a new trial, and return the starts of its options, the most preferred one first."""
+        alone = None if tries_all else self.short_winner(is_serializable=is_serializable)
         varieties = self._varieties(options)
         places = sorted(range(len(options)), key=lambda place: -varieties[place])
+        self._preferred, self._was_short = places[0], False
         if self._was_serializable:
             self._losses = 0 if self._winner in (None, places[0]) else self._losses + 1
         self._was_serializable = is_serializable
@@ -83,6 +88,8 @@ class History:
                     delays[place] = self._lags[place]
         else:
             delays = self._delays(places)
+        if alone is not None:
+            delays = [0 if place == alone else max(1, delay) for place, delay in enumerate(delays)]
         if is_serializable:
             # What a transaction conflicts with must not depend on one slow response.
             delays[places[0]] = 0
@@ -91,6 +98,25 @@ class History:
                     delays[place] += _SHARED_RANGE_BYTES
         least = min(delays)
         return [Start(place, delays[place] - least, self._free_requests.get(place, 0)) for place in places]
+
+    def short_winner(self, *, is_serializable: bool) -> int | None:
+        """Return the place of the option that the next query starts alone, if there is one."""
+        place = self._winner
+        if place is None or not self._was_short or self._lags[place] or self._until_full_trial <= 1:
+            return None
+        # What a transaction conflicts with must not depend on the values of the last query.
+        if is_serializable and place != self._preferred:
+            return None
+        return place
+
+    def note_short_again(self, paths: Sequence[AccessPath | None], searches: Mapping[str, Search]) -> None:
+        """Take note of a query that the `short_winner` has answered. `paths` are those of `LastTrial`."""
+        self._until_full_trial -= 1
+        for place, (seen, path) in enumerate(zip(self._values, paths, strict=True)):
+            if len(seen) < _MAX_VALUES and path is not None and (values := _values_in(searches, path)):
+                seen.add(hash(repr(values)))
+            if len(seen) > len(self._values[self._preferred]):
+                self._preferred = place
 
     def _varieties(self, options: Sequence[Node]) -> list[int]:
         """Note the values that each option searches, and return how many different ones it has searched so far."""
@@ -112,8 +138,12 @@ class History:
         winner = self._winner
         return () if winner is None else places[places.index(winner) + 1 :]
 
-    def note_winner(self, place: int, cost: int, requests: int) -> None:
-        """Take note of the option that leads or has won, and of what it has cost so far."""
+    def note_winner(self, place: int, cost: int, requests: int, *, is_short: bool) -> None:
+        """Take note of the option that leads or has won, and of what it has cost so far.
+
+        `is_short`: its first request has reached the end of its ranges.
+        """
+        self._was_short = is_short
         self._winner, self._was_cheap = place, cost <= HEAD_START_BYTES
         self._free_requests = {place: requests}
 
@@ -137,19 +167,41 @@ class History:
                 self._slow_in_a_row[place] += 1
 
 
-_histories: Final[weakref.WeakKeyDictionary[Rows[Any], dict[object, History]]] = weakref.WeakKeyDictionary()
+class LastTrial(NamedTuple):
+    """The outermost trial of the last query of a shape. An option has no path if it is not one of that shape."""
+
+    history: History
+    paths: Sequence[AccessPath | None]
 
 
-def history_of(rows: Rows[Any], shape: Shape | None, options: Sequence[Node]) -> History:
-    """Return the history of a trial within the queries of a table that have a shape."""
-    known = _histories.setdefault(rows, {})
-    form = (shape, *map(_name_of, options))
-    history = known.get(form)
-    if history is None:
-        if len(known) >= _MAX_HISTORIES:
-            known.clear()
-        history = known[form] = History(len(options))
-    return history
+class Histories:
+    """The trials within the queries of one table. Threads may share it."""
+
+    def __init__(self) -> None:
+        self._by_form: dict[object, History] = {}
+        self.last: dict[Shape | None, LastTrial] = {}
+
+    def of(self, shape: Shape | None, options: Sequence[Node], *, is_outermost: bool) -> History:
+        """Return the history of a trial within the queries of a shape."""
+        form = (shape, *map(_name_of, options))
+        history = self._by_form.get(form)
+        if history is None:
+            if len(self._by_form) >= _MAX_HISTORIES:
+                self._by_form.clear()
+                self.last.clear()
+            history = self._by_form[form] = History(len(options))
+        if is_outermost:
+            paths = [one.path if isinstance(one, Plan) and one.shape == shape else None for one in options]
+            self.last[shape] = LastTrial(history, paths)
+        return history
+
+
+_histories: Final[weakref.WeakKeyDictionary[Rows[Any], Histories]] = weakref.WeakKeyDictionary()
+
+
+def histories_of(rows: Rows[Any]) -> Histories:
+    """Return the histories of a table."""
+    return _histories.get(rows) or _histories.setdefault(rows, Histories())
 
 
 def _name_of(option: Node) -> object:
@@ -166,15 +218,21 @@ def _searched_values(option: Node) -> list[object]:
             lists = [one.values for query in queries for one in query.conditions if isinstance(one, OneOf)]
             return [value for values in lists for value in _sample_of(values)]
         case Plan():
-            return [value for field in option.searched for value in _values_of(option.searches[field])]
+            return _values_in(option.searches, option.path)
+
+
+def _values_in(searches: Mapping[str, Search], path: AccessPath) -> list[object]:
+    return [value for field in path.searched for value in _values_of(searches[field])]
 
 
 def _values_of(search: Search) -> Sequence[object]:
+    if search.within is None:
+        return _sample_of(search.values)
     parts = search.within.parts if isinstance(search.within, AllOf) else [search.within]
     lows = [one.low for one in parts if isinstance(one, Between) and one.low is not None]
     highs = [one.high for one in parts if isinstance(one, Between) and one.high is not None]
     # Ranges with an open end, such as "after now", overlap however their bounds differ.
-    return lows if lows and highs else _sample_of(search.values)
+    return lows if lows and highs else ()
 
 
 def _sample_of(values: Collection[object]) -> list[object]:

@@ -25,30 +25,23 @@ from pytikv.model.storage.walk import Found
 T = TypeVar("T")
 
 
-def followed(reads: Reads, plan: Plan) -> tuple[Reads, Usage | None]:
-    """Return the `Reads` for a query's own rows, and its `Usage`. The usage is None if no read can be left out."""
-    if reads.own is None or reads.own.reads is None:
-        return reads, None
+def followed(reads: Reads, usage: Usage, rows: Rows[Any], projection: Projection, *, counts_keys: bool) -> Reads:
+    """Return the `Reads` for a query's own rows, of which a serializable transaction checks only what was used."""
     # Related rows are read through `reads` too, and may lie in the same ranges.
-    usage = Usage(plan)
-    return reads.apart(usage.unused), usage
-
-
-def for_projection(reads: Reads, rows: Rows[Any], plan: Plan, projection: Projection, *, counts_keys: bool) -> Reads:
-    """Return `Reads` of which a serializable transaction checks only the needed fields."""
-    if projection.fields is None or projection.from_entries or reads.own is None or reads.own.reads is None:
+    reads = reads.apart(usage.unused)
+    if projection.fields is None or projection.from_entries:
         return reads
     part = existence if counts_keys else rows.part_with(projection.fields)
-    return reads if part is None else reads.for_part(part, scans_rows=plan.index is None)
+    return reads if part is None else reads.for_part(part, scans_rows=usage.plan.index is None)
 
 
 class Usage:
     """Follows one query. The transaction keeps this object until its end, so it must not refer to the transaction."""
 
-    __slots__ = ("_page", "_plan", "_progress", "_returned")
+    __slots__ = ("_page", "_progress", "_returned", "plan")
 
     def __init__(self, plan: Plan) -> None:
-        self._plan = plan
+        self.plan = plan
         self._page: Sequence[Found] = ()
         """The last stored pairs that were taken. Empty if all reads count."""
         self._returned: Sequence[bytes] = ()
@@ -58,7 +51,7 @@ class Usage:
     def took(self, pairs: Sequence[Found]) -> None:
         """Note the stored pairs that the query works on next. An empty page is the end of its ranges."""
         # The values of rows may be large, and only those of entries are needed.
-        self._page = [(key, b"") for key, _ in pairs] if self._plan.index is None else pairs
+        self._page = [(key, b"") for key, _ in pairs] if self.plan.index is None else pairs
         self._returned, self._progress = (), None
 
     def returned(self, pairs: Sequence[Found]) -> None:
@@ -73,7 +66,7 @@ class Usage:
 
     def unused(self) -> Unused:
         """Return what lies behind the last row that the caller got."""
-        plan, page = self._plan, self._page
+        plan, page = self.plan, self._page
         if not page:
             return Unused()
         count = len(self._returned) if self._progress is None else self._progress.used
@@ -85,7 +78,7 @@ class Usage:
 
     def _keys_of_rows_from(self, start: int) -> set[bytes]:
         """Return the stored keys of the rows that only the pairs of the page from `start` on stand for."""
-        plan, layout, page = self._plan, self._plan.layout, self._page
+        plan, layout, page = self.plan, self.plan.layout, self._page
         # With several entries of a row, an earlier page may have used the row.
         if start == len(page) or plan.has_repeats:
             return set()

@@ -37,7 +37,7 @@ from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.running.preparing import prepared
-from pytikv.model.queries.running.ranges import StoredPages
+from pytikv.model.queries.running.ranges import StoredPages, open_pages
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.writing.recheck import Judge
 from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, fewer_candidates, related_tables
@@ -181,7 +181,7 @@ class StepwiseChange(Generic[R]):
         cut = self._walked.head_size
         groups = [[Span(low[:cut], low[cut:], high[cut:])] for low, high in spans if low < high]
         part = dataclasses.replace(self._walked, spans=groups)
-        return StoredPages(Reads(txn), part, None, Paging(wanted, wanted=wanted), keys_only=False, along=None)
+        return open_pages(Reads(txn), False, None, part, None, Paging(wanted, wanted=wanted))
 
     async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], _: bytes | None) -> int:
         # A migration may have run since the last step.
