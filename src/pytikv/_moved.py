@@ -37,6 +37,7 @@ MOVED: Final = {
     "pytikv.model.queries.conditions": "pytikv.model.queries.language.conditions",
     "pytikv.model.queries.formulas": "pytikv.model.queries.language.formulas",
     "pytikv.model.queries.keywords": "pytikv.model.earlier_queries.keywords",
+    "pytikv.model.queries.language.binding": "pytikv.model.queries.language.subqueries",
     "pytikv.model.queries.leaves": "pytikv.model.queries.language.leaves",
     "pytikv.model.queries.nested": "pytikv.model.queries.language.nested",
     "pytikv.model.queries.query": "pytikv.model.queries.language.query",

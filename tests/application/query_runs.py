@@ -17,7 +17,7 @@ from unittest import mock
 
 from pytikv import AsyncTransactionClient
 from pytikv.model import Migrations
-from pytikv.model.queries.running.trial_history import History
+from pytikv.model.queries.running.trial import History
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.simulated import Outcome, SimulationOptions, play_out
 from tests.application import limits

@@ -8,9 +8,8 @@ from collections.abc import Iterable
 from typing import Any, NoReturn
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.queries.language.binding import Relation
 from pytikv.model.queries.language.conditions import Condition, Read
-from pytikv.model.queries.language.subqueries import in_query
+from pytikv.model.queries.language.subqueries import Relation, in_query
 from pytikv.model.queries.related import Via, names_in, spelled_call
 from pytikv.model.records.values import Subject
 from pytikv.model.references.choosing import reference_either_way

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pytikv.model.queries.running.merging import OpenGroup, OpenRange
+from pytikv.model.queries.running.ranges import OpenGroup, OpenRange
 
 
 class Pages:

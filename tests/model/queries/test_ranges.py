@@ -38,7 +38,7 @@ def test_waves_of_keys_begin_with_twice_the_limit_and_grow_fourfold(db, table, m
 @pytest.fixture
 def own_scans(monkeypatch):
     """Give each value a scan of its own, however near the next one is."""
-    monkeypatch.setattr("pytikv.model.queries.planning.density._GAP_ENTRIES", 0)
+    monkeypatch.setattr("pytikv.model.queries.planning.access_paths._GAP_ENTRIES", 0)
 
 
 @pytest.mark.usefixtures("own_scans")

@@ -41,5 +41,5 @@ def short_races(monkeypatch):
         monkeypatch.setattr(f"pytikv.model.queries.{module}.FIRST_KEYS", 1)
     for module in ("semi_join", "index_scan", "trial"):
         monkeypatch.setattr(f"pytikv.model.queries.running.{module}.MAX_HELD", 6)
-    monkeypatch.setattr("pytikv.model.queries.running.rereading._HELD_BYTES", 100)
-    monkeypatch.setattr("pytikv.model.queries.running.rereading.MAX_FETCHED", 2)
+    monkeypatch.setattr("pytikv.model.queries.running.sorting._HELD_BYTES", 100)
+    monkeypatch.setattr("pytikv.model.queries.running.sorting.MAX_FETCHED", 2)

@@ -58,7 +58,7 @@ def test_a_crowded_gap_costs_one_trip_and_is_then_avoided():
 def test_shared_scans_give_the_same_rows(db, new_prefix, monkeypatch, part):
     # Without a memory of failures, many scans are given up, also in the middle of a wanted value.
     monkeypatch.setattr(
-        "pytikv.model.queries.planning.density.Density.learn", lambda self, _: setattr(self, "_entries", 1.0)
+        "pytikv.model.queries.planning.access_paths.Density.learn", lambda self, _: setattr(self, "_entries", 1.0)
     )
     rng = random.Random(1)
     users = Table("user", User, key="id", index=[(part,)], prefix=new_prefix())

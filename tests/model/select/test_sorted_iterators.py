@@ -28,9 +28,9 @@ def mails(request, db, new_prefix, monkeypatch, short_races):
     """A table in which the 60 mails of box 1 lie between many others in the order of `sent`."""
     for module in ("index_scan", "trial"):
         monkeypatch.setattr(f"pytikv.model.queries.running.{module}.MAX_HELD", 1000)
-    for module in ("index_scan", "rereading"):
+    for module in ("index_scan", "sorting"):
         monkeypatch.setattr(f"pytikv.model.queries.running.{module}.MAX_FETCHED", 4)
-    monkeypatch.setattr("pytikv.model.queries.running.rereading._HELD_BYTES", 3000)
+    monkeypatch.setattr("pytikv.model.queries.running.sorting._HELD_BYTES", 3000)
     key, index = request.param
     table = Table("mail", Mail, key=key, index=index, prefix=new_prefix())
     times = random.Random(1).sample(range(360), 360)

@@ -18,11 +18,18 @@ from pytikv.model.earlier_queries.keywords import (
     pair_advice,
 )
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.language.arguments import checked_conditions, checked_fields, checked_function, checked_order
+from pytikv.model.queries.language.arguments import (
+    SuspectConstant,
+    about_name,
+    checked_conditions,
+    checked_fields,
+    checked_function,
+    checked_order,
+    suspect_constant,
+)
+from pytikv.model.queries.language.column_texts import hidden_name
 from pytikv.model.queries.language.columns import Column, FieldTypes
 from pytikv.model.queries.language.conditions import Condition
-from pytikv.model.queries.language.constant_checks import SuspectConstant, about_name, suspect_constant
-from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.storage.table_schema import Part, TableSchema
 from pytikv.model.storage.tuples import Desc

@@ -31,7 +31,7 @@ class Explanation(str):
 
 def explain_plan(rows: Rows[R], plan: Plan, query: Query) -> Explanation:
     """Describe a plan without running it."""
-    tree = plan.choices and plan.choices.tree()
+    tree = plan.choices and plan.choices(frozenset())
     node = plan if tree is None else tree.root
     if isinstance(node, Plan):
         return _explanation(_path_text(rows, node, query, projection_of(rows, node, query)), rows, node)

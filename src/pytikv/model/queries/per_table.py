@@ -16,9 +16,8 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.running.executor import Finish, RowPages
+from pytikv.model.queries.running.executor import Finish, RowPages, with_subqueries
 from pytikv.model.queries.running.observing import noted, page_source
-from pytikv.model.queries.running.preparing import with_subqueries
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import with_subqueries_read
 from pytikv.model.rows.by_key import Rows

@@ -1,7 +1,7 @@
 """Read the parents or the children of a page of rows, for `Select.with_related` and `Select.with_children`.
 
 Parents are read by their keys. The children of each row are a query of their own, so its order, offset and limit mean
-what they always do. All of these run in `lockstep`.
+what they always do. All of these run `in_lockstep`.
 """
 
 from __future__ import annotations
@@ -18,8 +18,7 @@ from pytikv.model.queries.language.leaves import one_of
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.running.executor import Finish, RowPages
-from pytikv.model.queries.running.lockstep import in_lockstep
-from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.reads import Reads, in_lockstep
 from pytikv.model.queries.running.semi_join import CorrelatedQuery
 from pytikv.model.records.values import comparable
 from pytikv.model.references.choosing import reference_between

@@ -1,26 +1,31 @@
-"""Check the arguments that become parts of a `Query`. The functions raise WrongType and RowError. No I/O."""
+"""Check the arguments that become parts of a `Query`. The functions raise WrongType and RowError. No I/O.
+
+A value is *suspect* if its field cannot have it, or if it is `c.author.name`. Right programs have such values too, as a
+member that a `Literal` has lost. An expression has no client to decide what follows, so its query asks here.
+"""
 
 from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, ClassVar, Final, TypeVar
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.language.binding import related_to
+from pytikv.model.queries.language.column_texts import has_hidden_names, hidden_name
 from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
-from pytikv.model.queries.language.conditions import AllOf, Condition
-from pytikv.model.queries.language.constant_checks import suspect_constant
+from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.formulas import check_subjects, refuse_hidden, subjects_of
+from pytikv.model.queries.language.leaves import HasElement, Leaf, OneOf, operands_of
+from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Subquery
+from pytikv.model.queries.language.subqueries import Subquery, related_to
 from pytikv.model.records.classes import Records
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import Term
-from pytikv.model.records.values import Subject, ValueType
+from pytikv.model.records.values import NO_TABLE, Subject, ValueType
 from pytikv.model.storage.table_schema import Part, verdict
 from pytikv.model.storage.tuples import Desc
 
@@ -209,3 +214,111 @@ def checked_function(where: object) -> Callable[[object], object] | None:
     if where is not None and not callable(where):
         raise WrongType(f"where must be a function of a record, not {type(where).__name__}")
     return None if where is None else functools.partial(verdict, where)
+
+
+# --- doubtful values --------------------------------------------------------------------------------------------------
+
+
+class SuspectConstant(NamedTuple):
+    """What may be wrong with a condition on a field."""
+
+    field: str
+    text: str
+    excludes_nothing: bool = False
+    """Whether the condition negates only impossible values, so that a misspelling lets it match every row."""
+
+
+class _Use(NamedTuple):
+    """A leaf, and its place in a condition."""
+
+    leaf: Leaf
+    is_negated: bool
+    is_on_element: bool
+    is_nested: bool = False
+
+
+def suspect_constant(types: FieldTypes[Any], condition: Condition) -> SuspectConstant | None:
+    """Return the most suspect constant of a resolved condition on the table of `types`, or None."""
+    if not _may_be_suspect(types, condition):
+        return None
+    uses = list(_uses(condition, is_negated=False, is_on_element=False))
+    found = None
+    for use in uses:
+        field = use.leaf.subject.field
+        if text := _about_names(use.leaf):
+            found = found or SuspectConstant(field, text)
+        if text := _about_values(types, use):
+            if use.is_negated and not _negates_possible_value(types, uses, field):
+                return SuspectConstant(field, text, excludes_nothing=True)
+            found = found or SuspectConstant(field, text)
+    return found
+
+
+def about_name(table: str, value: object) -> str:
+    """Explain that a value is the `name` of a column where a nested value may be meant, or return an empty text."""
+    name = hidden_name(value)
+    # A condition cannot be about the rows of another table, so there the name of the column is all that can be meant.
+    if name is None or (name.table != table and NO_TABLE not in (name.table, table)):
+        return ""
+    return f"is compared with the text {name.text!r}. {name.advice}"
+
+
+def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
+    """Spare most queries the search: their fields have plain types, and their tables no ambiguous names."""
+    if has_hidden_names(types.records.table):
+        return True
+    for subject in condition.subjects():  # noqa: SIM110 (a generator would cost more than the check)
+        if types.of(subject.field).may_object:
+            return True
+    return False
+
+
+def _uses(condition: Condition, *, is_negated: bool, is_on_element: bool) -> Iterator[_Use]:
+    if isinstance(condition, Nested):
+        # Its column has refused the impossible values, but not the names.
+        inner = _uses(condition.inner, is_negated=is_negated, is_on_element=False)
+        yield from (use._replace(is_nested=True) for use in inner)
+    elif isinstance(condition, HasElement):
+        yield from _uses(condition.inner, is_negated=is_negated, is_on_element=True)
+    elif isinstance(condition, Leaf):
+        yield _Use(condition, is_negated, is_on_element)
+    elif isinstance(condition, Negation):
+        yield from _uses(condition.inner, is_negated=not is_negated, is_on_element=is_on_element)
+    elif isinstance(condition, (AllOf, AnyOf)):
+        for part in condition.parts:
+            yield from _uses(part, is_negated=is_negated, is_on_element=is_on_element)
+
+
+def _about_names(leaf: Leaf) -> str:
+    for value in operands_of(leaf):
+        if text := about_name(leaf.subject.table, value):
+            return text
+    return ""
+
+
+def _about_values(types: FieldTypes[Any], use: _Use) -> str:
+    # A prefix and the bounds of a range need not be possible values.
+    if not isinstance(use.leaf, OneOf) or use.is_nested:
+        return ""
+    return next(filter(None, map(_type_of(types, use).objection, use.leaf.values)), "")
+
+
+def _negates_possible_value(types: FieldTypes[Any], uses: list[_Use], field: str) -> bool:
+    for use in uses:
+        if use.is_negated and isinstance(use.leaf, OneOf) and use.leaf.subject.field == field:
+            kind = _type_of(types, use)
+            if any(_is_possible(kind, value) for value in use.leaf.values):
+                return True
+    return False
+
+
+def _is_possible(kind: ValueType, value: object) -> bool:
+    if value is None:
+        return kind.allows_none
+    return not kind.objection(value)
+
+
+def _type_of(types: FieldTypes[Any], use: _Use) -> ValueType:
+    if use.is_on_element:
+        return types.of_element(use.leaf.subject.field)
+    return types.of(use.leaf.subject.field)

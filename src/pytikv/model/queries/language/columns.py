@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Optional, TypeA
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.language.column_texts import lowered_name, marked
 from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.field_comparisons import FieldComparison, check_comparable
 from pytikv.model.queries.language.formulas import Formula, Operand, refuse_hidden, refuse_method
-from pytikv.model.queries.language.hidden_names import lowered_name, marked
 from pytikv.model.queries.language.leaves import (
     SIMPLE,
     Contains,
@@ -211,7 +211,7 @@ class Column(Operand, Generic[V_co, A_contra]):
 
     def _members(self, kind: ValueType, values: Sequence[object]) -> Sequence[object]:
         """Like `converted`, for values that the field or an element is to equal."""
-        # Right programs of version 0.2 have the other impossible values, so those are left to `constant_checks`.
+        # Right programs of version 0.2 have the other impossible values, so those are left to `suspect_constant`.
         is_judged_at_once = kind.choices is not None or bool(self._path.members)
         if not is_judged_at_once and (SIMPLE & kind.exact).issuperset(map(type, values)):
             return values

@@ -168,15 +168,12 @@ class Negation(Condition):
     depth: int = 1
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         return not self.inner.matches(read)
 
     def subjects(self) -> Iterable[Subject]:
-        """See `Condition`."""
         return self.inner.subjects()
 
     def constant(self) -> bool | None:
-        """See `Condition`."""
         result = self.inner.constant()
         if result is None:
             return None
@@ -232,7 +229,6 @@ class AllOf(_Combination):
     _decisive = False
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         failed = None
         for part in self.parts:
             try:
@@ -253,7 +249,6 @@ class AnyOf(_Combination):
     _decisive = True
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         return any(part.matches(read) for part in self.parts)
 
 
@@ -264,11 +259,9 @@ class NoneOf(Condition):
     parts: tuple[Condition, ...]
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         return not any(part.matches(read) for part in self.parts)
 
     def subjects(self) -> Iterator[Subject]:
-        """See `Condition`."""
         for part in self.parts:
             yield from part.subjects()
 

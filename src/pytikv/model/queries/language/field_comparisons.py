@@ -24,7 +24,6 @@ class FieldComparison(Condition):
     right: Path
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         return self.accepts(*self.values(read))
 
     def values(self, read: Read) -> tuple[object, object]:
@@ -41,11 +40,10 @@ class FieldComparison(Condition):
         return False
 
     def is_mismatch(self, left: object, right: object) -> bool:
-        """Tell whether Python cannot compare two values; see `type_mismatches`."""
+        """Tell whether Python cannot compare two values; see `running.filtering`."""
         return self.operator != "==" and _lack_order(left, right)
 
     def subjects(self) -> Iterable[Subject]:
-        """See `Condition`."""
         return (self.left.root, self.right.root)
 
     def __repr__(self) -> str:

@@ -16,9 +16,8 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.language.column_texts import has_formatted_column, hidden_name, note_formatted
 from pytikv.model.queries.language.conditions import MAX_DEPTH, Condition, Read
-from pytikv.model.queries.language.formatted_columns import has_formatted_column, note_formatted
-from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import is_flat
 from pytikv.model.records.hints import arms_but_none, per_class

@@ -40,17 +40,15 @@ class Leaf(Condition):
         """Tell whether a `comparable` value meets the condition."""
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         return self.accepts(comparable(read(self.subject.field)))
 
     def subjects(self) -> Iterable[Subject]:
-        """See `Condition`."""
         return (self.subject,)
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Partial(Leaf):
-    """A condition that Python can evaluate only for some classes of values. For others, see `type_mismatches`."""
+    """A condition that Python can evaluate only for some classes of values. Others are type mismatches."""
 
     @abstractmethod
     def is_mismatch(self, value: object) -> bool:
@@ -64,25 +62,21 @@ class OneOf(Leaf):
     values: Collection[object]
 
     def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
         try:
             return value in self.values
         except TypeError:  # it has no hash
             return value in tuple(self.values)
 
     def constant(self) -> bool | None:
-        """See `Condition`."""
         if self.values:
             return None
         return False
 
     def list_subject(self) -> Subject:
-        """See `Condition`."""
         return self.subject
 
     @classmethod
     def of_chain(cls, terms: Sequence[Condition], depth: int) -> Condition:
-        """See `Condition`."""
         lists = cast("Sequence[OneOf]", terms)
         return one_of(lists[0].subject, [value for term in lists for value in term.values])
 
@@ -133,7 +127,6 @@ class Between(Partial):
     includes_high: bool = False
 
     def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
         low, high = self.low, self.high
         if value is None:
             return low is None and high is None
@@ -175,7 +168,6 @@ class Between(Partial):
         return self.low
 
     def constant(self) -> bool | None:
-        """See `Condition`."""
         if self.low is None and self.high is None:
             return True
         return None
@@ -220,13 +212,11 @@ class StartsWith(Partial):
     text: str | bytes
 
     def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
         if isinstance(self.text, str):
             return isinstance(value, str) and value.startswith(self.text)
         return isinstance(value, bytes) and value.startswith(self.text)
 
     def is_mismatch(self, value: object) -> bool:
-        """See `Partial`."""
         return not _is_text_like(value, self.text)
 
     def __repr__(self) -> str:
@@ -240,13 +230,11 @@ class EndsWith(Partial):
     text: str | bytes
 
     def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
         if isinstance(self.text, str):
             return isinstance(value, str) and value.endswith(self.text)
         return isinstance(value, bytes) and value.endswith(self.text)
 
     def is_mismatch(self, value: object) -> bool:
-        """See `Partial`."""
         return not _is_text_like(value, self.text)
 
     def __repr__(self) -> str:
@@ -260,11 +248,9 @@ class FoldedStartsWith(Partial):
     text: str
 
     def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
         return isinstance(value, str) and value.casefold().startswith(self.text)
 
     def is_mismatch(self, value: object) -> bool:
-        """See `Partial`."""
         return not isinstance(value, str)
 
     def __repr__(self) -> str:
@@ -278,11 +264,9 @@ class FoldedContains(Partial):
     text: str
 
     def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
         return isinstance(value, str) and self.text in value.casefold()
 
     def is_mismatch(self, value: object) -> bool:
-        """See `Partial`."""
         return not isinstance(value, str)
 
     def __repr__(self) -> str:
@@ -296,7 +280,6 @@ class Contains(Leaf):
     part: object
 
     def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
         try:
             # A dict or set raises TypeError for a part without a hash, which a search of its elements would not.
             if isinstance(value, (set, frozenset, dict)) and self.part in value:
@@ -321,7 +304,6 @@ class HasElement(Leaf):
     inner: Condition
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         if isinstance(read, RowValues) and isinstance(self.inner, OneOf):
             elements = read.elements(self.subject.field)
             # A value without a hash is searched element by element.
@@ -331,7 +313,6 @@ class HasElement(Leaf):
         return Leaf.matches(self, read)
 
     def accepts(self, value: object) -> bool:
-        """See `Leaf`."""
         if value is None:
             return False
         if not isinstance(value, Iterable):
@@ -339,12 +320,10 @@ class HasElement(Leaf):
         return any(self.inner.matches({self.subject.field: element}.__getitem__) for element in value)
 
     def list_subject(self) -> Subject:
-        """See `Condition`."""
         return self.subject
 
     @classmethod
     def of_chain(cls, terms: Sequence[Condition], depth: int) -> Condition:
-        """See `Condition`."""
         parts = cast("Sequence[HasElement]", terms)
         inner = functools.reduce(operator.or_, [part.inner for part in parts])
         return HasElement(parts[0].subject, inner.resolved())

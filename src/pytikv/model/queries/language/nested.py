@@ -25,16 +25,13 @@ class Nested(Condition):
     inner: Condition
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         value = self.path.value(read)
         return self.inner.matches(lambda _: value)
 
     def subjects(self) -> Iterable[Subject]:
-        """See `Condition`."""
         return (self.path.root,)
 
     def constant(self) -> bool | None:
-        """See `Condition`."""
         return self.inner.constant()
 
     def _pieces(self) -> Sequence[str | Condition]:

@@ -10,9 +10,9 @@ from typing import Any, Final
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.expressions.expression_json import stored_constant
 from pytikv.model.expressions.nodes import Comparison, Expression, In, all_of, any_of, negated
+from pytikv.model.queries.language.arguments import suspect_constant
 from pytikv.model.queries.language.columns import Column, Columns, FieldTypes, name_of
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
-from pytikv.model.queries.language.constant_checks import suspect_constant
 from pytikv.model.queries.language.field_comparisons import FieldComparison
 from pytikv.model.queries.language.formulas import Formula, Operand, subjects_of
 from pytikv.model.queries.language.leaves import (

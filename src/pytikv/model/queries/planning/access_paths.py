@@ -12,13 +12,70 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pytikv._properties import cached_property
-from pytikv.model.queries.planning.density import Density
 from pytikv.model.queries.planning.searches import SINGLE, Kind
-from pytikv.model.storage.layout import Layout
+from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part
+
+_GAP_ENTRIES: Final = 48
+"""So many unwanted entries cost the client less than a request."""
+MAX_ENTRIES: Final = 2048
+"""The most entries that one scan is expected to find."""
+_MEMORY: Final = 0.9
+"""A high estimate falls only by this factor in each query, so that a scan which was given up is seldom tried again."""
+
+
+class Density:
+    """Decides which nearby values of a shape are read with one scan, which costs less than a request for each.
+
+        city in (11, 21, 31)      11 11 | 12 12 ... 20 20 | 21 21 | 22 22 ... 30 30 | 31 31
+        one scan                  ^^^^^      dropped        ^^^^^       dropped       ^^^^^
+
+    Encoded ints and dates of one length lie as far apart as their values, and earlier queries have shown how many
+    entries a value has. If a gap holds more, the scan ends after its first page, and the other values get their own.
+    Only snapshots read in this way, because a transaction would depend on the gaps. Threads may share it.
+    """
+
+    __slots__ = ("_entries",)
+
+    def __init__(self) -> None:
+        self._entries: float | None = None
+
+    def learn(self, entries: float) -> None:
+        """Take note of the entries for each value that a query has found."""
+        self._entries = max(1.0, entries, _MEMORY * (self._entries or 0.0))
+
+    def runs(self, spans: Sequence[Span]) -> list[list[Span]]:
+        """Divide the ascending ranges of single values into those that are best read together."""
+        entries = self._entries
+        if entries is None or entries > _GAP_ENTRIES:
+            return [[span] for span in spans]
+        runs: list[list[Span]] = []
+        most_gap, most_values = _GAP_ENTRIES / entries, MAX_ENTRIES / entries
+        first = last = size = 0
+        for span in spans:
+            at = int.from_bytes(span.start)
+            if at - last <= most_gap and at - first <= most_values and len(span.start) == size:
+                runs[-1].append(span)
+            else:
+                runs.append([span])
+                first, size = at, len(span.start)
+            last = at
+        return runs
+
+    def page_size(self, run: Sequence[Span]) -> int:
+        """Return how many entries to request for a run. It leaves room for an estimate that is too low."""
+        return int(2 * values_in(run) * (self._entries or 1.0)) + _GAP_ENTRIES
+
+
+def values_in(run: Sequence[Span]) -> int:
+    """Return how many values can lie between the beginning and the end of a run."""
+    return int.from_bytes(run[-1].start) - int.from_bytes(run[0].start) + 1
+
+
+# --- paths ------------------------------------------------------------------------------------------------------------
 
 
 class Shape(NamedTuple):
@@ -56,7 +113,7 @@ class Ties(NamedTuple):
     reverse: bool
     """Whether the order of the keys is that of the remaining bytes from their end."""
     skipped: int = 0
-    """Number of key parts after `parts` to ignore when sorting ties; see `number_classes`."""
+    """Number of key parts after `parts` to ignore when sorting ties; see `ties_across_classes`."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -20,11 +20,10 @@ from pytikv.model.queries.language.leaves import Between, OneOf, StartsWith
 from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.queries.language.subqueries import Row, RowIn
 from pytikv.model.queries.language.values import equal_numbers, wider_bounds
-from pytikv.model.queries.planning.access_paths import AccessPath
-from pytikv.model.queries.planning.number_classes import ties_across_classes
-from pytikv.model.queries.planning.partial_indexes import PartialIndexes
-from pytikv.model.queries.planning.plans import IndexFacts, Plan
-from pytikv.model.queries.planning.searches import Search
+from pytikv.model.queries.planning.access_paths import AccessPath, Ties
+from pytikv.model.queries.planning.plans import IndexFacts, Plan, can_encode
+from pytikv.model.queries.planning.positions import rank_of_value
+from pytikv.model.queries.planning.searches import FILTER, PartialIndexes, Search
 from pytikv.model.records.fields import has_records
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.records.values import ValueType
@@ -339,3 +338,39 @@ class PartRanges:
         if low is not None and not includes_low:
             found = _intersection([found, _complement([self._equal(low)], self._half_open(None, None))])
         return found
+
+
+# --- one number in several classes ------------------------------------------------------------------------------------
+
+
+def ties_across_classes(plan: Plan) -> Ties | None:
+    """Return `Ties` that ignore the class of a searched number, or None if that is unnecessary or impossible.
+
+        index on (day, value), then the key     mon 1 #4   mon 1 #9   mon 1.0 #2   tue 1 #3
+        select(value=1).order_by("day")         mon 1.0 #2   mon 1 #4   mon 1 #9   tue 1 #3
+
+    `running.ties` sorts each day's entries by key. If a day has many entries, it merges one range per class instead.
+    """
+    index = plan.index
+    # The bytes behind the number must identify a row, and that row must have a single entry.
+    if index is None or index.is_unique or index.each or plan.layout.schema.is_text:
+        return None
+    later = enumerate(index.fields[plan.merged :], plan.merged)
+    numbers = [at for at, field in later if plan.searches.get(field, FILTER).kind == "number"]
+    if len(numbers) != 1:
+        return None
+
+    ties = plan.ties or Ties(numbers[0], plan.reverse)
+    skipped = index.parts[ties.parts : numbers[0] + 1]
+    fixed = plan.fixed_among(skipped)
+    if not skipped or len(fixed) < len(skipped) or not all(map(can_encode, fixed.values())):
+        return None
+    return ties._replace(skipped=len(skipped))
+
+
+def skipped_forms(plan: Plan, ties: Ties) -> set[bytes]:
+    """Return every encoding of the skipped key parts that matches the query."""
+    assert plan.index is not None
+    parts = plan.index.parts[ties.parts : ties.parts + ties.skipped]
+    forms = [[rank_of_value(part, value) for value in plan.searches[part.field].values] for part in parts]
+    return {b"".join(pieces) for pieces in itertools.product(*forms)}

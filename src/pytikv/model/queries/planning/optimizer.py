@@ -12,14 +12,22 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError
-from pytikv.model.queries.language.binding import Bound, with_lists_joined, with_results
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, NoneOf
 from pytikv.model.queries.language.leaves import PLAIN
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, Use, leaves_of, readable_in, subqueries_of
+from pytikv.model.queries.language.subqueries import (
+    Bound,
+    Results,
+    Use,
+    leaves_of,
+    readable_in,
+    subqueries_of,
+    with_lists_joined,
+    with_results,
+)
 from pytikv.model.queries.planning.access_paths import AccessPath
 from pytikv.model.queries.planning.key_ranges import Request
 from pytikv.model.queries.planning.planner import Planner
@@ -54,24 +62,6 @@ class _Task(NamedTuple):
     left_out: frozenset[str]
 
 
-class _Choices(NamedTuple):
-    """The `Choices` of a query. The last two fields are arguments of `Optimizer.tree`."""
-
-    optimizer: Optimizer[Any]
-    query: Query
-    sorts: bool
-    is_allowed: bool
-
-    def tree(self, left_out: frozenset[str] = _NOTHING) -> Tree | None:
-        return self.optimizer.tree(self.query, self.sorts, self.is_allowed, left_out)
-
-    def along(self, fixed: Plan, path: AccessPath) -> Tree | None:
-        # Whether such a query may run, or must sort and count its rows, depends on its other ways.
-        if self.sorts or not self.is_allowed or fixed.has_subqueries:
-            return None
-        return self.optimizer.tree_along(self.query, fixed, path)
-
-
 class Optimizer(Generic[R]):
     """Plans the queries of one table with all their choices. Threads may share it."""
 
@@ -89,13 +79,16 @@ class Optimizer(Generic[R]):
             plan = self._planner.plan(query, left_out)
         except RowError:
             plan = self._planner.whole_table(query)
-            if self.tree(query, plan.sort is not None, False, left_out) is None:
+            if self._tree(query, plan.sort is not None, False, left_out) is None:
                 self._refuse_order_of_terms(query, left_out)
                 raise
             plan.is_stand_in = True
 
         if plan.is_stand_in or self._has_choices(query, plan):
-            plan.choices = _Choices(self, query, plan.sort is not None, not plan.is_stand_in)
+            plan.choices = functools.partial(self._tree, query, plan.sort is not None, not plan.is_stand_in)
+            # Whether any other query may run, or must sort and count its rows, depends on all its ways.
+            if plan.sort is None and not (plan.is_stand_in or plan.has_subqueries):
+                plan.single_choice = functools.partial(self._tree_along, query)
         if plan.pending is not None:
             plan.pending = plan.pending._replace(plan_with=functools.partial(self._with_results, query, left_out))
         if plan.index is not None:
@@ -113,7 +106,7 @@ class Optimizer(Generic[R]):
         """Plan a query with `using`, which leaves only the choice between reading and asking its subqueries."""
         plan = self._planner.plan(query)
         if plan.pending is not None and not _asking_changes_order(query, plan) and self._has_choices(query, plan):
-            plan.choices = _Choices(self, query, plan.sort is not None, True)
+            plan.choices = functools.partial(self._tree, query, plan.sort is not None, True)
         return plan
 
     def _with_results(self, query: Query, left_out: frozenset[str], results: Results) -> Plan:
@@ -148,7 +141,7 @@ class Optimizer(Generic[R]):
 
     # --- trees --------------------------------------------------------------------------------------------------------
 
-    def tree(self, query: Query, sorts: bool, is_allowed: bool, left_out: frozenset[str]) -> Tree | None:
+    def _tree(self, query: Query, sorts: bool, is_allowed: bool, left_out: frozenset[str]) -> Tree | None:
         """Return all ways to the rows, or None if the query cannot run.
 
         Args:
@@ -165,14 +158,9 @@ class Optimizer(Generic[R]):
             return Tree(root, None, {})
         return self._in_order(query, root)
 
-    def tree_along(self, query: Query, fixed: Plan, path: AccessPath) -> Tree | None:
-        """Like `tree`, with a single one of the `candidate_paths` of the shape of `fixed`."""
-        if path is fixed.path:
-            return self._in_order(query, fixed)
-        try:
-            return self._in_order(query, self._planner.along(Request(query, fixed.searches), path))
-        except RowError:
-            return None
+    def _tree_along(self, query: Query, fixed: Plan, path: AccessPath) -> Tree:
+        plan = fixed if path is fixed.path else self._planner.along(Request(query, fixed.searches), path)
+        return self._in_order(query, plan)
 
     def _in_order(self, query: Query, root: Node) -> Tree:
         if not query.needs_order:

@@ -19,15 +19,22 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError
-from pytikv.model.queries.language.binding import Bound, on_terms, with_results
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, leaves_of, readable_in, subqueries_in
+from pytikv.model.queries.language.subqueries import (
+    Bound,
+    Results,
+    leaves_of,
+    on_terms,
+    readable_in,
+    subqueries_in,
+    with_results,
+)
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape
 from pytikv.model.queries.planning.key_ranges import PlanBuilder, Request, TooManyRanges
 from pytikv.model.queries.planning.path_choice import PathChoice, candidate_paths
-from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, Plan
+from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, Plan, with_fallbacks
 from pytikv.model.queries.planning.searches import FILTER, SINGLE, Kind, Search, further_searches, searches_of
 from pytikv.model.storage.layout import Layout
 
@@ -160,18 +167,12 @@ class Planner(Generic[R]):
 
     def constants(self, query: Query) -> dict[str, object]:
         """Return the fields for which a query allows a single value, with that value as keys have it."""
-        searches = searches_of(query.conditions, self._types, trusts_types=self._is_text).items()
+        searches = self._request(query, False).searches.items()
         single = {field: search.values[0] for field, search in searches if search.kind in SINGLE}
         return {field: value for field, value in single.items() if field not in self._types.by_element}
 
     def _best(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> Plan:
-        request = self._request(query, asks_subqueries, left_out)
-        try:
-            plan = self._plan(request, self._shape(request))
-        except TooManyRanges:
-            plan = None
-        # This stands outside the handler, so that its errors have no such context.
-        plan = plan or self._with_fewest_ranges(request)
+        plan = self._with_fewest_ranges(self._request(query, asks_subqueries, left_out))
         if query.named is None and plan.index is not None:
             plan.fallback = functools.partial(self._without, left_out | {plan.index.name}, query, asks_subqueries)
         return plan
@@ -209,7 +210,7 @@ class Planner(Generic[R]):
 
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
-        yield from _with_fewer_indexes(best)
+        yield from with_fallbacks(best)
         if query.is_select:
             yield from self._narrowed_plans(best)
             yield from self._plans_with_fewer_values(query, best)
@@ -242,7 +243,7 @@ class Planner(Generic[R]):
 
     def _narrowed_plans(self, best: Plan) -> Iterator[Plan]:
         """Yield the plans by which version 0.3 sorted a few rows, although another path gave their order."""
-        for plan in _with_fewer_indexes(best):
+        for plan in with_fallbacks(best):
             if plan.shape is None or plan.sort is not None or plan.pending is not None:
                 continue
             path = PathChoice(self._layout, self._records, plan.shape).narrowest()
@@ -306,10 +307,3 @@ class Planner(Generic[R]):
 
 def _has_subquery_values(query: Query) -> bool:
     return any(condition.values for condition, _ in leaves_of(query.conditions, Bound))
-
-
-def _with_fewer_indexes(plan: Plan | None) -> Iterator[Plan]:
-    """Yield a plan and its fallbacks, which ran instead while its index was not built."""
-    while plan is not None:
-        yield plan
-        plan = plan.fallback()

@@ -15,8 +15,8 @@ from __future__ import annotations
 import bisect
 import dataclasses
 import operator
-from collections.abc import Callable, Mapping, Sequence
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple, TypeAlias
 
 from pytikv.errors import InvalidArgument
 from pytikv.model.queries.language.conditions import Condition
@@ -49,18 +49,6 @@ class Pending(NamedTuple):
     plan_with: Callable[[Results], Plan]
     changes_rows: bool
     """As in the `Query` that has the subqueries."""
-
-
-class Choices(Protocol):
-    """The ways to the rows of a query that has several."""
-
-    def tree(self, left_out: frozenset[str] = ...) -> Tree | None:
-        """Return all ways that need none of some indexes, or None if the query cannot run without these."""
-        ...
-
-    def along(self, fixed: Plan, path: AccessPath) -> Tree | None:
-        """Return the way by one path of the shape of `fixed`, or None if that path cannot search these values."""
-        ...
 
 
 @dataclasses.dataclass(slots=True)
@@ -107,8 +95,10 @@ class Plan:
     shape: Shape | None = dataclasses.field(default=None, compare=False)
     has_alternatives: bool = False
     """Whether another path may be cheaper."""
-    choices: Choices | None = dataclasses.field(default=None, compare=False)
-    """If this is set, the plan itself does not run."""
+    choices: Callable[[frozenset[str]], Tree | None] | None = dataclasses.field(default=None, compare=False)
+    """If this is set, the plan itself does not run. The function gets the indexes to avoid, and returns the `Tree`."""
+    single_choice: Callable[[Plan, AccessPath], Tree] | None = dataclasses.field(default=None, compare=False)
+    """Gets this plan and a path of its shape, and returns the tree of only that path. Raises RowError."""
     is_stand_in: bool = False
     """Whether only `choices` can find the rows. The plan, which would read the whole table, then serves for cursors."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
@@ -320,6 +310,13 @@ class Plan:
         if self.reverse:
             return Span(span.head, span.start, min(span.end, own + used + (b"\0" if own < ignored else b"")))
         return Span(span.head, max(span.start, own + used + (b"" if own > ignored else b"\0")), span.end)
+
+
+def with_fallbacks(plan: Plan | None) -> Iterator[Plan]:
+    """Yield a plan and the next best ones, which run instead while its index is not built."""
+    while plan is not None:
+        yield plan
+        plan = plan.fallback()
 
 
 def can_encode(values: Sequence[object]) -> bool:

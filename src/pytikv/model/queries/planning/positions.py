@@ -2,6 +2,17 @@
 
 A *rank* is the position that `running.sorting` gives a row: its encoded values of the order, and then its encoded key.
 Ranks are the same for all paths. A *mark* is what a position tells about its row: some values, by their fields.
+
+Take `select(shop=7, status="open").order_by("day")` on a table with the key `id`. Its first page ends with row 42,
+whose day is 5. Tuples stand for their encodings:
+
+    the fixed plan reads the index (shop, day)    position  (7, 5, 42)        the cursor holds this
+    `mark_at` takes the order and the key         mark      day=5, id=42      and the constants shop=7, status="open"
+    `position_of` in the index (status, day)      position  ("open", 5, 42)   that plan continues behind it
+    `rank_of`, for a plan that sorts              rank      (5, 42)           the sort drops all rows up to it
+
+A unique index on (shop, day) would have the position (7, 5), whose mark lacks the key. Its rank is (5, `_AFTER_ALL`),
+behind all rows of that day. An arm of a union with `day=9` has no position for day 5, so `plan_near` cuts its ranges.
 """
 
 from __future__ import annotations

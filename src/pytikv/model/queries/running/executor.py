@@ -16,20 +16,18 @@ from pytikv.client.txn.for_tables.access import Reader, ReadsAhead, can_read_ahe
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use
-from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Choices, Node, Plan, Tree, UnionOf
+from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, Tree, UnionOf
 from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, plan_near, position_of, rank_of
 from pytikv.model.queries.planning.projection import projection_of
 from pytikv.model.queries.running.index_scan import Demand, IndexScan, trusts_entries
 from pytikv.model.queries.running.loading import END, RowBatch
-from pytikv.model.queries.running.lockstep import PausedCall, paused_reads
 from pytikv.model.queries.running.observing import MIN_WASTE, report_waste
-from pytikv.model.queries.running.preparing import prepared, tree_of
-from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.rereading import RereadingSort
-from pytikv.model.queries.running.semi_join import read_whole
-from pytikv.model.queries.running.sorting import AfterRank, Sort, Sorting, Union, ranks_of
+from pytikv.model.queries.running.reads import PausedCall, Reads, paused_reads
+from pytikv.model.queries.running.semi_join import check_with_none, read_whole
+from pytikv.model.queries.running.sorting import RereadingSort, Sort, Sorting, Union, after_rank, ranks_of
 from pytikv.model.queries.running.steps import (
     Deferred,
+    Dropping,
     Fields,
     Matching,
     OnePage,
@@ -38,10 +36,10 @@ from pytikv.model.queries.running.steps import (
     all_rows,
     call_in_trial,
 )
-from pytikv.model.queries.running.trial import Trial
-from pytikv.model.queries.running.trial_history import histories_of
+from pytikv.model.queries.running.trial import Trial, histories_of
 from pytikv.model.queries.running.usage import Usage
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.walk import Found
 
 R = TypeVar("R")
@@ -281,27 +279,26 @@ class RowPages(Generic[R]):
         self._rows, is_resumed = rows, self._after is not None
         plan = self.plan = await prepared(self.txn, rows, self.plan, is_resumed=is_resumed, reads=self.reads)
         if plan.choices is not None:
-            if (page := await self._by_last_winner(plan.choices)) is not None:
+            if (page := await self._by_last_winner()) is not None:
                 self._step = OnePage(page)
                 return self._step
             self._tree = await tree_of(self.txn, rows, plan)
         return await self._make_steps(counts)
 
-    async def _by_last_winner(self, choices: Choices) -> RowBatch | None:
+    async def _by_last_winner(self) -> RowBatch | None:
         """Return all rows by the path that has won the last trial, if it is still short. None: a trial must decide.
 
         That trial takes the path's first page over. It also decides after an error, which another path may not meet.
         """
         txn, plan = self.txn, self.plan
         last = histories_of(self._rows).last.get(plan.shape)
-        if last is None or not self._can_start_again():
+        if last is None or plan.single_choice is None or not self._can_start_again():
             return None
         place = last.history.short_winner(is_serializable=is_serializable(txn))
-        path = None if place is None else last.paths[place]
-        self._tree = path and choices.along(plan, path)
-        if path is None or self._tree is None:
+        if place is None or (path := last.paths[place]) is None:
             return None
         try:
+            self._tree = plan.single_choice(plan, path)
             if path.index is not None and path.index is not plan.index:
                 await self._rows.catalog.require(txn, path.index.name, asks_again=False)
             step = await self._make_steps(counts=False)
@@ -340,7 +337,7 @@ class RowPages(Generic[R]):
         """
         self._rows, self._reads = rows, paused_reads(self.reads.collected_by(ahead), None)
         plan = self.plan = self.plan.in_layout(rows.layout)
-        self._tree = plan.choices and plan.choices.tree()
+        self._tree = plan.choices and plan.choices(frozenset())
 
         async def first_page() -> RowBatch:
             step = await self._make_steps(counts)
@@ -388,7 +385,7 @@ class RowPages(Generic[R]):
             return step
         if self.reads.meter is not None:
             function = functools.partial(call_in_trial, function)
-        return Matching(step, function, self._rows.records, fields, demand.rows, self._errors)
+        return Dropping(step, Matching(function, self._rows.records, fields, demand.rows, self._errors))
 
 
 def _pairs_are_rows(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> bool:
@@ -466,7 +463,7 @@ class _StepBuilder(Generic[R]):
         if plan.gives_ranks(order):
             if mark is not None and (near := plan_near(plan, mark, order, is_arm=is_arm)) is not None:
                 run = self._run(near, reads, self._query, self._demand._replace(drops_rows=True), None)
-                return AfterRank(run, order, rank_of(plan.layout, order, mark))
+                return Dropping(run, functools.partial(after_rank, order, rank_of(plan.layout, order, mark)))
             after = None if mark is None else position_of(plan, mark, order)
             if mark is None or after is not None:
                 return self._run(plan, reads, self._query, self._demand, after)
@@ -484,3 +481,96 @@ class _StepBuilder(Generic[R]):
         plan = plan.in_layout(self._rows.layout)
         self.runs.append(IndexScan(reads, self._rows, plan, query, demand, after, self._errors))
         return self.runs[-1]
+
+
+# --- the final plan: its subqueries are read, and indexes that are not built are skipped ------------------------------
+
+
+async def with_subqueries(txn: Reader, plan: Plan, reads: Reads | None = None) -> Plan:
+    """Return a plan with the results of its subqueries, unless its `choices` decide whether to read them."""
+    if plan.pending is None or plan.choices is not None:
+        return plan
+    subqueries, plan_with, changes_rows = plan.pending
+    return plan_with(await read_whole(reads or Reads(txn), subqueries, changes_rows))
+
+
+async def prepared(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool, reads: Reads | None = None) -> Plan:
+    """Return the plan to run. `is_resumed`: the query begins at a position. Raises SchemaError."""
+    if plan.pending is not None:
+        plan = await with_subqueries(txn, plan, reads)
+    if plan.index is None:
+        await rows.catalog.require_table(txn)
+    elif is_resumed:
+        # The position belongs to this index, so no other one will do.
+        await rows.catalog.require(txn, plan.index.name)
+    elif not rows.catalog.may_search(txn, plan.index.name):
+        # The next best plan may have to read its subqueries.
+        plan = await _usable_plan(txn, rows, plan)
+        if plan.pending is not None:
+            plan = await with_subqueries(txn, plan, reads)
+    return plan.in_layout(rows.layout)
+
+
+async def _usable_plan(txn: Reader, rows: Rows[R], plan: Plan) -> Plan:
+    """Return a plan, or the best other one if its index is not built. Raises SchemaError if there is no other."""
+    try:
+        return await _usable(txn, rows, plan, asks_again=False)
+    except SchemaError:
+        # The index may have been built since the connection last read the catalog.
+        return await _usable(txn, rows, plan, asks_again=True)
+
+
+async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -> Plan:
+    errors: list[SchemaError] = []
+    while plan.index is not None:
+        try:
+            await rows.catalog.require(txn, plan.index.name, asks_again=asks_again)
+            return plan
+        except SchemaError as error:
+            errors.append(error)
+        other = plan.fallback()
+        if other is None:
+            raise errors[0]
+        plan = other
+    await rows.catalog.require_table(txn)
+    return plan
+
+
+async def tree_of(txn: Reader, rows: Rows[R], plan: Plan) -> Tree | None:
+    """Return the choices of a prepared plan that need only built indexes. None if the plan itself must run.
+
+    Raises SchemaError if the plan cannot run by itself and all its choices need an index that is not built.
+    """
+    assert plan.choices is not None
+    if plan.pending is not None:
+        # Check now, because a trial would ignore this error whenever another option wins.
+        check_with_none(plan.pending.subqueries)
+    tree = plan.choices(frozenset(await _unbuilt(txn, rows, plan, asks_again=False)))
+    if tree is not None or (plan.pending is None and not plan.is_stand_in):
+        return tree
+    errors = await _unbuilt(txn, rows, plan, asks_again=True)
+    tree = plan.choices(frozenset(errors))
+    if tree is None:
+        raise next(iter(errors.values()))
+    return tree
+
+
+async def _unbuilt(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -> dict[str, SchemaError]:
+    """Return the error for each index that a query might use, but that is not built."""
+    assert plan.shape is not None
+    fields = {*plan.searches, *(part.field for part in plan.shape.order), *rows.schema.key_fields}
+    errors = {}
+    for name, index in rows.schema.indexes.items():
+        if _may_serve(index, fields, plan):
+            try:
+                await rows.catalog.require(txn, name, asks_again=asks_again)
+            except SchemaError as error:
+                errors[name] = error.with_traceback(None)
+    return errors
+
+
+def _may_serve(index: IndexSchema, fields: Collection[str], plan: Plan) -> bool:
+    if not index.has_expressions:
+        return index.where is None and index.parts[0].field in fields
+    read = [subject.field for condition in plan.conditions for subject in condition.subjects()]
+    return index.parts[0].field in fields or not index.read_fields.isdisjoint(read)

@@ -19,10 +19,9 @@ from pytikv.model.queries.planning.aggregate_planner import AggregatePlanner
 from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals, elements_of, elements_or_values
-from pytikv.model.queries.running.executor import RowPages
+from pytikv.model.queries.running.executor import RowPages, prepared, tree_of, with_subqueries
 from pytikv.model.queries.running.index_scan import trusts_entries
 from pytikv.model.queries.running.observing import noted
-from pytikv.model.queries.running.preparing import prepared, tree_of, with_subqueries
 from pytikv.model.queries.running.steps import reader_of_fields
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms_but_none, is_a

@@ -143,7 +143,6 @@ class IndexScan(Generic[R]):
 
     @property
     def is_done(self) -> bool:
-        """See `Step`."""
         is_done = self._stored is not None and not self._ahead and self._stored.is_done
         if is_done and self.usage is not None:
             self.usage.took(())
@@ -162,7 +161,6 @@ class IndexScan(Generic[R]):
         return await self._stored.is_short()
 
     async def next_page(self) -> RowBatch:
-        """See `Step`."""
         # The filters may drop a whole page, but an empty result means the end.
         while pairs := list(await self.next_stored(MAX_FETCHED)):
             if self.plan.index is None and not self._keys_only and self._reads.own is not None:
@@ -193,7 +191,6 @@ class IndexScan(Generic[R]):
             self._wanted -= count
 
     def estimate(self) -> Estimate:
-        """See `Step`."""
         if self._stored is None or self.plan.asks_subqueries:
             return Estimate()
         left = self._in_work + len(self._ahead) if self._fetches_rows() else 0

@@ -1,24 +1,24 @@
 """Read the stored pairs of a plan's ranges, in the order of the query.
 
-Most plans have `OneRange`, which is one scan.
-
-Several ranges are opened in *waves*, whose requests leave together. Ranges that are single keys are one batch get, and
-each other range is a scan. The first wave has about as many ranges as the query needs rows, and later waves grow unless
-their pairs are large. When a scan needs another page, the scans that will soon need one fetch theirs too.
+Most plans have `OneRange`. Several ranges are opened in *waves*, whose requests leave together: one batch get for the
+single keys, and a scan for each other range. The first wave has about as many ranges as the query needs rows, and later
+waves grow unless their pairs are large. When a scan needs a page, the scans that will soon need one fetch theirs too.
 """
 
 from __future__ import annotations
 
+import bisect
 import collections
+import heapq
 import itertools
+import operator
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
-from pytikv.client.pages import LARGE_PAGE_BYTES, Pages, Paging, ScanSpec
+from pytikv.client.pages import LARGE_PAGE_BYTES, Pages, Paging, Pair, ScanSpec
 from pytikv.client.txn.for_tables.access import ParallelReads
-from pytikv.model.queries.planning.density import MAX_ENTRIES, Density
+from pytikv.model.queries.planning.access_paths import MAX_ENTRIES, Density, values_in
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.running.merging import CoalescedScan, OpenGroup, OpenRange
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
@@ -35,8 +35,164 @@ _EARLY_PAIRS: Final = 4096
 """Ranges whose turn has not come fetch no more pages once they hold so many pairs together."""
 _EARLY_PAIRS_OF_RANGE: Final = 256
 
+_Groups = list[list[Span]]
 KeysAlong = Callable[[bytes], Sequence[bytes]]
 """Returns the other keys that will be needed if a key exists."""
+
+
+class OpenRange:
+    """One range, page by page. `ignored`: the number of bytes after the head of a key that the order ignores."""
+
+    __slots__ = ("_at", "_bytes", "_cut", "_head_size", "_page", "_pages", "can_fetch", "held", "last_fetched")
+
+    def __init__(self, pages: Pages, head_size: int = 0, ignored: int = 0) -> None:
+        self._pages = pages
+        self._head_size = head_size
+        self._cut = head_size + ignored
+        self._page: Sequence[Found] = ()
+        self._at = 0
+        self._bytes: int | None = None
+        self.held = 0
+        """The number of pairs that were fetched and not taken."""
+        self.last_fetched = 0
+        self.can_fetch = True
+
+    async def fetch(self) -> None:
+        """Add the next page to the pairs that are held."""
+        page = await self._pages.next_page()
+        self.last_fetched = len(page)
+        self.can_fetch = self.last_fetched > 0 and not self._pages.is_done
+        self._page = [*self._page[self._at :], *page] if self.held else page
+        self._at, self._bytes = 0, None
+        self.held += self.last_fetched
+
+    def held_bytes(self) -> int:
+        """Return the size of the pairs that were held after the last fetch."""
+        if self._bytes is None:
+            self._bytes = sum([len(key) + len(value) for key, value in self._page])
+        return self._bytes
+
+    def fetched_bytes(self) -> int:
+        """Return the size of the pairs of the last fetch."""
+        return sum([len(key) + len(value) for key, value in self._page[len(self._page) - self.last_fetched :]])
+
+    def rank(self) -> tuple[bytes, bytes]:
+        """Return `Plan.rank` of the next pair."""
+        if not self._at:
+            # A merge takes single pairs, which is quickest from a list.
+            self._page = list(self._page)
+        key = self._page[self._at][0]
+        return key[self._cut :], key[self._head_size : self._cut]
+
+    def take(self, most: int | None) -> Sequence[Found]:
+        """Remove and return up to `most` of the pairs that are held."""
+        page, at = self._page, self._at
+        count = self.held if most is None or most > self.held else most
+        self._at += count
+        self.held -= count
+        return page[at : at + count] if at or self.held else page
+
+
+class _Head:
+    """A range in the heap of a merge, sorted by its next pair in either direction."""
+
+    __slots__ = ("rank", "reverse", "source")
+
+    def __init__(self, source: OpenRange, reverse: bool) -> None:
+        self.source = source
+        self.rank = source.rank()
+        self.reverse = reverse
+
+    def __lt__(self, other: _Head) -> bool:
+        return self.rank > other.rank if self.reverse else self.rank < other.rank
+
+
+class OpenGroup:
+    """Ranges whose pairs are merged: one for each shard, or for each value of a list."""
+
+    __slots__ = ("_heads", "_reverse", "_used_up", "is_merged", "ranges")
+
+    def __init__(self, ranges: list[OpenRange], *, reverse: bool = False) -> None:
+        self.ranges = ranges
+        self.is_merged = len(ranges) > 1
+        self._reverse = reverse
+        self._heads: list[_Head] = []
+        self._used_up = ranges
+        """The ranges that are not in the heap, and may have more pairs."""
+
+    @property
+    def is_done(self) -> bool:
+        """Whether it is known without a request that no pair is left."""
+        return not self._heads and not any(one.held or one.can_fetch for one in self._used_up)
+
+    def running_low(self) -> list[OpenRange]:
+        """Return the ranges that need a page now or soon. The ranges of a merge are used up at about the same time."""
+        return [one for one in self.ranges if one.can_fetch and 2 * one.held <= one.last_fetched]
+
+    def take(self, most: int | None) -> Sequence[Found]:
+        """Remove and return up to `most` pairs, as far as their order is known without a request."""
+        if not self.is_merged:
+            return self.ranges[0].take(most)
+        if any(one.can_fetch and not one.held for one in self._used_up):
+            return ()
+        for one in self._used_up:
+            if one.held:
+                heapq.heappush(self._heads, _Head(one, self._reverse))
+        self._used_up = []
+        return self._merged(most)
+
+    def _merged(self, most: int | None) -> list[Found]:
+        heads = self._heads
+        found: list[Found] = []
+        while heads and len(found) != most:
+            head = heads[0]
+            source = head.source
+            found += source.take(1)
+            if source.held:
+                head.rank = source.rank()
+                heapq.heapreplace(heads, head)
+                continue
+            heapq.heappop(heads)
+            if source.can_fetch:
+                self._used_up = [source]
+                break
+        return found
+
+
+class CoalescedScan:
+    """The first page of a scan over all ranges of a run, without the entries between them."""
+
+    __slots__ = ("_pages", "_run", "entries", "is_done", "rest")
+
+    def __init__(self, pages: Pages, run: Sequence[Span]) -> None:
+        self._pages = pages
+        self._run = run
+        self.is_done = False
+        self.entries = 0.0
+        """The entries that the page had for each value."""
+        self.rest: list[Span] = []
+        """The ranges that the page did not reach."""
+
+    async def next_page(self) -> Sequence[Pair]:
+        page = list(await self._pages.next_page())
+        keys = list(map(operator.itemgetter(0), page))
+        found: list[Pair] = []
+        high = 0
+        for head, start, end in self._run:
+            low = bisect.bisect_left(keys, head + start, high)
+            high = bisect.bisect_left(keys, head + end, low)
+            found += page[low:high]
+
+        self.entries = len(page) / values_in(self._run)
+        if page and not self._pages.is_done:
+            self.entries = MAX_ENTRIES
+            after = page[-1][0][len(self._run[0].head) :] + b"\0"
+            self.rest = [Span(head, max(start, after), end) for head, start, end in self._run if after < end]
+        self.is_done = True
+        return found
+
+
+# --- opening the ranges of a plan -------------------------------------------------------------------------------------
 
 
 class _Keys:
@@ -83,7 +239,7 @@ def open_pages(
     if len(groups) == 1 and len(groups[0]) == 1 and not plan.points:
         [[(head, start, end)]] = groups
         return OneRange(reads, ScanSpec(head + start, head + end, None, plan.reverse, keys_only, paging))
-    return _Waves(reads, plan, groups, paging, keys_only=keys_only, along=along)
+    return _Waves(reads, keys_only, along, plan, groups, paging)
 
 
 class OneRange(OpenRange):
@@ -98,19 +254,14 @@ class OneRange(OpenRange):
 
     @property
     def is_done(self) -> bool:
-        """See `StoredPages`."""
         return not (self.held or self.can_fetch)
 
     async def is_short(self) -> bool:
-        """See `StoredPages`."""
         return await self._reads.parallel.is_short(self._spec)
 
     async def next_page(self, most: int | None) -> Sequence[Found]:
-        """See `StoredPages`."""
         if self.can_fetch and not self.held:
-            await self._reads.run([self.fetch])
-            if (meter := self._reads.meter) is not None:
-                meter.spend(self.fetched_bytes())
+            await _fetch(self._reads, [self])
         return self.take(most)
 
 
@@ -118,14 +269,7 @@ class _Waves:
     """The `StoredPages` of some groups of ranges."""
 
     def __init__(
-        self,
-        reads: Reads,
-        plan: Plan,
-        groups: list[list[Span]],
-        paging: Paging,
-        *,
-        keys_only: bool,
-        along: KeysAlong | None,
+        self, reads: Reads, keys_only: bool, along: KeysAlong | None, plan: Plan, groups: _Groups, paging: Paging
     ) -> None:
         self._reads = reads
         self._read_along = reads.along
@@ -199,7 +343,7 @@ class _Waves:
                 self._open_values(self._density, list(itertools.chain(*run)), wave)
 
         ranges = [one for group in self._open for one in group.ranges]
-        await self._fetch(ranges)
+        await _fetch(self._reads, ranges)
         if self._density is not None:
             self._density.learn(self._entries_per_value())
         if self._waiting:
@@ -211,14 +355,10 @@ class _Waves:
     def _is_key(self, group: Sequence[Span]) -> bool:
         return len(group) == 1 and group[0].start in self._points
 
-    def _next_wave(self) -> list[list[Span]]:
+    def _next_wave(self) -> _Groups:
         """Remove and return the next groups of ranges, at least one."""
-        wave: list[list[Span]] = []
+        wave: _Groups = []
         keys, scans, points = self._most_keys, self._most_scans, self._points
-        if sum(map(len, self._waiting[:scans])) < min(keys, scans):
-            # Most queries have a single wave.
-            wave, self._waiting = self._waiting[::-1], []
-            return wave
         for group in reversed(self._waiting):
             wave.append(group)
             if points and self._is_key(group):
@@ -247,7 +387,7 @@ class _Waves:
 
     # --- values that lie close together ------------------------------------------------------------------------------
 
-    def _open_values(self, density: Density, spans: list[Span], wave: list[list[Span]]) -> None:
+    def _open_values(self, density: Density, spans: list[Span], wave: _Groups) -> None:
         for run in density.runs(spans):
             if len(run) == 1:
                 self._open.append(self._scans(run, len(wave), is_first=run == wave[0]))
@@ -280,12 +420,7 @@ class _Waves:
         due = self._open[0].running_low()
         if len(self._open) > 1:
             due += self._early(_EARLY_PAIRS if most is None or self._paging.wanted is None else most)
-        await self._fetch(due)
-
-    async def _fetch(self, ranges: Sequence[OpenRange]) -> None:
-        await self._reads.run([one.fetch for one in ranges])
-        if (meter := self._reads.meter) is not None:
-            meter.spend(sum([one.fetched_bytes() for one in ranges]))
+        await _fetch(self._reads, due)
 
     def _early(self, pairs: int) -> list[OpenRange]:
         """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""
@@ -298,6 +433,12 @@ class _Waves:
                 break
             due += [one for one in group.ranges if one.can_fetch and one.held < _EARLY_PAIRS_OF_RANGE]
         return due
+
+
+async def _fetch(reads: Reads, ranges: Sequence[OpenRange]) -> None:
+    await reads.run([one.fetch for one in ranges])
+    if reads.meter is not None:
+        reads.meter.spend(sum([one.fetched_bytes() for one in ranges]))
 
 
 def _share(paging: Paging, parts: int) -> Paging:

@@ -8,19 +8,28 @@ from collections.abc import Callable, Collection, Coroutine, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.queries.language.binding import bound, with_results
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, Row, Use, innermost_first, readable_in, subqueries_of
+from pytikv.model.queries.language.subqueries import (
+    Results,
+    Row,
+    Use,
+    bound,
+    innermost_first,
+    readable_in,
+    subqueries_of,
+    with_results,
+)
 from pytikv.model.queries.planning import key_ranges
-from pytikv.model.queries.running.lockstep import (
+from pytikv.model.queries.running.reads import (
+    Meter,
     PausedCall,
+    Reads,
     charge_in_advance,
     in_lockstep,
     paused_reads,
     send_cheapest,
 )
-from pytikv.model.queries.running.reads import Meter, Reads
 from pytikv.model.queries.running.steps import MAX_HELD, raise_final
 from pytikv.model.records.values import comparable
 

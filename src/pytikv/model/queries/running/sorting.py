@@ -7,6 +7,7 @@ come in the same order as with that index, and a cursor can hold the rank; see `
 from __future__ import annotations
 
 import bisect
+import collections
 import operator
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
@@ -14,15 +15,18 @@ from typing import Any, Final, NamedTuple
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
 from pytikv.model.queries.planning.positions import rank_of, rank_of_value
+from pytikv.model.queries.running.index_scan import MAX_FETCHED, IndexScan
 from pytikv.model.queries.running.loading import END, RowBatch
-from pytikv.model.queries.running.lockstep import PausedCall, paused_reads, send_together
-from pytikv.model.queries.running.reads import Reads
+from pytikv.model.queries.running.reads import Meter, PausedCall, Reads, paused_reads, send_together
 from pytikv.model.queries.running.steps import Estimate, Fields, Step, in_form, reader_of_fields
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.table_schema import Part
 from pytikv.model.storage.walk import Found
 
 _rank: Final = operator.itemgetter(0)
+
+
+_HELD_BYTES: Final = 16 << 20
 
 
 class RankedRow(NamedTuple):
@@ -108,7 +112,6 @@ class Sort:
         self.is_done = False
 
     def estimate(self) -> Estimate:
-        """See `Step`."""
         return self._inner.estimate()._replace(rows_held=len(self._kept))
 
     async def next_page(self) -> RowBatch:
@@ -158,30 +161,9 @@ class Sort:
             raise self._records.error(f"has the value {shown(value)}, which cannot be sorted", part.field) from error
 
 
-class AfterRank:
-    """Drops the rows of a step, which has them in `order`, up to a rank."""
-
-    def __init__(self, inner: Step, order: Sequence[Part], rank: bytes) -> None:
-        self._inner = inner
-        self._order = order
-        self._rank = rank
-
-    @property
-    def is_done(self) -> bool:
-        """See `Step`."""
-        return self._inner.is_done
-
-    def estimate(self) -> Estimate:
-        """See `Step`."""
-        return self._inner.estimate()
-
-    async def next_page(self) -> RowBatch:
-        """See `Step`."""
-        while (page := await self._inner.next_page()).rows:
-            page = page.only([rank > self._rank for rank in ranks_of(page, self._order)])
-            if page.rows:
-                return page
-        return END
+def after_rank(order: Sequence[Part], rank: bytes, page: RowBatch) -> RowBatch:
+    """Return those rows of a page in an order that follow a rank."""
+    return page.only([own > rank for own in ranks_of(page, order)])
 
 
 def _rank_without_key(row: RankedRow) -> bytes:
@@ -220,16 +202,13 @@ class Union:
 
     @property
     def is_done(self) -> bool:
-        """See `Step`."""
         return all(not arm.waiting and arm.run.is_idle and (arm.has_ended or arm.step.is_done) for arm in self._arms)
 
     def estimate(self) -> Estimate:
-        """See `Step`."""
         left, at_least, held = zip(*[arm.step.estimate() for arm in self._arms], strict=True)
         return Estimate(None if None in left else sum(left), sum(at_least), sum(held))
 
     async def next_page(self) -> RowBatch:
-        """See `Step`."""
         if self._order is None:
             return await self._next_of_any_arm()
         return await self._next_merged(self._order)
@@ -261,3 +240,51 @@ class Union:
             rows += arm.waiting[:count]
             del arm.waiting[:count]
         return page_of(sorted(rows, key=self._sort_key))
+
+
+# --- sorting for an iterator ------------------------------------------------------------------------------------------
+
+
+class RereadingSort:
+    """Sorts a path of a trial for an iterator, whose caller expects it to need little memory.
+
+    Beyond `_HELD_BYTES`, it keeps only ranks and keys, and reads those rows again. So the timestamp must be fixed.
+    """
+
+    def __init__(self, path: IndexScan[Any], records: Records[Any], sorting: Sorting, meter: Meter) -> None:
+        self._path = path
+        self._records = records
+        self._sorting = sorting
+        self._meter = meter
+        self._sort = Sort(path, records, sorting, self._part_to_hold)
+        self._waiting: collections.deque[RankedRow] = collections.deque()
+        self.is_done = False
+
+    def estimate(self) -> Estimate:
+        return self._sort.estimate()
+
+    async def next_page(self) -> RowBatch:
+        if not self._sort.is_done:
+            self._waiting.extend(await self._sort.sorted_rows())
+        page = END
+        while self._waiting and not page.rows:
+            count = min(MAX_FETCHED, len(self._waiting))
+            page = await self._completed([self._waiting.popleft() for _ in range(count)])
+        self.is_done = not self._waiting
+        return page
+
+    def _part_to_hold(self, page: RowBatch) -> RowBatch:
+        if self._meter.cost_with(0) <= _HELD_BYTES:
+            return page
+        return RowBatch(self._path.without_rows(page.pairs), [None] * len(page.rows))
+
+    async def _completed(self, rows: list[RankedRow]) -> RowBatch:
+        """Return a page of sorted rows, after reading those that were not held."""
+        if missing := [row.pair for row in rows if row.row is None]:
+            again = await self._path.read_again(missing)
+            found = dict(zip(again.encoded_keys(), again.rows, strict=True))
+            rows = [row._replace(row=found.get(row.key, row.row)) for row in rows]
+        # `delete_range` removes rows from earlier snapshots too.
+        page = page_of([row for row in rows if row.row is not None])
+        page.rows = in_form(self._records, page.rows, self._sorting.fields_needed(self._records), self._sorting.fields)
+        return page

@@ -1,10 +1,10 @@
-"""What all steps of a running query have in common, and the small steps `Matching`, `Deferred` and `OnePage`.
+"""What all steps of a running query have in common, and the small steps `Dropping`, `Deferred` and `OnePage`.
 
 A step returns its rows in pages, and gets them from the steps below it:
 
     RowPages            the offset and the limit
       Sort              if no path gives the order
-        Matching        the functions among the conditions
+        Dropping        the functions among the conditions
           Trial         if several options may be the cheapest
             IndexScan   the ranges of one plan, their rows, and the filters
             Union       the terms of `a | b`, each by its own path
@@ -14,6 +14,7 @@ Every step works on a whole page, because a Python call for each row would cost 
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn, Protocol
 
@@ -121,54 +122,48 @@ def raise_final(reads: Reads, error: Exception) -> NoReturn:
     raise error
 
 
-class Matching:
-    """Drops the records for which a function is false, and returns the others in the form `fields`.
+class Dropping:
+    """Returns those rows of each page of a step that `keep` returns."""
 
-    The function is not called again once `wanted` records have passed.
-    """
-
-    def __init__(
-        self,
-        inner: Step,
-        function: Callable[[Any], object],
-        records: Records[Any],
-        fields: Fields,
-        wanted: int | None,
-        errors: RowErrors,
-    ) -> None:
+    def __init__(self, inner: Step, keep: Callable[[RowBatch], RowBatch]) -> None:
         self._inner = inner
-        self._function = function
-        self._records = records
-        self._fields = fields
-        self._wanted = wanted
-        self._errors = errors
-        self._passed = 0
+        self._keep = keep
+        self.estimate = inner.estimate
 
     @property
     def is_done(self) -> bool:
-        """See `Step`."""
         return self._inner.is_done
 
     async def next_page(self) -> RowBatch:
-        """See `Step`."""
         while (page := await self._inner.next_page()).rows:
-            page = page.only(map(self._keeps, page.rows, self._errors.has_failed(page)))
-            if page.rows:
-                page.rows = in_form(self._records, page.rows, None, self._fields)
+            if (page := self._keep(page)).rows:
                 return page
         return END
+
+
+@dataclasses.dataclass
+class Matching:
+    """Keeps the records for which a function is true, in the form `fields`, until `wanted` records have passed."""
+
+    function: Callable[[Any], object]
+    records: Records[Any]
+    fields: Fields
+    wanted: int | None
+    errors: RowErrors
+    passed: int = 0
+
+    def __call__(self, page: RowBatch) -> RowBatch:
+        page = page.only(map(self._keeps, page.rows, self.errors.has_failed(page)))
+        page.rows = in_form(self.records, page.rows, None, self.fields)
+        return page
 
     def _keeps(self, record: object, has_failed: bool) -> bool:
         if has_failed:
             return True
-        if self._passed == self._wanted or not self._function(record):
+        if self.passed == self.wanted or not self.function(record):
             return False
-        self._passed += 1
+        self.passed += 1
         return True
-
-    def estimate(self) -> Estimate:
-        """See `Step`."""
-        return self._inner.estimate()
 
 
 class Deferred:
@@ -181,17 +176,14 @@ class Deferred:
 
     @property
     def is_done(self) -> bool:
-        """See `Step`."""
         return self._inner is not None and self._inner.is_done
 
     async def next_page(self) -> RowBatch:
-        """See `Step`."""
         if self._inner is None:
             self._inner = await self._make()
         return await self._inner.next_page()
 
     def estimate(self) -> Estimate:
-        """See `Step`."""
         if self._inner is None:
             return Estimate()
         return Estimate(rows_left=0) if self._is_sure else self._inner.estimate()
@@ -205,12 +197,10 @@ class OnePage:
         self.is_done = False
 
     async def next_page(self) -> RowBatch:
-        """See `Step`."""
         page, self._page, self.is_done = self._page, END, True
         return page
 
     def estimate(self) -> Estimate:
-        """See `Step`."""
         return Estimate(rows_left=0)
 
 

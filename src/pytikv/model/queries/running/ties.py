@@ -5,7 +5,7 @@
 
 The pairs that are equal in the order are a *run*. A short run is sorted once the first pair after it has arrived. A
 long one is read again from its other end, so neither the memory nor the cost of a first page grows with its length.
-This module also sorts ties that an index keeps apart because some have 1 and others 1.0; see `number_classes`.
+This module also sorts ties that an index keeps apart because some have 1 and others 1.0.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final
 
 from pytikv.client.pages import Paging
 from pytikv.model.queries.planning.access_paths import Ties
-from pytikv.model.queries.planning.number_classes import skipped_forms
+from pytikv.model.queries.planning.key_ranges import skipped_forms
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.running.ranges import FIRST_PAGE, StoredPages
 from pytikv.model.storage.key_encoding import Range
@@ -58,18 +58,15 @@ class TiesByKey:
 
     @property
     def is_done(self) -> bool:
-        """See `StoredPages`."""
         return not self._ready and self._has_read_all()
 
     async def is_short(self) -> bool:
-        """See `StoredPages`."""
         return await self._pages.is_short()
 
     def _has_read_all(self) -> bool:
         return not self._run and self._turned is None and self._pages.is_done
 
     async def next_page(self, most: int | None) -> Sequence[Found]:
-        """See `StoredPages`."""
         while len(self._ready) < (most or 1) and not self._has_read_all():
             await self._read((most or _LONG_RUN) - len(self._ready))
         found = self._ready[:most]

@@ -17,10 +17,9 @@ from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.running.executor import RowPages
+from pytikv.model.queries.running.executor import RowPages, with_subqueries
 from pytikv.model.queries.running.index_scan import MAX_FETCHED
 from pytikv.model.queries.running.observing import noted
-from pytikv.model.queries.running.preparing import with_subqueries
 from pytikv.model.queries.writing.recheck import Judge
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.pending import Pending

@@ -20,9 +20,9 @@ from pytikv.errors import WriteConflict
 from pytikv.model.queries.language.conditions import AllOf, Condition
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results
-from pytikv.model.queries.language.type_mismatches import watched
 from pytikv.model.queries.planning.plans import Plan
 from pytikv.model.queries.planning.projection import may_drop_rows
+from pytikv.model.queries.running.filtering import watched
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import SemiJoin
 from pytikv.model.rows.by_key import NewRow, Rows

@@ -17,7 +17,7 @@ import inspect
 import itertools
 import re
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.pages import Paging
@@ -29,14 +29,14 @@ from pytikv.errors import WrongType
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Label
 from pytikv.model.errors import shown
+from pytikv.model.queries.language.column_texts import hidden_name
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Assignments
-from pytikv.model.queries.language.hidden_names import hidden_name
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.per_table import Queries
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import Plan, with_fallbacks
+from pytikv.model.queries.running.executor import prepared
 from pytikv.model.queries.running.loading import keys_of_rows
-from pytikv.model.queries.running.preparing import prepared
 from pytikv.model.queries.running.ranges import StoredPages, open_pages
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.writing.recheck import Judge
@@ -54,13 +54,6 @@ R = TypeVar("R")
 
 _CONSTANTS: Final = frozenset({type(None), bool, int, float, bytes, datetime.datetime, datetime.date})
 _COLUMN: Final = re.compile(r"\bc\.(\w+)")
-
-
-def _choices(plan: Plan | None) -> Iterator[Plan]:
-    """Yield a plan and the next best ones."""
-    while plan is not None:
-        yield plan
-        plan = plan.fallback()
 
 
 class StepwiseChange(Generic[R]):
@@ -87,7 +80,7 @@ class StepwiseChange(Generic[R]):
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         planner, path = Queries(self._rows, b"").planner, state["_plan"]
-        plans = (plan for plan in _choices(planner.plan(self._candidates)) if plan.index_name == path)
+        plans = (plan for plan in with_fallbacks(planner.plan(self._candidates)) if plan.index_name == path)
         self._plan = next(plans, None) or planner.plan(self._candidates._replace(named=path))
         self._walked = self._plan if state["_walked"] == path else self._all_rows()
 
@@ -134,7 +127,7 @@ class StepwiseChange(Generic[R]):
         return [Pass(self._spans(), self._step)]
 
     async def _run_named(self, db: AsyncTransactionClient, walk: Walk, name: str, once: bool) -> Progress:
-        by_key = next((plan for plan in _choices(self._plan) if plan.index is None), None)
+        by_key = next((plan for plan in with_fallbacks(self._plan) if plan.index is None), None)
         self._plan, self._walked = by_key or self._plan, by_key or self._all_rows()
         await self._rows.catalog.require_table(await db.snapshot())
         place, kind = self._rows.schema.place, "delete" if self._function is None else "backfill"

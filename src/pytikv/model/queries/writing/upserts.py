@@ -3,12 +3,15 @@
 Two racing calls write the same key: that of the row, or that of the unique entry. A pessimistic transaction locks that
 key with its first read, whether it exists or not, so the second call waits and then finds the row. An optimistic one
 gets a WriteConflict, and its retry finds the row.
+
+With `by` and without `update`, defaults replace stored values. Most records do not remember which fields were given, so
+a program that means the default looks like one that has forgotten `update`. Therefore every client only warns.
 """
 
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Generic, NoReturn, TypeVar
 
 from pytikv.client.txn.for_tables.access import backend_of, can_read_ahead, has_written, reads_newest, snapshot_at
@@ -18,13 +21,15 @@ from pytikv.model.errors import RowExists, UniqueViolation, shown
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.unique import built_index, renew_beside_entries, unique_indexes, unique_keys
-from pytikv.model.queries.writing.reset_fields import warn_of_resets
+from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import Field, kind_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import INSERT, PROGRAM, UPDATE, RowChange, Write
 from pytikv.model.rows.pending import Pending
 from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.table_schema import IndexSchema
+from pytikv.settings.strictness import warn_caller
 
 R = TypeVar("R")
 
@@ -253,3 +258,37 @@ class Upsert(Generic[R]):
                 "written its key or one of its unique values meanwhile: run the transaction again",
                 key=key,
             )
+
+
+# --- fields that an upsert resets -------------------------------------------------------------------------------------
+
+
+def warn_of_resets(records: Records[R], record: R, stored: R, names: Iterable[str]) -> None:
+    """Warn if a default of `record` is about to replace another value of `stored`, in one of the fields `names`."""
+    fields = [records.fields[name] for name in names if name in records.fields]
+    defaults = [field.name for field in fields if _may_be_default(record, field)]
+    reset = [name for name in defaults if not _is_same(records.get(record, name), records.get(stored, name))]
+    if reset:
+        # The values are left out: they may be secret, and Python shows each distinct text once more.
+        text = (
+            f"may lose data: upsert replaces the stored values of {', '.join(map(repr, reset))} by what may be only "
+            "the record's defaults. List the fields to change in update=[...]"
+        )
+        warn_caller(str(records.error(text)))
+
+
+def _may_be_default(record: Any, field: Field) -> bool:
+    if field.default is None:
+        return False
+    kind = kind_of(type(record))
+    if kind == "protobuf":
+        return all(given.name != field.name for given, _ in record.ListFields())
+    if kind == "pydantic" and field.name in record.model_fields_set:
+        return False
+    # Any value can come from a factory, such as that of a random token.
+    return not field.constant or _is_same(getattr(record, field.name), field.constant[0])
+
+
+def _is_same(one: object, other: object) -> bool:
+    are_both_nan = one != one and other != other
+    return one == other or are_both_nan

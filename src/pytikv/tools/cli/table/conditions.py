@@ -11,9 +11,8 @@ from typing import Any, Final, NamedTuple
 from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.model import Condition, Desc, QueryWarning, RowError, Table
 from pytikv.model.earlier_queries.keywords import keyword_condition
-from pytikv.model.queries.language.arguments import checked_conditions, checked_order
+from pytikv.model.queries.language.arguments import checked_conditions, checked_order, suspect_constant
 from pytikv.model.queries.language.columns import checked_text
-from pytikv.model.queries.language.constant_checks import suspect_constant
 from pytikv.model.queries.language.leaves import HasElement, StartsWith
 from pytikv.model.queries.language.query import Query
 from pytikv.settings.strictness import Hazard, report
