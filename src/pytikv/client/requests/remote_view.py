@@ -31,7 +31,6 @@ from pytikv.client.resilience.admission import StillQueued
 from pytikv.codec import memcomparable
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import ConnectionFailed, TikvError
-from pytikv.introspection.frames import is_interrupt
 from pytikv.observe.state import ClusterStats
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig
@@ -215,7 +214,7 @@ class RemoteView:
         try:
             return await self.rt.with_deadline(attempt, patience.until, patience.extend)
         except TimeoutError as error:
-            if isinstance(error, TikvError) or is_interrupt(error):
+            if not patience.has_raised(error):
                 raise
             return self._call(began, FailedAttempt(region, (route.peer, patience.error()), 0.0, patience.way))
 

@@ -254,7 +254,7 @@ class RequestSender(FailureHandler):
         try:
             return await self._rt.with_deadline(attempt, patience.until, patience.extend)
         except TimeoutError as error:
-            if isinstance(error, TikvError) or is_interrupt(error):
+            if not patience.has_raised(error):
                 raise
             return patience.error()
 
@@ -436,6 +436,11 @@ class Patience:
             return None
         sender._loader.check_leader_soon(region)
         return now + _LOOK_EVERY_S
+
+    @staticmethod
+    def has_raised(error: TimeoutError) -> bool:
+        """Tell whether a timeout comes from `with_deadline`, and not from the attempt or a signal handler."""
+        return not isinstance(error, TikvError) and not is_interrupt(error)
 
     def error(self) -> RpcError:
         """Return the result of an attempt that `extend` has ended."""
