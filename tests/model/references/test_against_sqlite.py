@@ -12,7 +12,7 @@ import sqlite3
 
 import pytest
 
-from pytikv.model import Desc, Index, Ref, ReferenceViolation, RowExists, Table
+from pytikv.model import Desc, Index, Ref, ReferenceViolation, RowExists, Table, columns
 
 IDS = range(6)
 ACTIONS = {"restrict": "NO ACTION", "cascade": "CASCADE", "set_null": "SET NULL"}
@@ -66,9 +66,10 @@ class Pair:
                     # With the last two, a `set_null` of the other reference moves the row's entry.
                     other = "b" if field == "a" else "a"
                     tails = [(field,), (Desc(field), "note"), (field, other), (field, Desc("changed"))]
-                    indexes.append(Index(*self.lead, *rng.choice(tails)))
-        columns = f"tenant INT, id INT, a INT, b INT, note INT, PRIMARY KEY ({', '.join(self.key)})"
-        self.sql.execute(f"CREATE TABLE {name} ({columns}{''.join(clauses)})")
+                    where = columns(Row).b != None if field == "b" else None  # noqa: E711 (a condition)
+                    indexes.append(Index(*self.lead, *rng.choice(tails), where=where))
+        declared = f"tenant INT, id INT, a INT, b INT, note INT, PRIMARY KEY ({', '.join(self.key)})"
+        self.sql.execute(f"CREATE TABLE {name} ({declared}{''.join(clauses)})")
         key = (*self.lead, rng.choice(["id", Desc("id")]))
         shards = rng.choice([0, 0, 3])
         return Table(name, Row, key=key, index=indexes, refs=refs, updated="changed", shards=shards, prefix=prefix)

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.description.stored_form import parts_of, without_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.expression_json import FORMAT, from_json, to_json
+from pytikv.model.expressions.implication import holds_without_none
 from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.terms import Term
 from pytikv.model.storage.table_schema import Part
@@ -121,6 +122,20 @@ def spelled(form: _Form) -> str:
     if not form.get("partial"):
         return parts
     return f"{parts} where {condition_text(form) or 'a function is true'}"
+
+
+def has_rows_with_values(form: _Form, count: int) -> bool:
+    """Tell whether an index has an entry for each row in which none of its first `count` parts is None."""
+    if not form.get("partial"):
+        return True
+    stored = form.get("expressions", {})
+    if stored.get("format") != FORMAT or "where" not in stored:
+        return False
+    try:
+        condition = from_json(stored["where"])
+    except SchemaError:
+        return False
+    return holds_without_none(condition, [part.field for part in parts_of(form["fields"])[:count]])
 
 
 def condition_text(form: _Form) -> str:

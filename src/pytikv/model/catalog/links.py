@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv.model.catalog.expression_forms import has_rows_with_values
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.storage.layout import shard_part
 from pytikv.model.storage.place import Place
@@ -90,10 +91,9 @@ class Link(NamedTuple):
         return self.is_like(later) and self.target == later.target and self.known >= later.known
 
     def is_served_by(self, form: Form) -> bool:
-        """Tell whether the key or index with this form has all rows, sorted by the link's fields."""
-        if form.get("partial") or form.get("each"):
-            return False
-        return self._begins(form.get("names") or [[field.lstrip("-")] for field in form.get("fields", ())])
+        """Tell whether the key or index with this form has all rows with a parent, sorted by the link's fields."""
+        names = form.get("names") or [[field.lstrip("-")] for field in form.get("fields", ())]
+        return not form.get("each") and self._begins(names) and has_rows_with_values(form, len(self.names))
 
     def _begins(self, names: Sequence[Sequence[str]]) -> bool:
         pairs = zip(self.names, names, strict=False)

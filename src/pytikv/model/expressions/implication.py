@@ -5,11 +5,11 @@ The proof goes by the form of the two, so it may fail although the statement is 
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Iterable, Set
 from typing import Final
 
 from pytikv.model.expressions.evaluation import MixedZonesError, holds, index_test
-from pytikv.model.expressions.nodes import And, Comparison, Expression, In, Not, Or
+from pytikv.model.expressions.nodes import And, Comparison, Expression, In, Not, Or, all_of, negated
 from pytikv.model.records.terms import Term
 
 _NARROWER: Final = {
@@ -42,6 +42,11 @@ def implies(given: Expression, wanted: Expression) -> bool:
     if isinstance(given, And):
         return any(implies(part, wanted) for part in given.parts)
     return _follows_from_constants(given, wanted)
+
+
+def holds_without_none(condition: Expression, fields: Iterable[str]) -> bool:
+    """Tell whether each row in which none of some fields is None is known to meet a condition."""
+    return implies(all_of(negated(In(Term(field), frozenset([None]))) for field in fields), condition)
 
 
 def _mirrored(expression: Expression) -> Expression:

@@ -9,6 +9,7 @@ from pytikv.model.catalog.index_forms import key_types, names_of
 from pytikv.model.catalog.links import CASCADE, RESTRICT, SET_NULL, Link, Target
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.schemas.rules import finds_children
 from pytikv.model.storage.table_schema import TableSchema, check_name
 
 OnDelete = Literal["restrict", "cascade", "set_null"]
@@ -104,8 +105,8 @@ def _fault_of_child(rows: Rows[Any], fields: tuple[str, ...], ref: object) -> st
         return f"must consist of fields of {records.cls.__name__}: {', '.join(records.fields)}"
     if schema.is_text:
         return "cannot be kept with text keys, because other programs write such tables"
-    whole = [one.fields for one in schema.indexes.values() if one.where is None and one.each is None]
-    if not any(path[: len(fields)] == fields for path in (schema.key_fields, *whole)):
+    has_index = any(finds_children(index, fields) for index in schema.indexes.values())
+    if not has_index and schema.key_fields[: len(fields)] != fields:
         return f"needs a key or an index of all rows that begins with its fields: add index=[{_spec(fields)}]"
     if ref.on_delete == SET_NULL and not nullable_fields(rows, fields):
         return "has on_delete='set_null', so it needs a field that may be None and is not part of the key"

@@ -153,8 +153,8 @@ def _faults_of_options(schema: Schema) -> Iterator[str]:
 
 
 def _faults_of_reference(schema: Schema, ref: Reference) -> Iterator[str]:
-    whole = [index.fields for index in schema.indexes.values() if rules.is_plain(index)]
-    if not any(fields[: len(ref.fields)] == ref.fields for fields in (schema.key_fields, *whole)):
+    has_index = any(rules.finds_children(index, ref.fields) for index in schema.indexes.values())
+    if not has_index and schema.key_fields[: len(ref.fields)] != ref.fields:
         yield f"needs a key or an index of all rows that begins with {', '.join(ref.fields)}"
     free = [schema.fields[name] for name in ref.fields if name not in schema.key_fields]
     if ref.on_delete == "set_null" and not any(is_nullable(field.type) for field in free):

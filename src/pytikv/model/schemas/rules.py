@@ -8,6 +8,7 @@ from typing import Any
 
 from pytikv.model.description.stored_form import part_texts, parts_of, without_empty
 from pytikv.model.expressions.expression_json import from_json, to_json
+from pytikv.model.expressions.implication import holds_without_none
 from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.terms import Term
 from pytikv.model.storage.table_schema import IndexSchema
@@ -43,6 +44,13 @@ def moved(term: Term, rename: Callable[[Path], Path]) -> Term:
 def is_plain(index: IndexSchema) -> bool:
     """Tell whether an index has exactly one entry for each row."""
     return index.where is None and index.each is None
+
+
+def finds_children(index: IndexSchema, fields: tuple[str, ...]) -> bool:
+    """Tell whether an index begins with the fields of a reference, and has one entry for each row with a parent."""
+    if index.fields[: len(fields)] != fields or index.each is not None:
+        return False
+    return index.where is None or (index.condition is not None and holds_without_none(index.condition, fields))
 
 
 def same_index(index: IndexSchema, others: Mapping[str, IndexSchema]) -> str:

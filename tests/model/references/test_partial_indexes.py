@@ -1,0 +1,78 @@
+"""An index of the rows that refer to a parent serves the reference. `test_against_sqlite` has generated calls."""
+
+import dataclasses
+
+import pytest
+
+from pytikv.model import Index, Migrations, Ref, ReferenceViolation, SchemaError, Table, apply, columns
+
+
+@dataclasses.dataclass
+class Team:
+    id: int
+
+
+@dataclasses.dataclass
+class Member:
+    id: int
+    team: int | None = None
+    left: int | None = None
+
+
+c = columns(Member)
+HAS_TEAM = c.team != None  # noqa: E711 (a condition)
+IN_TEAMS = Index("team", where=HAS_TEAM, name="in_teams")
+MEMBERS = [Member(1, 1), Member(2, 2), Member(3)]
+
+
+def declare(index, on_delete="restrict"):
+    teams = Table("team", Team, key="id")
+    return teams, Table("member", Member, key="id", index=[index], refs={"team": Ref(teams, on_delete)})
+
+
+def fill(db, teams, members):
+    teams.put_many(db, [Team(1), Team(2), Team(3)])
+    members.put_many(db, MEMBERS)
+
+
+@pytest.mark.parametrize(
+    ("on_delete", "left"), [("cascade", MEMBERS[1:]), ("set_null", [Member(1), *MEMBERS[1:]]), ("restrict", MEMBERS)]
+)
+def test_a_delete_finds_the_children(strict_db, on_delete, left):
+    teams, members = declare(IN_TEAMS, on_delete)
+    fill(strict_db, teams, members)
+    teams.delete(strict_db, 3)
+    if on_delete == "restrict":
+        with pytest.raises(ReferenceViolation):
+            teams.delete(strict_db, 1)
+    else:
+        teams.delete(strict_db, 1)
+    assert members.select().all(strict_db) == left
+    assert members.check(strict_db).is_sound
+
+
+@pytest.mark.parametrize("where", [c.team > 0, c.left != None, HAS_TEAM & (c.left == None), ~HAS_TEAM], ids=repr)  # noqa: E711
+def test_an_index_that_may_lack_a_child_is_refused(where):
+    with pytest.raises(SchemaError, match="add index"):
+        declare(Index("team", where=where))
+
+
+@pytest.mark.long
+def test_it_can_replace_a_full_index(db):
+    fill(db, *declare("team"))
+    teams, members = declare(IN_TEAMS)
+    apply(db, [teams, members])
+    members.drop_index(db, "team")
+    assert members.check(db).is_sound
+    with pytest.raises(ReferenceViolation):
+        teams.delete(db, 1)
+
+
+@pytest.mark.long
+def test_it_serves_a_program_that_does_not_know_the_children(strict_db, tmp_path):
+    migrations, tables = Migrations(tmp_path), declare(IN_TEAMS, "cascade")
+    migrations.make(list(tables), "initial")
+    migrations.apply(strict_db)
+    fill(strict_db, *tables)
+    Table("team", Team, key="id").delete(strict_db, 1)
+    assert tables[1].select().all(strict_db) == MEMBERS[1:]
