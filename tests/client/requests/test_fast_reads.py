@@ -1,4 +1,4 @@
-"""Batch reads and scans behave on the fast path as they do with the sender alone.
+"""Batch reads, scans and commits behave on the fast path as they do with the sender alone.
 
 Each case runs twice in the same simulated world. The runs must send the same requests at the same times, and end with
 the same results, steps for metrics and traces, and state of the stores.
@@ -17,6 +17,7 @@ from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.requests.sender import RequestSender
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec import api
+from pytikv.errors import Outcome
 from pytikv.observe import telemetry
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.tools.simulation.fleet import URL, store_name
@@ -27,7 +28,7 @@ from tests.support.scenes import play
 __all__ = ["play"]
 
 PAIRS = {b"a": b"1", b"b": b"2", b"c": b"3", b"d": b"4", b"k": b"", b"l": b"6", b"r": b"7"}
-READS = ("RawBatchGet", "RawScan", "KvBatchGet", "KvScan")
+WATCHED = ("RawBatchGet", "RawScan", "KvBatchGet", "KvScan", "KvPrewrite", "KvCommit", "KvPessimisticLock")
 
 
 async def listed(pairs):
@@ -42,20 +43,20 @@ CALLS = {
 
 
 class Steps(telemetry.Sink):
-    """Keeps what metrics and traces would show of the reads."""
+    """Keeps what metrics and traces would show of the calls."""
 
     def __init__(self):
         self.seen = []
 
     def on_end(self, record):
-        if record.method.endswith(("batch_get", "scan")):
+        if record.method.endswith(("batch_get", "scan", "commit")):
             # Steps in the background may end at the same instant as the call's own.
             steps = sorted((step.kind, step.name, step.status, step.store) for step in record.steps)
             self.seen.append((record.method, record.status, steps))
 
 
 class Reader:
-    """A raw or a transactional client of `PAIRS`, whose reads meet the faults in `due`."""
+    """A raw or a transactional client of `PAIRS`, whose requests meet the faults in `due`."""
 
     def __init__(self, scene, is_raw):
         self.scene, self.is_raw = scene, is_raw
@@ -77,7 +78,7 @@ class Reader:
         return self
 
     async def _interfere(self, rpc, proceed):
-        if rpc.name not in READS:
+        if rpc.name not in WATCHED:
             return await proceed(rpc)
         request = getattr(kvrpcpb, f"{rpc.name.removeprefix('Kv')}Request").FromString(rpc.request)
         # Durations are rounded down to milliseconds, from differences of floats.
@@ -120,7 +121,7 @@ def compare(request, play, monkeypatch):
             # The order of events at the same instant must not depend on the cases before.
             scene.world._choose.seed(0)
             steps.seen = []
-            found.append((await case(Reader(scene, is_raw), argument), steps.seen))
+            found.append((await case(Reader(scene, is_raw), argument), steps.seen[:]))
             scene.world.network.heal()
             await scene.clients.pop().close()
 
@@ -129,6 +130,7 @@ def compare(request, play, monkeypatch):
         play(lambda scene: script(scene, case, arguments, fast), api_version="2")
         with monkeypatch.context() as patch:
             patch.setattr(RemoteView, "_fast_region", lambda *_: None)
+            patch.setattr(RemoteView, "_is_usual", lambda *_: False)
             play(lambda scene: script(scene, case, arguments, general), api_version="2")
         for argument, one, other in zip(arguments, fast, general, strict=True):
             assert one == other, argument
@@ -274,3 +276,40 @@ def test_a_lock_is_resolved_without_repeating_the_first_request(compare):
     batch, *scans = compare(case, [("batch", b"c"), ("scan", b"a"), ("scan", b"c")])
     assert (len(batch[0]), [len(request.keys) for _, _, request in batch[2]]) == (3, [4, 1])
     assert [(result, len(sent)) for result, _, sent, _ in scans] == [(list(PAIRS.items())[:4], 2)] * 2
+
+
+async def commit_with_fault(reader, argument):
+    (setting, fault), options, passed = argument
+    await reader.connect(**SETTINGS[setting][0])
+    await prepare(reader.scene, reader.client, setting, reader.source.get)
+    reader.due += [*[None] * passed, FAULTS[fault]()]
+    txn = await reader.client.begin(**options)
+
+    async def write(_):
+        async with txn:
+            await txn.put(b"a", PAIRS[b"a"])
+
+    with SETTINGS[setting][1]():
+        found = await reader.outcome(write, 0.1 if fault == "cancelled" else 99.0)
+    # The clean-up in the background must be the same too.
+    await reader.scene.rt.sleep(1.0)
+    return found, txn.outcome
+
+
+TWO_PHASES = {"one_pc": False, "async_commit": False}
+
+
+@pytest.mark.parametrize("compare", ["txn"], indirect=True)
+def test_a_commit_hands_over_its_lost_response(compare):
+    cases = [(("plain", "connection lost"), {}, 0), (("plain", "connection lost"), TWO_PHASES, 1)]
+    for (_, _, sent, _), outcome in compare(commit_with_fault, cases):
+        assert outcome is Outcome.APPLIED
+        assert [request.context.is_retry_request for _, _, request in sent[-2:]] == [False, True]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("compare", ["txn"], indirect=True)
+def test_commits_with_every_fault_and_setting(compare):
+    cases = [*(("plain", fault) for fault in FAULTS), *((setting, "silence") for setting in SETTINGS)]
+    requests = itertools.cycle([({}, 0), (TWO_PHASES, 1), ({"pessimistic": True}, 1)])
+    compare(commit_with_fault, [(case, *next(requests)) for case in cases])

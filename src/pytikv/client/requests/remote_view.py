@@ -1,9 +1,10 @@
 """The common base of the raw and transactional backends for a cluster, with the fast path of requests.
 
-The fast path serves requests for one key, and the batch reads and scans that lie in one region. Usually that region is
-in the cache and the leader's store is healthy. Then a request is one look-up, one concatenation, one command on a
-channel, and a check of the response's first byte. The encoded context is cached with the route to the leader. With
-ambient settings (`pytikv.deadline`, `pytikv.context`, a service class), the context is encoded for the call.
+The fast path serves requests for one key, the batch reads and scans that lie in one region, and the writes of
+transactions. Usually the region is in the cache and the leader's store is healthy. Then a request is one look-up, one
+concatenation, one command on a channel, and a check of the response's first byte. The encoded context is cached with
+the route to the leader. With ambient settings (`pytikv.deadline`, `pytikv.context`, a service class), the context is
+encoded for the call.
 
 In all other cases, `requests.sender` takes over with the result so far (`Call.handed_over`), so that the outcome of a
 write stays known and no request is repeated without need. A call with a user token starts there, because it needs its
@@ -128,6 +129,15 @@ class RemoteView:
             return None
         region = self._map.holding(start_key, end_key)
         return region if region is not None and self._now() < region.leader.store.sound_until else None
+
+    def _is_usual(self, call: Call) -> bool:
+        """Tell whether the fast path, which knows nothing of a call, would make its next attempt as the sender does."""
+        if call.lost or call.late_stores or call.needs_own_stream or call.uses_side_channel or call.prepare:
+            return False
+        if call.context is not None or self._ambient() is not None or current_limits.get() is not None:
+            return False
+        # With a single attempt in a call, the fast path would end the call by its own deadline.
+        return self._contexts.usual_s < min(self.config.timeout, call.backoffer.deadline - self._now())
 
     @overload
     async def _send(

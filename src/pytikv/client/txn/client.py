@@ -48,6 +48,8 @@ T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 SelfT = TypeVar("SelfT", bound="AsyncTransactionClient")
 _DEFAULT_OPTIONS = txn_options({})
+_USUAL_OPTIONS = {"SI": _DEFAULT_OPTIONS, "serializable": txn_options({"isolation": "serializable"})}
+"""The options of a transaction without arguments, by the client's isolation."""
 _MAX_ATTEMPTS = 1_000_000
 
 
@@ -136,8 +138,8 @@ class AsyncTransactionClient(AsyncAdministration):
 
     def _transaction(self, pessimistic: bool, options: Mapping[str, Any]) -> AsyncTransaction:
         backend = self._backend
-        if pessimistic is False and not options and backend.config.isolation == "SI":
-            txn = self._factories.transaction(backend, _DEFAULT_OPTIONS)
+        if pessimistic is False and not options and (usual := _USUAL_OPTIONS.get(backend.config.isolation)):
+            txn = self._factories.transaction(backend, usual)
         else:
             txn = self._factories.transaction(backend, self._txn_options(pessimistic, options))
         txn._connection = self._connection

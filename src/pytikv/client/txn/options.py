@@ -16,7 +16,7 @@ import dataclasses
 import functools
 from collections.abc import Callable, Mapping
 from dataclasses import field
-from typing import Any, Final, Literal, cast, get_args
+from typing import Any, Final, Literal, TypeVar, get_args
 
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext
 from pytikv.errors import InvalidArgument, WrongType
@@ -380,28 +380,32 @@ def at_leaders(options: ReadOptions) -> ReadOptions:
 
 # --- from keywords ----------------------------------------------------------------------------------------------------
 
+_T = TypeVar("_T")
+
 _DEFAULT_TXN: Final = TxnOptions()
 _DEFAULT_READ: Final = ReadOptions()
 
 
 def txn_options(options: Mapping[str, Any]) -> TxnOptions:
     """Return the options for keywords of `begin`. Raises WrongType (also for an unknown name) and InvalidArgument."""
-    return cast("TxnOptions", _cached(TxnOptions, "a transaction", options)) if options else _DEFAULT_TXN
+    return _cached(TxnOptions, "a transaction", options) if options else _DEFAULT_TXN
 
 
 def read_options(options: Mapping[str, Any]) -> ReadOptions:
     """Return the options for keywords of `snapshot`. Raises like `txn_options`."""
-    return cast("ReadOptions", _cached(ReadOptions, "a snapshot", options)) if options else _DEFAULT_READ
+    return _cached(ReadOptions, "a snapshot", options) if options else _DEFAULT_READ
 
 
-def _cached(kind: Any, owner: str, options: Mapping[str, Any]) -> Any:
+def _cached(kind: type[_T], owner: str, options: Mapping[str, Any]) -> _T:
+    made: _T
     try:
-        return _make_cached(kind, owner, **options)
+        made = _make_cached(kind, owner, **options)
     except TypeError as error:
         if isinstance(error, WrongType):
             raise
         # A value is unhashable, and the option's own check raises a better error.
-        return _make(kind, owner, **options)
+        made = _make(kind, owner, **options)
+    return made
 
 
 def _make(kind: Any, owner: Any, /, **options: Any) -> Any:

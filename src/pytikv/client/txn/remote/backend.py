@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     from pytikv.client.watch.stores import Stores
 
 _CACHED_CONTEXTS: Final = 256
+_FAST_WRITES: Final = frozenset(rpc.slot for rpc in (rpcs.KV_PREWRITE, rpcs.KV_COMMIT, rpcs.KV_PESSIMISTIC_LOCK))
 
 
 @functools.lru_cache(_CACHED_CONTEXTS)
@@ -202,7 +203,13 @@ class RemoteTxn(RemoteView):
             if form.is_used(request):
                 await fit_to_stores(request, (form,), self._cluster.stores, call.backoffer.deadline)
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
-        return rpc.read(await self._sender.send(rpc, region, request.SerializeToString(), call, extra))
+        body = request.SerializeToString()
+        if rpc.slot in _FAST_WRITES and extra.is_kept and self._is_usual(call):
+            answer = await self._send(rpc, region, body, rpc.read, extra)
+            if not isinstance(answer, Call):
+                return answer
+            call.handed_over = answer.handed_over
+        return rpc.read(await self._sender.send(rpc, region, body, call, extra))
 
     async def post(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext, tell: Tell

@@ -271,9 +271,10 @@ class _Room:
         """The folded pages on which later pages rely. They are checked even if their query takes them back."""
         self._value_bytes = 0
         self._page_bytes = 0
-        self._pages: collections.deque[tuple[SeenPage, IsVoid | None]] = collections.deque()
-        self._own = OwnKeys()
-        self._folded: _Covers = collections.defaultdict(Cover)
+        # Most transactions scan nothing, and each container adds to the work of the garbage collector.
+        self._pages: collections.deque[tuple[SeenPage, IsVoid | None]] | None = None
+        self._own: OwnKeys | None = None
+        self._folded: _Covers | None = None
 
     def keep_value(self, value: bytes) -> bytes | Digest:
         """Return the value, or its digest if there is no room."""
@@ -295,7 +296,7 @@ class _Room:
 
     def keep_own(self, bounds: Range, keys: list[bytes]) -> OwnKeys:
         """Add the own keys of a new page to the current series of pages or to a new one, and return that."""
-        while not self._own.add_page(bounds, keys):
+        while self._own is None or not self._own.add_page(bounds, keys):
             self._own = OwnKeys()
         return self._own
 
@@ -304,16 +305,19 @@ class _Room:
         if not page.size:
             return
         self._page_bytes += page.size
+        if self._pages is None:
+            self._pages = collections.deque()
         while self._page_bytes > KEPT_BYTES and self._pages:
-            self._fold_oldest()
+            self._fold(*self._pages.popleft())
         self._pages.append((page, is_void))
 
-    def _fold_oldest(self) -> None:
-        page, is_void = self._pages.popleft()
+    def _fold(self, page: SeenPage, is_void: IsVoid | None) -> None:
         self._page_bytes -= page.size
         if is_void is not None and is_void():
             page.fold_alone()
         else:
+            if self._folded is None:
+                self._folded = collections.defaultdict(Cover)
             self.digests += page.fold(self._folded)
 
 
