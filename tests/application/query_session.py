@@ -6,9 +6,11 @@ import collections
 import contextlib
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
+from unittest import mock
 
 from pytikv import AsyncTransaction, AsyncTransactionClient
 from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
+from pytikv.model.queries.running import trial
 from pytikv.testing.sim import SimRuntime
 from tests.application.program import Program
 from tests.application.truth.answers import Call, Refusal, Refused
@@ -173,12 +175,28 @@ class Session:
             await self._compare(call, self._db)
 
     async def similar_reads(self, table: Table) -> None:
-        """Repeat the same choices with the values of other rows. A table caches its plans by the form of a query."""
+        """Repeat the same choices with the values of other rows. A table caches its plans by the shape of a query."""
         seed = self._draw.getrandbits(64)
         for row in self._draw.some(self._truth.rows(table), 3, 3):
             self._draw.seed(seed)
             self._draw.targets[table.name] = row
-            await self._compare(self._read(table), self._db)
+            call: Call | None = self._read(table)
+            while call is not None:
+                call = await self._compare_warm_and_cold(call)
+
+    async def _compare_warm_and_cold(self, call: Call) -> Call | None:
+        """Like `_compare_one`. A table without its caches must give the same answer, cursor or error."""
+        following = await self._compare_one(call, self._db)
+        warm = self.history[-1][1]
+        with contextlib.ExitStack() as cold:
+            cold.enter_context(mock.patch.object(trial, "_histories", {}))
+            for table in self._tables:
+                cold.enter_context(mock.patch.object(self.program.names[table.name].queries.planner, "_compiled", {}))
+            await self._compare_one(call, self._db)
+        if repr(warm) != repr(self.history[-1][1]):
+            raise Disagreement(f"with empty caches the answer differs from {warm!r}")
+        self.counts["also with empty caches"] += 1
+        return following
 
     async def arrow_read(self, table: Table) -> None:
         await self._compare(lone_calls.as_arrow(self._draw, table), self._db)
