@@ -3,8 +3,11 @@
 import pytest
 
 from pytikv import AsyncTransaction
+from pytikv.client.txn import engine
 from pytikv.client.txn.for_tables.access import backend_of, now_ts, snapshot_at
 from pytikv.client.txn.operations.reads import TransactionReads
+from pytikv.client.txn.reads import scan
+from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.model import batch
 from pytikv.model.catalog import leases
 from pytikv.model.catalog.row import CatalogRow
@@ -111,6 +114,38 @@ def refused_insert_is_not_repeated_with_a_read(monkeypatch):
     monkeypatch.setattr(Writer, "put_unread", put_unread)
 
 
+def scan_that_was_read_ahead_ends_with_its_first_page(monkeypatch):
+    scan_ahead = scan.scan_ahead
+
+    async def forget_the_rest(reader, spec):
+        await scan_ahead(reader, spec)
+        reader.scans_ahead[spec][0]._span = None
+
+    # Each new connection copies the function into `engine` again.
+    for module in (engine, scan):
+        monkeypatch.setattr(module, "scan_ahead", forget_the_rest)
+
+
+def keys_that_were_read_ahead_past_the_cache_count_as_missing(monkeypatch):
+    read_ahead = SnapshotReader.read_ahead
+
+    async def hold_only_the_keys(reader, keys):
+        found = await read_ahead(reader, keys)
+        reader._ahead = dict.fromkeys(reader._ahead)
+        return found
+
+    monkeypatch.setattr(SnapshotReader, "read_ahead", hold_only_the_keys)
+
+
+def scanned_rows_are_kept_under_the_next_key(monkeypatch):
+    keep = SnapshotReader.keep
+
+    def shift(reader, pairs):
+        keep(reader, dict(zip(list(pairs)[1:], pairs.values(), strict=False)))
+
+    monkeypatch.setattr(SnapshotReader, "keep", shift)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "kind", "seed"),
@@ -122,6 +157,9 @@ def refused_insert_is_not_repeated_with_a_read(monkeypatch):
         (parent_at_hand_gets_no_guard, "writes", 10),
         (unique_values_that_were_not_prefetched_count_as_free, "writes", 11),
         (refused_insert_is_not_repeated_with_a_read, "writes", 0),
+        (scan_that_was_read_ahead_ends_with_its_first_page, "writes", 2),
+        (keys_that_were_read_ahead_past_the_cache_count_as_missing, "writes", 1),
+        (scanned_rows_are_kept_under_the_next_key, "conflicts", 0),
     ],
 )
 def test_some_seed_finds_the_fault(monkeypatch, plant, kind, seed):
