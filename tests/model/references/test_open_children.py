@@ -3,6 +3,7 @@
 import pytest
 
 import pytikv
+from pytikv.client.txn.for_tables.access import allow_free_moves
 from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.bulk import load
 from pytikv.model.references import guards
@@ -106,6 +107,23 @@ async def test_a_child_finds_the_last_free_guard_and_a_delete_meets_it_there(sim
         with pytest.raises(pytikv.WriteConflict) as conflict:
             await delete.commit()
         assert conflict.value.key in family.guards[slot :: guards.FEW]
+
+
+@in_simulation
+async def test_the_step_of_a_job_moves_to_a_free_guard_in_its_last_attempt(sim):
+    family = await Family().create(sim)
+
+    async def step(txn, row):
+        allow_free_moves(txn)
+        await family.posts.insert(txn, row)
+
+    for number in range(4):
+        holders = await family.leave_only(3)
+        with pytikv.deadline(2):
+            await family.db.run(step, Row(number, 1), attempts=1)
+        for holder in holders:
+            await holder.rollback()
+    assert await family.posts.select(parent=1).count(family.db) == 4
 
 
 @pytest.mark.parametrize("pessimistic", [False, True])

@@ -185,6 +185,7 @@ class Attempts:
         """Tell whether a retry without a locked key is better than a wait for that key."""
         if key not in self.replaceable_keys or not self._may_stop(writes):
             return False
+        # `failed` gives this attempt back, so even the last one may stop. A call tries each key only once.
         if self.has_free_moves and self._limit is not None:
             return True
         # The retry may have to wait too, and a wait usually ends with a conflict, which needs one more attempt.
