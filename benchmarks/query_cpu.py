@@ -37,7 +37,7 @@ _ROUND_TRANSACTIONS = 25
 
 
 @contextlib.contextmanager
-def _workers(versions: Mapping[str, Path], script: str, url: str, *arguments: str) -> Iterator[list[Worker]]:
+def workers_of(versions: Mapping[str, Path], script: str, url: str, *arguments: str) -> Iterator[list[Worker]]:
     with contextlib.ExitStack() as stack:
         starts = [start_worker(name, package, url, *arguments, script=script) for name, package in versions.items()]
         yield [stack.enter_context(start) for start in starts]
@@ -50,7 +50,7 @@ def _rounds(workers: Sequence[Worker], case: str, operations: int, rounds: int) 
     return [entry.cpu_seconds for entry in entries]
 
 
-def _print_queries(workers: Sequence[Worker], callers: str, rounds: int) -> None:
+def print_queries(workers: Sequence[Worker], callers: str, rounds: int) -> None:
     for case, title in _QUERIES.items():
         now, before = _rounds(workers, case, _ROUND_QUERIES, rounds)
         ratio = statistics.median([one / other for one, other in zip(now, before, strict=True)])
@@ -75,10 +75,10 @@ def main(arguments: list[str] | None = None) -> None:
         on_tikv.print_head(*versions, "ratio")
         if given.only != "tpcc":
             for callers, tasks in _CALLERS.items():
-                with _workers(versions, "query_calls.py", url, tasks) as workers:
-                    _print_queries(workers, callers, given.rounds)
+                with workers_of(versions, "query_calls.py", url, tasks) as workers:
+                    print_queries(workers, callers, given.rounds)
         if given.only != "queries":
-            with _workers(versions, "shop_calls.py", url, "1") as workers:
+            with workers_of(versions, "shop_calls.py", url, "1") as workers:
                 _print_tpcc(workers, given.rounds)
 
 

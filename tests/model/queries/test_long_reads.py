@@ -5,6 +5,7 @@ import dataclasses
 import pytest
 
 from pytikv.client.txn.gc import long_reads
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.reads import scan
 from pytikv.errors import SnapshotTooOld
 from pytikv.model import Count, Table
@@ -53,6 +54,8 @@ def collect_during_each_page(db, monkeypatch):
         await check(reader, call)
 
     monkeypatch.setattr(scan.SnapshotReader, "ensure_visible", ensure_visible)
+    # A page whose timestamp is known to be safe is not checked again.
+    monkeypatch.setattr(Visibility, "allows", lambda *_: False)
 
 
 @pytest.mark.long(after=1, on_tikv=True)

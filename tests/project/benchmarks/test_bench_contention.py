@@ -122,6 +122,18 @@ def test_the_cost_of_tpcc_is_counted(benchmark_module, capsys, new_place) -> Non
     assert keys_left(url) == []
 
 
+@pytest.mark.long
+@pytest.mark.process
+def test_the_cost_of_queries_is_compared(benchmark_module, capsys, new_place, monkeypatch) -> None:
+    query_cpu, url = benchmark_module("query_cpu"), new_place("served v1").url
+    monkeypatch.setattr(query_cpu, "_ROUND_QUERIES", 20)
+    versions = dict.fromkeys(["now", "again"], ROOT / "src")
+    with query_cpu.workers_of(versions, "query_calls.py", url, "2") as workers:
+        query_cpu.print_queries(workers, "two tasks", rounds=1)
+    assert capsys.readouterr().out.count(", two tasks |") == 4
+    assert keys_left(url) == []
+
+
 @pytest.mark.long(after=2)
 @pytest.mark.parametrize(
     ("kind", "at", "change", "broken"),

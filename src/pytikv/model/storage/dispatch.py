@@ -167,10 +167,16 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
         return in_order(txn, recorded, table, operation, txn, work, *args)
     if isinstance(txn, AsyncSnapshot):
         return recorded(table, operation, txn, work, *args) if is_observed(txn) else work(txn, *args)
-    reader = reader_of(txn)
-    if isinstance(reader, AsyncSnapshot) and not is_observed(reader):
-        return in_own_snapshot(reader, work, *args)
-    return reading(table, operation, reader, work, *args)
+    if not isinstance(txn, _CLIENTS):
+        raise no_transaction(txn)
+    db = core_of(txn)
+    check_read(backend_of(db))
+    snapshot = db.snapshot(cache=False)
+    if is_observed(snapshot):
+        # A blocking client records the request for its timestamp as a call of its own.
+        return reading(table, operation, _reader_of(txn), work, *args)
+    running = in_own_snapshot(snapshot, work, *args)
+    return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
 
 
 def reading_long(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
