@@ -396,7 +396,7 @@ def read_options(options: Mapping[str, Any]) -> ReadOptions:
     return _cached(ReadOptions, "a snapshot", options) if options else _DEFAULT_READ
 
 
-def _cached(kind: type[_T], owner: str, options: Mapping[str, Any]) -> _T:
+def _cached(kind: Callable[..., _T], owner: str, options: Mapping[str, Any]) -> _T:
     made: _T
     try:
         made = _make_cached(kind, owner, **options)
