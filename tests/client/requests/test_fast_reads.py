@@ -271,6 +271,7 @@ def test_a_lock_is_resolved_without_repeating_the_first_request(compare):
         assert not (await backend.send(KV_PREWRITE, await backend.find(wire, own), request, own)).errors
         await reader.scene.rt.sleep(1.0)
         reader.source = await reader.client.snapshot()
+        reader.sent.clear()
         return await reader.outcome(CALLS[call])
 
     batch, *scans = compare(case, [("batch", b"c"), ("scan", b"a"), ("scan", b"c")])
