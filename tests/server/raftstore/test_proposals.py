@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+import dataclasses
+import functools
+import random
+
+import pytest
+
 from pytikv.errors import StorageError
 from pytikv.server.raft.step import ProposalDropped
+from pytikv.server.raftstore.commit_gate import CommitGate
 from pytikv.server.raftstore.peer import _MAX_ENTRY_BYTES
 from pytikv.server.raftstore.serving import ProposalLost
+from pytikv.server.services.durable import Tell
+from pytikv.server.services.results import Durable
 from pytikv.tools.simulation.disk import Disk
 from tests.server.raftstore.driving import leaders_of
 from tests.support.wired_stores import REGION, Wire, run
@@ -32,12 +41,40 @@ def test_the_writes_behind_a_refused_proposal_get_a_response() -> None:
             propose(data)
 
         leader.node.propose = accept_once
-        told: list[StorageError | None] = []
+        told: dict[bytes, StorageError | None] = {}
         for key in (b"a", b"b", b"c"):
-            serving.when_durable(serving.engine.put("default", key, bytes(_MAX_ENTRY_BYTES)), told.append)
+            ticket = serving.engine.put("default", key, bytes(_MAX_ENTRY_BYTES))
+            serving.when_durable(ticket, functools.partial(told.__setitem__, key))
         store.wake(leader)
         await wire.rt.sleep(5.0)
-        assert [type(error) for error in told[1:]] == [ProposalLost] * 2
+        assert [type(told[key]) for key in (b"b", b"c")] == [ProposalLost] * 2
+        # A client repeats a lost write, so one that is applied must not be called lost.
+        assert told[b"a"] is None
+        assert disk.get("default", b"a") is not None
         assert disk.get("default", b"b") is disk.get("default", b"c") is None
 
     run(test)
+
+
+@dataclasses.dataclass(eq=False)
+class Region:
+    """A gate whose writes up to `applied` are applied. The others are lost."""
+
+    applied: int
+
+    def when_durable(self, ticket: int, tell: Tell) -> None:
+        tell(None if ticket <= self.applied else ProposalLost())
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_the_writes_of_a_message_are_lost_only_if_each_of_them_is(seed: int) -> None:
+    rng, gate = random.Random(seed), CommitGate()
+    regions = [Region(rng.randint(0, 4)) for _ in range(rng.randint(1, 2))]
+    writes = [(rng.choice(regions), rng.randint(1, 4)) for _ in range(rng.randint(1, 4))]
+    for region, ticket in writes:
+        gate.note(region, Durable(b"", ticket))
+    told: list[StorageError | None] = []
+    gate.when_durable(0, told.append)
+    are_applied = [ticket <= region.applied for region, ticket in writes]
+    (outcome,) = told
+    assert (outcome is None, isinstance(outcome, ProposalLost)) == (all(are_applied), not any(are_applied))

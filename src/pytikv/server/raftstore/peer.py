@@ -163,9 +163,9 @@ class Peer:
             serving.stop()
             # These writes are based on a state that the next leader may not have.
             if self._written:
-                last_ticket, _ = self._written[-1]
+                first_ticket, _ = self._written[0]
                 self._written.clear()
-                serving.lost(last_ticket)
+                serving.lost(first_ticket)
             # The next `Serving` must see everything that this one has proposed.
             if self.barrier:
                 self.barrier = self.node.raft.log.last_index()
@@ -212,7 +212,7 @@ class Peer:
                 raise ProposalDropped
             propose()
         except ProposalDropped:
-            proposal.fail(Serving.lost)
+            proposal.lose()
             return False
         self._proposals.append(proposal)
         return True

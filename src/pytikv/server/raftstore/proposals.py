@@ -25,10 +25,17 @@ class Proposal:
     writes: Sequence[tuple[int, Sequence[Modify]]] = ()
     tell: Callable[[bool], None] | None = None
 
-    def fail(self, report: Callable[[Serving, int], None]) -> None:
-        """Tell those who wait that the proposal will not be applied here. `report`: `Serving.lost` or `forget`."""
+    def lose(self) -> None:
+        """Tell those who wait that no replica will apply the proposal."""
         if self.serving is not None and self.writes:
-            report(self.serving, self.writes[-1][0])
+            self.serving.lost(self.writes[0][0])
+        if self.tell is not None:
+            self.tell(False)
+
+    def forget(self) -> None:
+        """Tell those who wait that this replica will never know the outcome."""
+        if self.serving is not None and self.writes:
+            self.serving.forget(self.writes[-1][0])
         if self.tell is not None:
             self.tell(False)
 
@@ -45,7 +52,7 @@ class Proposals(deque[Proposal]):
             proposal = self.popleft()
             if (proposal.index, proposal.term) == (entry.index, entry.term):
                 return proposal
-            proposal.fail(Serving.lost)
+            proposal.lose()
         return None
 
     def settle(self, entry: Entry, *, is_done: bool = True) -> None:
@@ -57,4 +64,4 @@ class Proposals(deque[Proposal]):
     def forget(self, last_index: int | None = None) -> None:
         """Give up the proposals up to an index, or all. Their outcome stays unknown."""
         while self and (last_index is None or self[0].index <= last_index):
-            self.popleft().fail(Serving.forget)
+            self.popleft().forget()

@@ -12,6 +12,7 @@ expired, a majority must confirm the leader again before the next read.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 
@@ -47,7 +48,8 @@ class Serving:
         self._context = context
         self.engine = RegionEngine(context.engine, write)
         self._waiting: deque[tuple[int, Tell]] = deque()
-        self._lost = 0
+        self._lost_from = math.inf
+        self._forgotten = 0
         regions = RegionTable(context.engine, context.store_id, [region], term=term, neighbours=neighbours)
         store = context.store(regions, through=self.engine)
         store.txn.concurrency.update_max_ts(context.clock.current())
@@ -101,7 +103,9 @@ class Serving:
         """Call `tell(None)` when the write with `ticket` is applied, or `tell(error)` if it is lost. Never at once."""
         if ticket <= self.engine.durable_ticket:
             self._context.rt.call_soon(lambda: tell(None))
-        elif ticket <= self._lost:
+        elif ticket <= self._forgotten:
+            self._context.rt.call_soon(lambda: tell(_unknown_outcome()))
+        elif ticket >= self._lost_from:
             self._context.rt.call_soon(lambda: tell(ProposalLost()))
         else:
             self._waiting.append((ticket, tell))
@@ -112,15 +116,22 @@ class Serving:
         self._tell(ticket, None)
 
     def lost(self, ticket: int) -> None:
-        """Mark unapplied writes up to `ticket` as lost."""
-        self._lost = max(self._lost, ticket)
-        self._tell(ticket, ProposalLost())
+        """Mark the writes from `ticket` on as lost. Earlier ones may still be committed, so they go on waiting."""
+        self._lost_from = min(self._lost_from, ticket)
+        lost = [tell for number, tell in self._waiting if number >= ticket]
+        self._waiting = deque(waiter for waiter in self._waiting if waiter[0] < ticket)
+        for tell in lost:
+            tell(ProposalLost())
 
     def forget(self, ticket: int) -> None:
         """Mark the outcome of writes up to `ticket` as unknown for ever."""
-        self._tell(ticket, StorageError("the replica is gone, and cannot tell whether the write was committed"))
+        self._forgotten = max(self._forgotten, ticket)
+        self._tell(ticket, _unknown_outcome())
 
     def _tell(self, ticket: int, error: StorageError | None) -> None:
-        waiting = self._waiting
-        while waiting and waiting[0][0] <= ticket:
-            waiting.popleft()[1](error)
+        while self._waiting and self._waiting[0][0] <= ticket:
+            self._waiting.popleft()[1](error)
+
+
+def _unknown_outcome() -> StorageError:
+    return StorageError("the replica is gone, and cannot tell whether the write was committed")

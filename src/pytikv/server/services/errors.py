@@ -33,7 +33,7 @@ logger: Final = logging.getLogger("pytikv")
 
 
 class ProposalLost(StorageError):
-    """The leadership ended before a write was applied. The next leader may still commit the write, as in TiKV."""
+    """The leadership ended, and no replica will apply the write. Clients may repeat it."""
 
     def __init__(self) -> None:
         super().__init__("the leadership ended before the write was applied", outcome=Outcome.UNDETERMINED)
@@ -98,7 +98,7 @@ def _undetermined(text: str) -> errorpb.Error:
 
 
 def stale_command(text: str) -> errorpb.Error:
-    """The outcome of the request is unknown, or its result may be outdated."""
+    """The request was overtaken by a change of the region. Never use this for a raw write that may still be applied."""
     return errorpb.Error(message=text, stale_command=errorpb.StaleCommand())
 
 
