@@ -49,6 +49,7 @@ from tests.support.table_parts import encoded_row
 KEYS = [b"a", b"k", b"u"]
 BORDERS = [b"h", b"p"]
 STALE_COMMAND = kvrpcpb.GetResponse(region_error={"stale_command": {}}).SerializeToString()
+UNDETERMINED = kvrpcpb.GetResponse(region_error={"undetermined_result": {}}).SerializeToString()
 
 # --- faults -----------------------------------------------------------------------------------------------------------
 
@@ -95,7 +96,8 @@ class Network:
         self.invisible += name in ("RawCoprocessor", "ScatterRegion")
         response = b"" if name == "RawCoprocessor" else await proceed()
         if fate == "stale" and name.startswith(("Raw", "Kv", "KV", "Split")):
-            return STALE_COMMAND
+            # TiKV gives a raw write that it has applied no stale_command so soon.
+            return UNDETERMINED if name.startswith("Raw") else STALE_COMMAND
         if fate != "served":
             raise ConnectionLost("the response is lost")
         return response

@@ -235,6 +235,7 @@ class Model:
         store_id = int(address[5:].partition(":")[0])
         assert context.peer.store_id == store_id
         if region is None:
+            error.message = f"region {context.region_id} is missing"
             error.region_not_found.region_id = context.region_id
         elif region.leader != store_id and not context.replica_read:
             error.not_leader.region_id = region.id

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
+import random
+
 import pytest
 
 from pytikv import (
@@ -18,7 +21,7 @@ from pytikv import (
     UnsupportedByServer,
     deadline,
 )
-from pytikv.client.regions.errors import TABLE
+from pytikv.client.regions.errors import TABLE, is_refusal
 from pytikv.client.resilience.admission import StillQueued
 from pytikv.client.resilience.guard import Refused
 from pytikv.proto import errorpb_pb2 as errorpb
@@ -107,7 +110,8 @@ def test_lasting_region_errors_end_within_the_budget(model, kv, kind: str) -> No
     error = caught.value
     assert model.rt.now() - start <= 30.0
     assert len(model.calls) < 250
-    may_have_applied = kind in TABLE and TABLE[kind].may_have_applied
+    # Each stale_command comes at once here, and so is a refusal.
+    may_have_applied = kind in ("undetermined_result", "region_not_found")
     assert error.outcome is (Outcome.UNDETERMINED if may_have_applied else Outcome.NOT_APPLIED)
     assert error.retryable
     assert "last causes" in str(error)
@@ -261,8 +265,8 @@ def test_a_lost_write_stays_undetermined_whatever_follows(model, kv) -> None:
         LOST,
         ConnectionLost("reset"),
         error_of("undetermined_result"),
-        error_of("stale_command"),
         error_of("region_not_found"),
+        error_of("region_not_found", "region 1 not found"),
     ],
 )
 def test_a_swap_is_never_sent_twice(model, kv, fault) -> None:
@@ -284,15 +288,80 @@ def test_a_write_that_a_removed_peer_applied_is_sent_again(model, kv, operation:
     assert [request.context.is_retry_request for _, _, request in model.calls] == [False, True]
 
 
-def test_a_region_that_was_removed_is_looked_up_for_the_next_swap(model, kv) -> None:
+@pytest.mark.parametrize("pd_is_behind", [False, True])
+@pytest.mark.parametrize("change", ["merged", "moved", "moved and merged", "split", "unknown"])
+def test_a_removed_peer_leaves_a_swap_in_doubt_unless_its_region_was_merged(model, change, pd_is_behind) -> None:
+    kv = model.client()
     kv.get(b"k")
-    region = model.regions[0]
-    # The region was merged into another region.
-    region.id += 1
-    with pytest.raises(ConnectionFailed, match="region not found") as caught:
-        kv.compare_and_swap(b"k", None, b"v")
-    assert caught.value.outcome is Outcome.UNDETERMINED
+    old = new = model.regions[0].meta()
+    if "merged" in change or change == "split":
+        new = dataclasses.replace(new, id=old.id + 100, end_key=b"c" if change == "split" else b"")
+    if "moved" in change:
+        new = dataclasses.replace(new, peers=tuple(peer for peer in old.peers if peer != old.leader))
+    model.pd_lag = [old] * 3 * pd_is_behind + [new]
+    faults(model, error_of("region_not_found", "region 1 not found"))
+    if change != "merged":
+        with pytest.raises(ConnectionFailed, match="region not found") as caught:
+            kv.compare_and_swap(b"k", None, b"v")
+        assert caught.value.outcome is Outcome.UNDETERMINED
     assert kv.compare_and_swap(b"k", None, b"v").swapped
+
+
+RAW_WRITES = {
+    "put": lambda kv: kv.put(b"k", b"v"),
+    "delete": lambda kv: kv.delete(b"k"),
+    "batch_put": lambda kv: kv.batch_put({b"k": b"v"}),
+    "batch_delete": lambda kv: kv.batch_delete([b"k"]),
+    "swap": lambda kv: kv.compare_and_swap(b"k", None, b"v"),
+}
+REFUSALS = [
+    error_of("stale_command"),
+    error_of("region_not_found", "region 1 is missing"),
+    error_of("region_not_found", "region is not found"),
+]
+
+
+@pytest.mark.parametrize("write", RAW_WRITES)
+def test_a_strict_write_finds_a_region_that_was_merged(model, write: str) -> None:
+    kv = model.client(atomic=True, retry_lost_writes=False)
+    kv.get(b"k")
+    model.regions[0].id += 1
+    model.calls.clear()
+    RAW_WRITES[write](kv)
+    assert [request.context.is_retry_request for _, _, request in model.calls] == [False, False]
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_only_the_time_of_its_own_attempt_makes_a_refusal_doubtful(model, seed: int) -> None:
+    rng = random.Random(seed)
+    kv = model.client(atomic=True, retry_lost_writes=False, timeout=60, rpc_timeout=5)
+    if rng.random() < 0.5:
+        kv.get(b"k")
+    model.calls.clear()
+    times = [rng.choice([0.0, 1.5, 1.9, 2.1, 4.0]) for _ in range(rng.randint(1, 3))]
+    late = [number for number, took_s in enumerate(times, 1) if took_s > 2]
+
+    def respond(address, name, request):
+        if not times:
+            return None
+        model.rt.clock += times.pop(0)
+        return rng.choice(REFUSALS)
+
+    model.fault = respond
+    write = rng.choice(list(RAW_WRITES.values()))
+    if late:
+        with pytest.raises(TikvError) as caught:
+            write(kv)
+        assert (caught.value.outcome, len(model.calls)) == (Outcome.UNDETERMINED, late[0])
+    else:
+        write(kv)
+        assert not times
+
+
+@pytest.mark.parametrize("error", REFUSALS)
+def test_a_forwarded_write_stays_in_doubt(error) -> None:
+    assert is_refusal(error, 0.0, is_forwarded=False)
+    assert not is_refusal(error, 0.0, is_forwarded=True)
 
 
 @pytest.mark.parametrize("text", ["stale command", 'undetermined write result "callback is dropped"'])

@@ -11,19 +11,25 @@ the region is looked up again.
 After most kinds the request was certainly not executed. The exceptions have `Rule.may_have_applied`:
 
 * `undetermined_result` says so.
-* `stale_command`: the leader lost its role with the command on its way; the next leader may still commit the command.
-* `region_not_found`: a peer that is removed from its store gives this response to all its running commands. A store
-  that never had the region gives the same response.
+* `stale_command`: a former leader has found another leader's entry where it expected the command. That is a refusal,
+  unless the replica has skipped a part of the log with a snapshot. For that it must have been cut off while its
+  successor was elected, and wrote and truncated that part.
+* `region_not_found`: a peer that is removed from its store gives this response to all its running commands. A peer that
+  lags can be removed moments after it has handed over its leadership. So it is a refusal only if the message
+  says so, or if the region has ended in a merge, which first applies all its commands.
 
-client-go treats the last two as refusals. Then compare_and_swap would report a successful swap as failed.
+`is_refusal` finds the cases in which the last two leave no doubt. client-go treats all of them as refusals. Then
+compare_and_swap would report a successful swap as failed.
 
-Source: client-go internal/locate/region_request.go (onRegionErrorWithKind), replica_selector.go; TiKV
-components/raftstore/src/store/fsm/apply.rs (notify_region_removed, notify_stale_command).
+Source: client-go internal/locate/region_request.go (onRegionErrorWithKind), replica_selector.go; TiKV 6.5 and 8.5
+components/raftstore/src/store: peer.rs (find_proposal, destroy), fsm/apply.rs (handle_registration), fsm/peer.rs
+(handle_gc_peer_msg), worker/read.rs (redirect).
 """
 
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
@@ -92,6 +98,11 @@ _DEADLINE_IN_STORE = "deadline is exceeded"
 _DEADLINE: Final = Rule(Action.NEXT_REPLICA, backoff.SERVER_BUSY, Overloaded)
 _MAX_TS: Final = Rule(Action.FAIL, error=ServerError)
 _UNKNOWN: Final = Rule(Action.NEXT_REPLICA, backoff.REGION_MISS)
+# TiKV elects a leader after 10 s of silence by default, so this leaves a wide margin.
+_BEFORE_ELECTION_S: Final = 2.0
+# The first text is from the read that begins each atomic write, and each raw write of API v2. The second is for a
+# command that the peer never took from its queue. Running commands get "region 7 not found".
+_NEVER_PROPOSED: Final = re.compile(r"region \d+ is missing|region is not found")
 
 
 class Verdict(NamedTuple):
@@ -123,6 +134,18 @@ def classify(error: errorpb.Error) -> Verdict:
     if "invalid max_ts update" in message:
         return Verdict("invalid_max_ts", _MAX_TS, message)
     return Verdict("message", _UNKNOWN, message or "a region error of an unknown kind")
+
+
+def is_refusal(error: errorpb.Error, took_s: float, *, is_forwarded: bool, is_merged: bool = False) -> bool:
+    """Return whether an error of a kind with `may_have_applied` still proves that its attempt has written nothing.
+
+    `took_s`: the time from sending that attempt to its response. `is_merged`: see `RegionLoader.was_merged`.
+    """
+    if is_forwarded or took_s > _BEFORE_ELECTION_S or error.HasField("undetermined_result"):
+        return False
+    if error.HasField("region_not_found"):
+        return is_merged or _NEVER_PROPOSED.fullmatch(error.message) is not None
+    return error.HasField("stale_command")
 
 
 def _known(kind: str, rule: Rule, error: errorpb.Error) -> Verdict:

@@ -33,6 +33,7 @@ T = TypeVar("T")
 
 _AHEAD: Final = 128
 _HIGH_KEY: Final = b"\xff" * 256
+_PD_BEHIND_S: Final = 0.05
 _CHECK_EVERY_S: Final = 1.0
 _CHECK_TIMEOUT_S: Final = 3.0
 _MAX_CHECKS: Final = 8
@@ -125,6 +126,24 @@ class RegionLoader:
         """Return the store that leads the first key of a region according to PD, or None if PD knows no leader."""
         meta = await self._pd.get_region(region.start_key, deadline)
         return None if meta is None or meta.leader is None else meta.leader.store_id
+
+    async def was_merged(self, region: CachedRegion, store_id: int, deadline: float) -> bool:
+        """Return whether a store has lost its replica of `region` in a merge, and not because the replica was moved.
+
+        PD hears of either a moment after the store. Returns False if PD cannot tell by `deadline`.
+        """
+        # No error may reach the caller, whose write is in doubt.
+        with contextlib.suppress(TikvError):
+            while self._rt.now() + _PD_BEHIND_S < deadline:
+                meta = await self._pd.get_region(region.start_key, deadline)
+                # Regions merge only if their replicas are on the same stores.
+                if meta is not None and all(peer.store_id != store_id for peer in meta.peers):
+                    return False
+                # The first part of a split has another id too.
+                if meta is not None and meta.id != region.id:
+                    return not meta.end_key or b"" < region.end_key <= meta.end_key
+                await self._rt.sleep(_PD_BEHIND_S)
+        return False
 
     def check_leader_soon(self, region: CachedRegion) -> None:
         """Ask PD for a region's leader in the background, at most once a second, and set `region.named`.

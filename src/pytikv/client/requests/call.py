@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import math
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -139,6 +140,8 @@ class Request:
     """How long the last failed attempt took."""
     way: str = ""
     """The way of the last attempt (`wire.ways`). The store may have another by now."""
+    sent_at: float = -math.inf
+    """When the last attempt began."""
     may_be_too_large: bool = False
     """Whether an attempt counts as lost because a message that was too large ended the shared stream."""
     selector: ReplicaSelector = dataclasses.field(init=False)

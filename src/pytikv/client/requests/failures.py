@@ -32,10 +32,22 @@ from pytikv.client.connections.rpc_errors import (
     is_transient,
     lost_write,
 )
-from pytikv.client.connections.rpcs import KV_BATCH_GET, KV_COMMIT, KV_PREWRITE, KV_SCAN, RAW_BATCH_GET, RAW_SCAN
+from pytikv.client.connections.rpcs import (
+    KV_BATCH_GET,
+    KV_COMMIT,
+    KV_PREWRITE,
+    KV_SCAN,
+    RAW_BATCH_DELETE,
+    RAW_BATCH_GET,
+    RAW_BATCH_PUT,
+    RAW_COMPARE_AND_SWAP,
+    RAW_DELETE,
+    RAW_PUT,
+    RAW_SCAN,
+)
 from pytikv.client.pd.messages import peer_from, region_of
 from pytikv.client.regions.cache import CachedRegion
-from pytikv.client.regions.errors import NO_TIMESTAMP, Action, Verdict, classify
+from pytikv.client.regions.errors import NO_TIMESTAMP, Action, Verdict, classify, is_refusal
 from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.call import Call, RegionStale, Request, RpcResult
 from pytikv.client.requests.cluster import Cluster
@@ -54,6 +66,8 @@ _LATE_AVOIDED_S: Final = 15.0
 _UNREACHABLE_S: Final = 0.5
 _READS_OF_MANY: Final = (RAW_BATCH_GET, RAW_SCAN, KV_BATCH_GET, KV_SCAN)
 _MAY_COMMIT: Final = (KV_PREWRITE, KV_COMMIT)
+# A store makes one Raft command of each of these.
+_RAW_WRITES: Final = (RAW_PUT, RAW_DELETE, RAW_BATCH_PUT, RAW_BATCH_DELETE, RAW_COMPARE_AND_SWAP)
 _MISMATCH: Final = ("tls", "protocol")
 
 
@@ -270,7 +284,7 @@ class FailureHandler:
         verdict = NO_TIMESTAMP if rpc.lacks_timestamp(data) else classify(error)
         call.backoffer.note(verdict.text)
         action = verdict.action
-        if verdict.rule.may_have_applied:
+        if verdict.rule.may_have_applied and not await self._has_refused(request, peer, error):
             if action is Action.RELOCATE:
                 # The region is invalidated first, because the next line may raise.
                 self._regions.invalidate(region, self._rt.now())
@@ -305,6 +319,22 @@ class FailureHandler:
                 self._pool.forget(self._stores.entry(peer.store_id).address)
                 self._stores.forget_address(peer.store_id)
             raise await self._relocation(request, verdict.text, verdict)
+
+    async def _has_refused(self, request: Request, peer: Peer, error: errorpb.Error) -> bool:
+        """Return whether the last attempt of a raw write was certainly not applied. Transactions just ask again."""
+        if request.rpc not in _RAW_WRITES:
+            return False
+        now, is_forwarded = self._rt.now(), split_way(request.way)[1] != ""
+        took_s = now - request.sent_at
+        if is_refusal(error, took_s, is_forwarded=is_forwarded):
+            return True
+        # Only a write that would fail otherwise is worth a question to PD.
+        if request.rpc.may_repeat(retry_lost_writes=self._config.retry_lost_writes, is_forwarded=False):
+            return False
+        if not is_refusal(error, took_s, is_forwarded=is_forwarded, is_merged=True):
+            return False
+        deadline = min(request.call.backoffer.deadline, now + self._config.rpc_timeout)
+        return await self._loader.was_merged(request.region, peer.store_id, deadline)
 
     async def _on_not_leader(self, request: Request, peer: Peer, error: errorpb.Error) -> None:
         selector, backoffer, named = request.selector, request.call.backoffer, error.not_leader.leader

@@ -93,6 +93,7 @@ class RequestSender(FailureHandler):
         asked: Asked | None = None
         if call.handed_over is not None:
             _, asked, request.waited_s, request.way = call.handed_over
+            request.sent_at = self._rt.now() - request.waited_s
             call.handed_over = None
         leader = region.leader
         try:
@@ -208,7 +209,7 @@ class RequestSender(FailureHandler):
     async def _ask_now(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         rpc, call, store = request.rpc, request.call, route.store
         while True:
-            now = self._rt.now()
+            now = request.sent_at = self._rt.now()
             deadline = attempt_deadline(request, store.id, now, self._config.rpc_timeout)
             if deadline <= now:
                 raise call.backoffer.exhausted()
