@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import random
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -209,6 +210,35 @@ def test_endless_contention_ends_at_the_deadline_without_a_write(call):
         assert 0.4 < rt.now() - began <= 0.5
         assert int(await rival.get(b"n")) < 10**6
         assert await rival.get_ttl(b"n") is None
+
+    simulate(scenario)
+
+
+@pytest.mark.long(after=2)
+@pytest.mark.parametrize("seed", range(12))
+def test_an_election_during_one_attempt_does_not_end_the_call(seed):
+    rng = random.Random(seed)
+    conflicts = rng.randint(1, 4)
+    waits = [0.0] * conflicts
+    waits[rng.randrange(conflicts)] = rng.uniform(11, 25)
+
+    async def scenario(rt, connect):
+        rival = await connect()
+
+        async def overtake(rpc, proceed):
+            response = await proceed(rpc)
+            if rpc.name == "RawGet" and waits:
+                await rt.sleep(waits.pop())
+                await rival.increment(b"n")
+            return response
+
+        await rival.increment(b"n")
+        kv = await connect(interceptors=(overtake,), timeout=30, rpc_timeout=30)
+        if seed % 2:
+            assert await kv.expire(b"n", 100)
+        else:
+            assert await kv.increment(b"n") == conflicts + 2
+        assert not waits
 
     simulate(scenario)
 

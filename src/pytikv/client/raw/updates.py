@@ -70,14 +70,15 @@ async def _in_turn(
     rt, turns, turn = connection.rt, connection.turns, Turn((key,))
     began = rt.now()
     until = end_of_call(began, backend.config)
+    # A swap that starts at the last moment would end as UNDETERMINED.
+    margin_s = (until - began) / 10
     try:
         try:
             with deadline(max(0.0, until - began)):
                 turns.enter(turn)
-                # A swap that starts at the last moment would end as UNDETERMINED.
-                if turn.come is not None and not await turns.wait(turn, rt, until - (until - began) / 10):
+                if turn.come is not None and not await turns.wait(turn, rt, until - margin_s):
                     raise DeadlineExceeded(f"timed out behind other calls for {format_key(key)}: nothing was written")
-                return await update(_Tries(rt, key, until))
+                return await update(_Tries(rt, key, until, margin_s))
         finally:
             turns.leave(turn)
     except BaseException:
@@ -101,9 +102,10 @@ def _add(key: bytes, stored: bytes | None, by: int) -> int:
 class _Tries:
     """The random, growing waits between the swaps of a call that ends at `until`."""
 
-    def __init__(self, rt: Runtime, key: bytes, until: float) -> None:
+    def __init__(self, rt: Runtime, key: bytes, until: float, margin_s: float) -> None:
         self._rt, self._key, self._until = rt, key, until
         self._began = rt.now()
+        self._margin_s = margin_s
         self._longest_s = _FIRST_WAIT_S
         self._made = 0
 
@@ -114,7 +116,10 @@ class _Tries:
         """
         now = self._rt.now()
         self._made += 1
-        spare_s = self._until - now - 2 * (now - self._began)
+        # One slow attempt may have waited for an election, so the quicker of the last two predicts the next.
+        margin_s = 2 * (now - self._began)
+        spare_s = self._until - now - min(margin_s, self._margin_s)
+        self._margin_s = margin_s
         if spare_s <= 0:
             raise DeadlineExceeded(
                 f"other clients changed {format_key(self._key)} during each of {self._made} attempts: nothing was "
