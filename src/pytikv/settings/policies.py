@@ -175,7 +175,7 @@ class BreakerPolicy(options.Checked):
     varies randomly by up to a fifth."""
 
     open_cap_s: float = field(default=10.0, metadata=options.kind(options.seconds(0.01, 3600.0)))
-    """Upper limit for `open_s` as it doubles, in seconds."""
+    """Upper limit for `open_s` as it doubles, in seconds. For a member of PD, `open_s` doubles only once."""
 
     probes: int = field(default=3, metadata=options.kind(options.integer(1, 1000)))
     """Number of test requests that may run at once. If that many test requests succeed, the breaker closes, and lets

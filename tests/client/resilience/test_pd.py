@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from typing import Any
 
@@ -107,3 +108,27 @@ def test_pds_breaker_opens_although_the_calls_share_a_request() -> None:
         script
     )
     assert errors.count("CircuitOpen") > 150
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("outage_s", [12.0, 21.0, 30.0])
+def test_calls_succeed_soon_after_a_long_outage_of_pd(outage_s: float) -> None:
+    served_at: list[float] = []
+
+    async def ask(run: LoadRun) -> None:
+        with contextlib.suppress(TikvError):
+            await run.clients["client-0"].get(b"j1")
+            served_at.append(run.now)
+
+    async def script(run: LoadRun) -> None:
+        await run.until(BROWN_AT)
+        refusing(run.fleet)
+        while not served_at:
+            if run.now >= BROWN_AT + outage_s:
+                run.fleet.heal()
+            run.world.process("client-0").spawn(ask(run), name="ask")
+            await run.until(run.now + 0.1)
+
+    options = {"timeout": 1.0, "breaker": {"min_calls": 4}}
+    LoadRun(1, clients=1, per_second=1, seconds=outage_s + 16, regions=(b"a",), options=options).play(script)
+    assert 0 <= served_at[0] - BROWN_AT - outage_s < 3.0

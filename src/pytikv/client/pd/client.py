@@ -291,7 +291,7 @@ class PdClient:
         self._connections.limit_pings(addresses)
         if self._guards is not None:
             for address in addresses:
-                self._guards.of(address).waiting = self._waiting
+                self._guards.of(address).mark_as_pd(self._waiting)
 
     def _waiting(self) -> int:
         """Return how many calls wait for PD."""

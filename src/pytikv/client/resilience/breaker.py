@@ -59,6 +59,8 @@ class Breaker:
         self.reason = ""
         """Why the breaker last opened."""
         self.transitions: dict[str, int] = {"closed": 0, "half_open": 0, "open": 0}
+        self.max_doublings = _DOUBLINGS
+        """How often the wait may double."""
         self._policy = policy
         self._rng = rng
         self._width = policy.window_s / _BUCKETS
@@ -191,7 +193,7 @@ class Breaker:
     def _open(self, now: float, why: str, *, is_soon: bool) -> None:
         policy = self._policy
         self._trips = self._trips + 1 if is_soon else 0
-        wait_s = min(policy.open_cap_s, policy.open_s * 2.0 ** min(self._trips, _DOUBLINGS))
+        wait_s = min(policy.open_cap_s, policy.open_s * 2.0 ** min(self._trips, self.max_doublings))
         self._opened_at = now
         self._open_until = now + wait_s * (1 + _SPREAD * (2 * self._rng.random() - 1))
         self._probes.clear()

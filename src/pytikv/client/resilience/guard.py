@@ -130,6 +130,13 @@ class Guard:
         self._floor_s = self._next_floor_s = float("inf")
         self._floor_until = float("-inf")
 
+    def mark_as_pd(self, waiting: Callable[[], int]) -> None:
+        """Note that the address is a member of PD. `waiting`: see the attribute."""
+        self.waiting = waiting
+        # No other server can do PD's work, so a long wait only prolongs the outage.
+        if self._breaker is not None:
+            self._breaker.max_doublings = 1
+
     # --- before a request ---------------------------------------------------------------------------------------------
 
     def admit(self, holder: object, now: float) -> int:
