@@ -22,6 +22,7 @@ from typer.testing import CliRunner
 
 import pytikv
 from pytikv.client.base import client_config
+from pytikv.cluster import LocalCluster
 from pytikv.rt.aio import AioRuntime
 from pytikv.testing.proxy import FaultProxy
 from pytikv.testing.server import ServerProcess
@@ -32,6 +33,7 @@ from pytikv.tools.doctor import duties, gather, judges
 from pytikv.tools.doctor.evidence import StoreLatency
 from pytikv.tools.doctor.examine import CHECKS, examine
 from pytikv.tools.doctor.site import open_site
+from pytikv.tools.doctor.tls import expiry_of
 from pytikv.tools.simulation.fleet import PD, URL
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
@@ -335,6 +337,31 @@ def test_certificates(tmp_path: Path, days: float, severity: str, words: str) ->
     assert words in seen.words("tls")
     assert seen.severity("stores") == "ok", "PD's pages must be read over TLS too"
     assert str(cert) not in seen.text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("days", "severity", "words"),
+    [(20_000, "ok", "good for"), (10.5, "warning", "this client expires soon"), (-1, "critical", "client has expired")],
+)
+def test_the_certificate_of_the_client(tmp_path: Path, days: float, severity: str, words: str) -> None:
+    (tmp_path / "client").mkdir()
+    cert, key = certificate(tmp_path, 90)
+    own, own_key = certificate(tmp_path / "client", days)
+    assert expiry_of(str(own)) == x509.load_pem_x509_certificate(own.read_bytes()).not_valid_after_utc.timestamp()
+    with Serving(tls=pytikv.TLS(cert=str(cert), key=str(key))) as server:
+        seen = Seen(f"{server.url}?ca={cert}&cert={own}&key={own_key}")
+    assert seen.severity("tls") == severity, seen.words("tls")
+    assert words in seen.words("tls")
+
+
+@pytest.mark.real_server
+def test_a_disk_that_tikv_calls_full_is_critical(real_binaries: str) -> None:
+    config = {"storage": {"reserve-space": "1GB"}, "raftstore": {"capacity": "1400MB"}}
+    with LocalCluster(1, 1, real_binaries, store_config=config) as cluster:
+        seen = Seen(cluster.url)
+    assert seen.severity("stores") == "critical", seen.words("stores")
+    assert "TiKV refuses transactions below 1.1 GB" in seen.words("stores")
 
 
 @pytest.mark.long

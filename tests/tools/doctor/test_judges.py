@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 from typing import Any
 
@@ -201,3 +202,19 @@ def test_regions_that_were_not_tried_are_neither_critical_nor_an_imbalance() -> 
         "PD knows no leader of 60 regions, and there was no time to try them"
     ]
     assert CRITICAL not in [finding.severity for finding in findings]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_disk_is_critical_before_tikv_refuses_transactions(seed: int) -> None:
+    rng = random.Random(seed)
+    capacity = int(GIB * 10 ** rng.uniform(1, 4))
+    configured = rng.choice([None, GIB, 5 * GIB, capacity // 10])
+    refused_at = max(5 * GIB if configured is None else configured, capacity // 20)
+    store = ev.StoreState(1, "s:1", capacity=capacity, available=refused_at * 5 // 4, reserve_space=configured)
+    (finding,) = judges.stores([store])
+    assert finding.severity is CRITICAL
+    assert judges.stores([store._replace(available=max(refused_at * 2, capacity // 5) + GIB)])[0].severity is OK
+
+
+def test_a_small_disk_without_a_reserve_is_fine() -> None:
+    assert judges.stores([ev.StoreState(1, "s:1", capacity=4 * GIB, available=GIB)])[0].severity is OK

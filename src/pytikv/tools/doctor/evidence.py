@@ -49,6 +49,8 @@ class Certificates(NamedTuple):
     certificates: tuple[Certificate, ...] = ()
     plaintext_hosts: tuple[str, ...] = ()
     """Remote hosts with unencrypted connections."""
+    own_expires_at: float | None = None
+    """When the certificate of this client expires, if it has one."""
 
 
 class Versions(NamedTuple):
@@ -103,6 +105,8 @@ class StoreState(NamedTuple):
     slow_score: float = 0.0
     responds: bool = False
     """Whether a store that PD calls disconnected has passed a health check."""
+    reserve_space: int | None = 0
+    """The store's `storage.reserve-space`, or None if its status port does not respond."""
 
 
 class Balance(NamedTuple):

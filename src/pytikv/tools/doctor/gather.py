@@ -36,7 +36,7 @@ from pytikv.rt.tls import load_client_tls
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.data import all_pieces
 from pytikv.tools.doctor.forwarders import with_forwarder
-from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
+from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s, status_address
 from pytikv.tools.doctor.leaders import find_leaders
 from pytikv.tools.doctor.site import EMBEDDED, CannotCheck, Site
 from pytikv.types import Region, Store
@@ -237,7 +237,22 @@ async def stores(site: Site, deadline: float) -> list[ev.StoreState]:
         until = now + min(_HEALTH_CHECK_S, (deadline - now) / 2)
         return store._replace(responds=await cluster.pool.is_alive(store.address, until))
 
-    return await site.rt.gather(*map(tried, found))
+    found = await site.rt.gather(*map(tried, found))
+    by_id = {meta.id: meta for meta in await cluster.pd.get_all_stores(deadline)}
+    return await site.rt.gather(*(_with_reserve(site, one, by_id.get(one.store_id), deadline) for one in found))
+
+
+async def _with_reserve(site: Site, store: ev.StoreState, meta: Store | None, deadline: float) -> ev.StoreState:
+    """Add the reserve on the store's disk, which only its status port tells."""
+    if meta is None or not store.capacity or not meta.status_address or is_tiflash(meta.labels):
+        return store
+    now = site.rt.now()
+    until = now + min(_HTTP_S, (deadline - now) / 2)
+    try:
+        _, page = await ask_pd(site.need_cluster(), site.config, "/config", until, address=status_address(meta))
+        return store._replace(reserve_space=_bytes(page["storage"].get("reserve-space", 0)))
+    except (TikvError, ValueError, KeyError, TypeError, AttributeError):
+        return store._replace(reserve_space=None)
 
 
 def _store_state(entry: dict[str, Any], now: float) -> ev.StoreState:
@@ -255,7 +270,7 @@ def _store_state(entry: dict[str, Any], now: float) -> ev.StoreState:
 
 
 def _bytes(text: Any) -> int:
-    """Parse PD's sizes, such as 19.75GiB."""
+    """Parse the sizes of PD and TiKV, such as 19.75GiB."""
     match = re.fullmatch(r"([0-9.]+)\s*([KMGTP]?i?B)", str(text))
     return int(float(match[1]) * _UNITS.get(match[2], 1)) if match else 0
 

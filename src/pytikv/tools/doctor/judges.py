@@ -91,7 +91,7 @@ def certificates(found: ev.Certificates) -> list[Finding]:
             advice = "others on the network can read and change the data: use TLS (?ca=...&cert=...&key=...)"
             return [Finding(WARNING, "the connection is not encrypted", (f"unencrypted: {hosts}",), advice)]
         return [Finding(OK, "no TLS, and nothing leaves this machine")]
-    findings: list[Finding] = []
+    findings = _own_certificate(found)
     for one in found.certificates:
         left_s = one.expires_at - found.now
         shown = (f"{one.address}: {', '.join(one.names) or 'no name'}, {duration(max(0.0, left_s))} left",)
@@ -106,6 +106,18 @@ def certificates(found: ev.Certificates) -> list[Finding]:
         left = min((one.expires_at - found.now for one in found.certificates), default=0.0)
         return [Finding(OK, f"{many(len(found.certificates), 'certificate')}, good for {duration(left)} at least")]
     return findings
+
+
+def _own_certificate(found: ev.Certificates) -> list[Finding]:
+    if found.own_expires_at is None:
+        return []
+    left_s = found.own_expires_at - found.now
+    if left_s <= 0:
+        return [Finding(CRITICAL, "the certificate of this client has expired", (f"{duration(-left_s)} ago",), _RENEW)]
+    # This is never critical, because a certificate that lasts for hours may be renewed in time.
+    if left_s < 21 * DAY_S:
+        return [Finding(WARNING, "the certificate of this client expires soon", (f"{duration(left_s)} left",), _RENEW)]
+    return []
 
 
 _RENEW: Final = "renew it; pytikv clients and servers load the new files without a restart"
@@ -236,17 +248,30 @@ def stores(found: Sequence[ev.StoreState]) -> list[Finding]:
             findings.append(Finding(WARNING, f"{name} is {one.state}", silence, _LEAVING))
         elif one.silent_s > 60:
             findings.append(Finding(WARNING, f"{name} is silent", silence, "it should send a heartbeat every 10 s"))
-        if one.capacity and one.available < one.capacity * 0.2:
-            room = (f"{size_text(one.available)} of {size_text(one.capacity)} free",)
-            severity = CRITICAL if one.available < one.capacity * 0.05 else WARNING
-            title = f"{name} is running out of disk space"
-            findings.append(Finding(severity, title, room, _DISK, Kind.DISK_FILLING, one.address))
+        findings += _disk_space(one, name)
         if one.slow_score > 80:
             score = (f"PD's slow score: {one.slow_score:.0f} of 100",)
             findings.append(Finding(WARNING, f"{name} is slow according to PD", score, "check the latency of its disk"))
     return findings or [Finding(OK, f"{many(len(found), 'store')}, all up")]
 
 
+def _disk_space(store: ev.StoreState, name: str) -> list[Finding]:
+    """Report a disk before TiKV refuses transactions. Source: calculate_reserved_space in TiKV's components/server."""
+    configured = _DEFAULT_RESERVE_BYTES if store.reserve_space is None else store.reserve_space
+    reserve = max(configured, store.capacity * 0.05) if configured else 0
+    if not store.capacity or store.available >= max(store.capacity * 0.2, reserve * 2):
+        return []
+    shown = [f"{size_text(store.available)} of {size_text(store.capacity)} free"]
+    if reserve:
+        shown.append(f"TiKV refuses transactions below {size_text(reserve)}")
+    if store.reserve_space is None:
+        shown.append("this assumes the default of storage.reserve-space, because the status port does not respond")
+    severity = CRITICAL if store.available < max(store.capacity * 0.05, reserve * 1.5) else WARNING
+    title = f"{name} is running out of disk space"
+    return [Finding(severity, title, tuple(shown), _DISK, Kind.DISK_FILLING, store.address)]
+
+
+_DEFAULT_RESERVE_BYTES: Final = 5 << 30  # TiKV's storage.reserve-space
 _LEAVING: Final = "its data is being moved away; if that is not intended, cancel it in PD"
 _DISK: Final = (
     "add stores, or delete data and run `pytikv gc`; `pytikv table ls --sizes` shows the large tables."

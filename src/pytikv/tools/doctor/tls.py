@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import base64
+import datetime
+import re
 import socket
 import ssl
+from pathlib import Path
 from typing import Any, Final
 
 from pytikv.rt.tls import TLS, load_client_tls
@@ -12,6 +16,9 @@ from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.site import CannotCheck, Site
 
 _HANDSHAKE_S: Final = 2.0
+_PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END", re.DOTALL)
+# The two times of `Validity` in DER. Each is a UTCTime or a GeneralizedTime (RFC 5280, 4.1.2.5).
+_VALIDITY: Final = re.compile(rb"\x30[\x1e\x20\x22](?:(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z){2}")
 
 
 async def certificates(site: Site, deadline: float) -> ev.Certificates:
@@ -30,9 +37,25 @@ async def certificates(site: Site, deadline: float) -> ev.Certificates:
     timeout_s = min(_HANDSHAKE_S, deadline - site.rt.now())
     asked = await site.rt.gather(*(site.rt.run_blocking(_certificate, site, tls, one, timeout_s) for one in addresses))
     found = tuple(one for one in asked if one is not None)
-    if not found:
+    now = site.rt.time()
+    own = None if tls.cert is None else await site.rt.run_blocking(expiry_of, tls.cert)
+    # An expired certificate may be the reason why no server responds.
+    if not found and (own is None or own > now):
         raise CannotCheck("no server could be reached")
-    return ev.Certificates(True, site.rt.time(), found)
+    return ev.Certificates(True, now, found, own_expires_at=own)
+
+
+def expiry_of(path: str) -> float | None:
+    """Return when the first certificate in a PEM file expires, which the ssl module tells only of a peer. Blocks."""
+    pem = _PEM.search(Path(path).read_bytes())
+    validity = None if pem is None else _VALIDITY.search(base64.b64decode(pem[1]))
+    if validity is None:
+        return None
+    digits = validity[1].decode()
+    # Years with two digits run from 1950 to 2049.
+    if len(digits) == 12:
+        digits = ("20" if digits < "50" else "19") + digits
+    return datetime.datetime.strptime(digits + "+0000", "%Y%m%d%H%M%S%z").timestamp()
 
 
 def _certificate(site: Site, tls: TLS, address: str, timeout_s: float) -> ev.Certificate | None:
