@@ -34,8 +34,9 @@ class Losing(Elsewhere):
 
     def submit(self, function, /, *args):
         if function is not worker.pytikv_turn:
+            (self.parcel,) = args
             return super().submit(function, *args)
-        self.turns.append(args)
+        self.turns.append((self.parcel, args[1]))
         future = Future()
         future.set_exception(RuntimeError("the worker was killed"))
         return future

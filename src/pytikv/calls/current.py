@@ -23,7 +23,7 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from contextvars import ContextVar, Token
+from contextvars import Context, ContextVar, Token
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from pytikv._context_vars import reset_variable
@@ -319,6 +319,14 @@ def on_behalf(work: Callable[[], Coroutine[Any, Any, T]]) -> Callable[[], Corout
             reset_variable(token)
 
     return run
+
+
+def run_in_context(whose: CallContext | None, work: Callable[[], T]) -> T:
+    """Run `work` with this context, and with none of the present settings and context variables."""
+    variables = Context()
+    if whose is not None:
+        variables.run(_ambient.set, Ambient(None, whose))
+    return variables.run(work)
 
 
 async def import_for_call(rt: Runtime, *modules: str) -> None:

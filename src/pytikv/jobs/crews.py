@@ -16,18 +16,21 @@ import logging
 import threading
 import time
 import uuid
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import BrokenExecutor, Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from typing import Any, Final, Protocol, TypeVar
 
-from pytikv.calls.current import current_deadline
+from pytikv._version import __version__
+from pytikv.calls.current import current_context, current_deadline
 from pytikv.calls.outcome import count_writes
 from pytikv.client.handover import blocking_client
-from pytikv.errors import DeadlineExceeded, TikvError
+from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.jobs import detached, fence, worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import Part
+from pytikv.jobs.releases import OTHER_PYTIKV, UNKNOWN_VERSION
 from pytikv.jobs.turns import Ended, Order, Turn, Work
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
@@ -42,6 +45,7 @@ logger: Final = logging.getLogger("pytikv")
 SILENCE_S: Final = 900.0
 """How long an executor may take to finish any task, on top of a turn's length. It may have to start machines first."""
 _STOP_S: Final = 30.0
+_DELIVERY_S: Final = 0.1
 _LANES: Final = 1024
 _FIRST_WIDTH: Final = 32
 _FIRST_WIDTH_WITHOUT_CANCEL: Final = 4
@@ -104,12 +108,10 @@ class _Caller:
         pass
 
 
-class _Pool:
-    """Submits each turn to an executor, by calling `task`."""
+class _Pool(ABC):
+    """Submits each turn to an executor."""
 
-    def __init__(
-        self, rt: Runtime, executor: Executor, task: Callable[[Order], Future[Ended]], writes: bool, lanes: int = _LANES
-    ) -> None:
+    def __init__(self, rt: Runtime, executor: Executor, writes: bool, lanes: int = _LANES) -> None:
         self.gate = Gate(rt)
         # Dask's futures never count as running, so `cancel` succeeds although the task goes on.
         self._can_cancel = isinstance(executor, (ThreadPoolExecutor, ProcessPoolExecutor))
@@ -118,7 +120,7 @@ class _Pool:
         self._has_lost_task = False
         self.lanes = lanes
         self._rt = rt
-        self._task = task
+        self._executor = executor
         self._writes = writes
         self._futures: set[Future[Any]] = set()
         self._workers: set[str] = set()
@@ -140,7 +142,9 @@ class _Pool:
             self._fence = order.fence._replace(call=self._call)
             order = order._replace(fence=self._fence)
         order = order._replace(warned=frozenset(self._warnings))
-        ended = await self.result(lambda: self._task(order), order.seconds)
+        ended = await self._take_turn(order)
+        if ended is None:
+            return 0
         if ended.warnings:
             self._warn_of(ended.warnings)
             return 0
@@ -150,6 +154,10 @@ class _Pool:
         if ended.error is not None:
             raise ended.error
         return ended.units
+
+    @abstractmethod
+    async def _take_turn(self, order: Order) -> Ended | None:
+        """Run a turn in the executor. Return None if it has not begun."""
 
     def _warn_of(self, warnings: Sequence[str]) -> None:
         for text in sorted(set(warnings) - self._warnings):
@@ -229,6 +237,77 @@ class _Pool:
             future.cancel()
 
 
+class _ThreadPool(_Pool):
+    """Its threads share the clients and the work function with the caller."""
+
+    def __init__(
+        self, rt: Runtime, executor: Executor, clients: Sequence[Any], work: Work, writes: bool, lanes: int
+    ) -> None:
+        super().__init__(rt, executor, writes, lanes)
+        self._run_turn = functools.partial(worker.run_turn, clients, work)
+
+    async def _take_turn(self, order: Order) -> Ended:
+        # The copied context carries the caller's deadline into the threads.
+        variables = contextvars.copy_context()
+        return await self.result(lambda: self._executor.submit(variables.run, self._run_turn, order), order.seconds)
+
+
+class _ProcessPool(_Pool):
+    """Sends the parcel once for each process that lacks it.
+
+    An executor chooses the worker of a task. A process that lacks the parcel returns its turns at once, so it is
+    usually the one that is free for the next.
+    """
+
+    def __init__(self, rt: Runtime, executor: Executor, parcel: worker.Parcel, writes: bool) -> None:
+        super().__init__(rt, executor, writes)
+        self._parcel = parcel
+        self._context = current_context()
+        self._lacking: set[str] = set()
+        self._on_their_way: set[str] = set()
+        self._has_old_workers = False
+
+    async def try_parcel(self) -> None:
+        """Raise InvalidArgument if a worker cannot load the work function, or cannot connect."""
+        if not await self.result(lambda: self._executor.submit(worker.try_parcel, self._parcel), 0):
+            self._note_old_worker()
+
+    async def _take_turn(self, order: Order) -> Ended | None:
+        if self._has_old_workers:
+            return await self._send(self._parcel, order)
+        if self._lacking:
+            return await self._deliver(self._lacking.pop(), order)
+        try:
+            return await self._send(worker.emptied(self._parcel), order)
+        except InvalidArgument:
+            # Only an old worker tries to unpack an empty parcel.
+            self._note_old_worker()
+            return None
+
+    async def _deliver(self, process: str, order: Order) -> Ended | None:
+        self._on_their_way.add(process)
+        try:
+            return await self._send(self._parcel, order)
+        finally:
+            self._on_their_way.discard(process)
+
+    async def _send(self, parcel: worker.Parcel, order: Order) -> Ended | None:
+        sealed = worker.Sealed(order, self._context)
+        ended = await self.result(lambda: self._executor.submit(worker.pytikv_turn, parcel, sealed), order.seconds)
+        if not isinstance(ended, worker.Missing):
+            return ended
+        if ended.process in self._on_their_way:
+            # Until its parcel arrives, that process would return turns as fast as they come.
+            await self._rt.sleep(_DELIVERY_S)
+        else:
+            self._lacking.add(ended.process)
+        return None
+
+    def _note_old_worker(self) -> None:
+        self._has_old_workers = True
+        self._warn_of([OTHER_PYTIKV.format(UNKNOWN_VERSION, __version__)])
+
+
 def shares_memory(executor: Executor | None) -> bool:
     """Tell whether the turns run in this process, so that nothing is pickled."""
     # The pool of interpreters in Python 3.14 is a subclass of the pool of threads.
@@ -262,25 +341,16 @@ async def hired(
             executor = stack.enter_context(ThreadPoolExecutor(jobs, "pytikv-job"))
         if shares_memory(executor):
             shared = [await rt.run_blocking(stack.enter_context, blocking_client(one)) for one in clients]
-            pool = _Pool(rt, executor, _in_thread(executor, shared, work), writes, lanes)
-            stack.push_async_callback(pool.end, clients[0])
+            threads = _ThreadPool(rt, executor, shared, work, writes, lanes)
+            stack.push_async_callback(threads.end, clients[0])
+            yield threads
         else:
             parcel = worker.pack(executor, clients, work)
             stack.callback(worker.release, parcel)
-            pool = _Pool(rt, executor, _in_process(executor, parcel), writes)
-            stack.push_async_callback(pool.end, clients[0])
-            submit = executor.submit
-            await pool.result(lambda: submit(worker.try_parcel, parcel), 0)
-        yield pool
-
-
-def _in_thread(executor: Executor, clients: Sequence[Any], work: Work) -> Callable[[Order], Future[Ended]]:
-    # The copied context carries the caller's deadline into the threads.
-    return lambda order: executor.submit(contextvars.copy_context().run, worker.run_turn, clients, work, order)
-
-
-def _in_process(executor: Executor, parcel: worker.Parcel) -> Callable[[Order], Future[Ended]]:
-    return lambda order: executor.submit(worker.pytikv_turn, parcel, worker.Sealed(order))
+            processes = _ProcessPool(rt, executor, parcel, writes)
+            stack.push_async_callback(processes.end, clients[0])
+            await processes.try_parcel()
+            yield processes
 
 
 async def check_workers(rt: Runtime, clients: Sequence[Any], executor: Executor | None, needed: Any) -> None:

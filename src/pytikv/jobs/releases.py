@@ -16,6 +16,7 @@ import types
 from collections.abc import Collection, Hashable, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv._version import __version__
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.code_texts import is_library
 from pytikv.introspection.import_log import IMPORT_LOG
@@ -34,6 +35,9 @@ _EDITED: Final = (
     "a worker may have another version of module {} than the caller. The job runs, because its functions and constants "
     "are equal: if it depends on anything else there, start the workers again"
 )
+
+OTHER_PYTIKV: Final = "a worker has pytikv {}, but the caller has {}: install the same version for both"
+UNKNOWN_VERSION: Final = "0.5 or older"
 
 IMPORT_LOG.start()
 
@@ -65,7 +69,10 @@ class Release:
     `pickled` are all objects in the pickle of the work function, and `by_value` the modules whose code that contains.
     """
 
+    _pytikv_version = UNKNOWN_VERSION
+
     def __init__(self, pickled: Sequence[Any], by_value: Collection[str] = ()) -> None:
+        self._pytikv_version = __version__
         tables = [one for one in pickled if hasattr(type(one), "_declaration_for_workers")]
         self._tables = [(table, table._declaration_for_workers()) for table in tables]
 
@@ -128,6 +135,8 @@ class Release:
         """Like `require_same`, but return what the caller should log."""
         differing = self.require_same()
         texts = [_OWN_VALUE.format(name) for name in differing]
+        if self._pytikv_version != __version__:
+            texts.append(OTHER_PYTIKV.format(__version__, self._pytikv_version))
         if uncompared := [name for name in map(str, self._uncompared) if name not in differing]:
             texts.append(_UNCOMPARED.format(textwrap.shorten(", ".join(uncompared), 300)))
         return texts + [_EDITED.format(module) for module in self.edited_modules()[:1]]

@@ -4,6 +4,8 @@ Executors log the arguments of tasks, so the arguments are wrapped in `Sealed`, 
 is sent as pickled bytes. A worker thus unpickles it only once, and a failure to unpickle it is an error of the job
 instead of a crash of the worker.
 
+A turn carries only the name of its parcel. A worker that lacks the parcel says so, and a later turn brings it.
+
 A worker keeps the work function and its clients between turns, and closes them when no turn has come for a while. Jobs
 with equal clients share them, so the passes of one call connect only once.
 """
@@ -23,8 +25,10 @@ import uuid
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
+from pytikv.calls.context import CallContext
+from pytikv.calls.current import run_in_context
 from pytikv.client.handover import Address, address_of
 from pytikv.client.txn.for_tables.access import runtime_of
 from pytikv.errors import InvalidArgument, TikvError
@@ -44,8 +48,12 @@ _PROCESS: Final = uuid.uuid4().hex
 class Sealed(Generic[T]):
     """An argument of a task. Its repr does not show the content, and an executor does not look inside."""
 
-    def __init__(self, content: T) -> None:
+    # A caller of version 0.5 sends none.
+    context: CallContext | None = None
+
+    def __init__(self, content: T, context: CallContext | None = None) -> None:
         self.content = content
+        self.context = context
         # Dask merges tasks with equal arguments, but the same turn may have to run again.
         self._serial = uuid.uuid4().hex
 
@@ -56,6 +64,21 @@ class Sealed(Generic[T]):
 Parcel = Sealed[tuple[str, bytes, bytes, list[ModuleSource]]]
 """A unique name for one call of a job, a pickle of its clients' addresses, one of its work function and `Release`, and
 the modules that the second pickle needs."""
+
+
+class Missing(NamedTuple):
+    """The result of a turn that has done nothing, because this process lacks the parcel."""
+
+    process: str
+
+
+class _NotOnShelf(Exception):
+    """A parcel came without its contents, and this process has not unpacked it."""
+
+
+def emptied(parcel: Parcel) -> Parcel:
+    """Return a parcel that has only its name."""
+    return Sealed((parcel.content[0], b"", b"", []))
 
 
 def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
@@ -184,9 +207,11 @@ class _Shelf:
 
     @contextlib.contextmanager
     def use(self, parcel: Parcel) -> Iterator[_Unpacked]:
-        name = parcel.content[0]
+        name, _, pickled, _ = parcel.content
         with self._lock:
             if name not in self._unpacked:
+                if not pickled:
+                    raise _NotOnShelf
                 self._unpacked[name] = _Unpacked(parcel, self._connections)
                 self._watch(name, IDLE_S)
             one = self._unpacked[name]
@@ -233,17 +258,21 @@ def release(parcel: Parcel) -> None:
     _shelf().release(parcel.content[0])
 
 
-def try_parcel(parcel: Parcel) -> None:
-    """The first task of a job. It raises if the worker cannot load the work function, or cannot connect."""
+def try_parcel(parcel: Parcel) -> bool:
+    """The first task of a job. It raises if the worker cannot load the work function, or cannot connect.
+
+    Returns True. Version 0.5, which needs the whole parcel with each turn, returns None.
+    """
 
     def unpack() -> None:
         with _shelf().use(parcel):
             pass
 
     contextvars.Context().run(unpack)
+    return True
 
 
-def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended:
+def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended | Missing:
     """The task of a turn. Executors name their tasks after this function."""
 
     def run() -> Ended:
@@ -253,8 +282,11 @@ def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended:
             ended = run_turn(one.clients, one.work, order.content)
         return ended if ended.error is None else ended._replace(error=_sendable(ended.error))
 
-    # A forked worker inherits the deadline and the transaction of the call that started the pool, so use a new context.
-    return contextvars.Context().run(run)
+    try:
+        # A forked worker inherits the deadline and the transaction of the call that started the pool, so start afresh.
+        return run_in_context(order.context, run)
+    except _NotOnShelf:
+        return Missing(f"{_PROCESS}/{os.getpid()}")
 
 
 def run_turn(clients: Sequence[Any], work: Work, order: Order) -> Ended:

@@ -1,0 +1,106 @@
+"""What travels to the processes of an executor, and how often."""
+
+import dataclasses
+import logging
+import random
+from concurrent.futures import Future
+
+import pytest
+
+import pytikv
+from pytikv.calls.current import current_context, current_deadline
+from pytikv.jobs import releases, worker
+from tests.jobs.counting import Increment, counters, fill, process_pool, run
+from tests.support.executors import Elsewhere
+
+
+@pytest.fixture
+def served(new_place):
+    with new_place("served v2").connect() as db:
+        fill(db)
+        yield db
+
+
+class Processes(Elsewhere):
+    """Runs tasks on several shelves. As in a pool, a process that has just returned a turn undone gets the next."""
+
+    def __init__(self, monkeypatch, count, seed=0):
+        super().__init__()
+        self.rng, self.shelves, self.at = random.Random(seed), [worker._Shelf() for _ in range(count)], 0
+        self.deliveries = []
+        monkeypatch.setattr(worker, "_shelf", lambda: self.shelves[self.at])
+        monkeypatch.setattr(worker, "release", lambda parcel: [one.release(parcel.content[0]) for one in self.shelves])
+
+    def submit(self, function, /, parcel, *args):
+        if parcel.content[2]:
+            self.deliveries.append(self.at)
+        future = self.run(function, parcel, *args)
+        if future.exception() or not isinstance(future.result(), worker.Missing):
+            self.at = self.rng.randrange(len(self.shelves))
+        return future
+
+    def run(self, function, parcel, *args):
+        return super().submit(function, parcel, *args)
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("count", [2, 1, 3, 5])
+def test_the_parcel_travels_once_to_each_process(served, monkeypatch, count):
+    executor = Processes(monkeypatch, count, seed=count)
+    run(served, Increment(batch=2), executor=executor, turn_s=0)
+    assert counters(served) == [1] * 60
+    assert len(executor.shown) > 30
+    assert sorted(executor.deliveries) == list(range(count))
+
+
+@dataclasses.dataclass
+class Nightly(Increment):
+    async def work(self, turn):
+        whose = current_context()
+        assert (whose.resource_group, whose.priority, current_deadline()) == ("nightly", "low", None)
+        await super().work(turn)
+
+
+@pytest.mark.long
+def test_real_processes_get_the_context_and_few_parcels(served, monkeypatch):
+    with process_pool() as pool, pytikv.context(resource_group="nightly", priority="low"):
+        submit, is_whole = pool.submit, []
+
+        def noting(function, parcel, *args):
+            is_whole.append(bool(parcel.content[2]))
+            return submit(function, parcel, *args)
+
+        monkeypatch.setattr(pool, "submit", noting)
+        run(served, Nightly(batch=1), executor=pool, turn_s=0)
+    assert counters(served) == [1] * 60
+    assert sum(is_whole) < len(is_whole) / 3
+
+
+def test_a_worker_with_another_version_is_reported_once(served, monkeypatch, caplog):
+    executor = Elsewhere(before=lambda _: monkeypatch.setattr(releases, "__version__", "9.9"))
+    with caplog.at_level(logging.WARNING, "pytikv"):
+        run(served, executor=executor)
+    assert caplog.text.count(f"a worker has pytikv 9.9, but the caller has {pytikv.__version__}") == 1
+    assert counters(served) == [1] * 60
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("old", [0, 1])
+def test_a_worker_that_needs_the_parcel_with_each_turn_gets_it(served, monkeypatch, caplog, old):
+    class Mixed(Processes):
+        def run(self, function, parcel, *args):
+            future = super().run(function, parcel, *args)
+            if self.at != old or isinstance(future.result(), worker.Ended):
+                return future
+            # This is what version 0.5 makes of the first task, and of an empty parcel.
+            as_before = Future()
+            if function is worker.try_parcel:
+                as_before.set_result(None)
+            else:
+                as_before.set_exception(pytikv.InvalidArgument("a worker cannot load the job"))
+            return as_before
+
+    with caplog.at_level(logging.WARNING, "pytikv"):
+        run(served, executor=Mixed(monkeypatch, 2), turn_s=0)
+    assert caplog.text.count("a worker has pytikv 0.5 or older") == 1
+    assert counters(served) == [1] * 60
