@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import atexit
 import io
+import os
+import signal
 import sys
 from gc import freeze, set_threshold  # The name `gc` is taken by the module of that command.
 
@@ -19,6 +21,9 @@ _SHORT = {"get", "put", "delete", "scan", "backups"}
 
 
 def main() -> None:
+    # The first process of a container gets no signal that it does not handle, so its pod would wait to be killed.
+    if os.getpid() == 1:
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
     if _SHORT.intersection(sys.argv[1:2]):
         # Searching the imported modules for cycles, at the start and again at the exit, would take a seventh of the
         # time. Other commands need the search at the exit: it flushes the files that a user's module left open.
