@@ -12,7 +12,6 @@ from pytikv.client import keyspaces, kubernetes, pd_http
 from pytikv.cluster.certificates import certificate_files, write_certificates
 from pytikv.errors import Outcome
 from pytikv.rt.caller import CallerRuntime
-from pytikv.rt.tls import load_client_tls
 from tests.support.serving import Serving
 
 pytestmark = pytest.mark.own_server("scripted responses, and our server with certificates")
@@ -61,8 +60,7 @@ def test_a_cluster_in_kubernetes_uses_the_certificates_of_its_route(tmp_path, mo
     async def find_route(rt, target, config, deadline):
         return types.SimpleNamespace(
             endpoints=(server.url.removeprefix("tikv://"),),
-            tls=load_client_tls(files),
-            write_tls=lambda folder: files,
+            tls=files,
             runtime=lambda rt: rt,
             close=lambda: None,
         )

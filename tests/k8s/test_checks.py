@@ -72,6 +72,7 @@ CLUSTER: list[Json] = [
 ]
 CLAIM = {"resources": STORAGE}
 CLUSTER += [{"tiflash": {"replicas": 1, "storageClaims": claims}} for claims in ([], [{}], [CLAIM], [CLAIM, {}])]
+CLUSTER += [{"tiproxy": {"replicas": 1, **one}} for one in COMMON]
 POLICIES = [{"scalePolicy": {key: n}} for key in ("scaleInParallelism", "scaleOutParallelism") for n in (-1, 0, 1)]
 TIKV += POLICIES
 CLUSTER += [{"tidb": {"replicas": 1, **policy}} for policy in POLICIES]

@@ -170,7 +170,7 @@ def test_from_outside_through_the_api_server(
 
 
 @pytest.mark.usefixtures("cluster_dns")
-@pytest.mark.parametrize("look_again_s", [0.0, 1000.0], ids=["before connecting", "after a failed handshake"])
+@pytest.mark.parametrize("look_again_s", [0.2, 1000.0], ids=["in the background", "after a failed handshake"])
 def test_renewed_certificates(
     k8s: OperatorClient,
     operator: SimulatedOperator,

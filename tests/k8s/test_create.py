@@ -121,3 +121,37 @@ def test_enough_stores_remain_for_all_replicas(k8s: OperatorClient, generation: 
     assert k8s.scale("one", tikv=1).tikv.wanted == 1
     k8s.create_tikv_cluster("growing", operator=generation, tikv=1)
     assert k8s.scale("growing", tikv=2).tikv.wanted == 2
+
+
+def test_overrides_are_merged_into_the_objects_and_their_configurations(k8s: OperatorClient) -> None:
+    config = {"log": {"level": "warn"}}
+    tikv = {"requests": {"cpu": "4"}, "config": config}
+    k8s.create_tikv_cluster("one", api_version=2, overrides={"spec": {"tikv": tikv, "configUpdateStrategy": None}})
+    spec = k8s.resources(TidbCluster).get("one").spec
+    assert (spec.tikv.requests, spec.config_update_strategy) == ({"cpu": "4", "storage": "100Gi"}, None)
+    patches = {"TiKVGroup": {"spec": {"template": {"spec": {"config": config}}}}}
+    k8s.create_tikv_cluster("two", api_version=2, operator="v2", overrides=patches)
+    of_group = k8s.resources(TiKVGroup).get("two").spec.template.spec.config
+    assert of_group == spec.tikv.config == {"storage": {"api-version": 2, "enable-ttl": True}, **config}
+
+
+@pytest.mark.parametrize(
+    ("generation", "overrides", "message"),
+    [
+        ("v1", [], "must be a mapping, not list"),
+        ("v1", {"spec": {"paused": {1}}}, "must be JSON: it contains a set"),
+        ("v1", {"TiKVGroup": {}}, "may change metadata and spec, not 'TiKVGroup'"),
+        ("v1", {"metadata": {"name": "other"}}, "must not change metadata.name"),
+        ("v1", {"spec": {"tikv": {"requests": None}}}, "requests.storage is missing"),
+        ("v1", {"spec": {"tikv": {"env": "A=1"}}}, "spec.tikv.env"),
+        ("v1", {"spec": {"tikv": {"afinity": {}}}}, "afinity"),
+        ("v2", {"spec": {}}, "Cluster, PDGroup and TiKVGroup, not 'spec'"),
+        ("v2", {"PDGroup": None}, "for PDGroup must be a mapping"),
+        ("v2", {"TiKVGroup": {"spec": {"cluster": {"name": "other"}}}}, "must not change spec.cluster"),
+        ("v2", {"TiKVGroup": {"spec": {"replica": 3}}}, "replica"),
+    ],
+)
+def test_bad_overrides_create_nothing(k8s: OperatorClient, generation: Any, overrides: Any, message: str) -> None:
+    with pytest.raises((InvalidArgument, ApiError), match=message):
+        k8s.create_tikv_cluster("orders", operator=generation, overrides=overrides)
+    assert k8s.clusters() == []

@@ -190,7 +190,11 @@ def test_a_paused_cluster_is_reported_until_it_is_gone(k8s: OperatorClient, api:
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize(
     ("generation", "options", "fate"),
-    [("v1", [], "claims are kept"), ("v2", [], "set to Retain"), ("v2", ["--delete-data"], "data will be DELETED")],
+    [
+        ("v1", [], "claims are kept"),
+        ("v2", [], "set to Retain, but NO CLUSTER CAN START"),
+        ("v2", ["--delete-data"], "data will be DELETED"),
+    ],
 )
 def test_the_prompt_names_the_server_and_the_fate_of_the_data(
     api: ApiServer,

@@ -14,12 +14,12 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
-from pytikv.k8s import Change, Forbidden, OperatorClient, Resource, Secret, TidbCluster
+from pytikv.k8s import Change, Cluster, Forbidden, OperatorClient, Resource, Secret, TidbCluster, TiKVGroup
 from pytikv.k8s.locate import reach
 from pytikv.k8s.state import judge_tidb_cluster
 from pytikv.tools.cli.app import app
 from tests.support.kube.api_server import ApiServer
-from tests.support.kube.pods import POD_EXAMPLES, template_of
+from tests.support.kube.pods import POD_EXAMPLES, containers_of, template_of
 from tests.support.kube.simulated_operator import SimulatedOperator
 from tests.support.paths import ROOT
 
@@ -53,6 +53,32 @@ def test_the_api_server_takes_the_examples(k8s: OperatorClient, namespace: str, 
 def test_the_page_shows_all_examples() -> None:
     text = "".join(PAGE.with_name(name).read_text() for name in (PAGE.name, "backup.md", "point-in-time.md"))
     assert {path.name for path in EXAMPLES} == set(re.findall(r"examples/k8s/(\w+\.yaml)", text))
+
+
+@pytest.mark.parametrize("name", POD_EXAMPLES)
+def test_each_container_has_resources(name: str) -> None:
+    assert all(one["resources"].keys() == {"requests", "limits"} for one in containers_of(name))
+
+
+def test_the_service_leads_to_the_shop() -> None:
+    deployment, service = documents(ROOT / "docs/examples/k8s/deployment.yaml", "shop")
+    template = deployment["spec"]["template"]
+    assert service["spec"]["selector"] == template["metadata"]["labels"]
+    assert service["spec"]["ports"][0]["targetPort"] == template["spec"]["containers"][0]["ports"][0]["name"]
+
+
+@pytest.mark.parametrize(("generation", "kind", "index"), [("v1", TidbCluster, 0), ("v2", Cluster, 1)])
+def test_a_cluster_for_production_is_created_and_stopped(
+    k8s: OperatorClient, kubeconfig: Path, namespace: str, generation: str, kind: type[Resource], index: int
+) -> None:
+    path = ROOT / "docs/examples/k8s/overrides" / f"{generation}.yaml"
+    words = ["k8s", "create", "orders", "--operator", generation, "--overrides", str(path)]
+    done = CliRunner().invoke(app, words, env={"KUBECONFIG": str(kubeconfig)})
+    assert done.exit_code == 0, done.output
+    stores = k8s.resources(TidbCluster if generation == "v1" else TiKVGroup).get("orders")
+    assert all(word in json.dumps(stores.raw["spec"]) for word in ("podAntiAffinity", "32Gi", "100Gi"))
+    suspend = json.loads(re.findall(r"-p '(.*)'", blocks("sh", namespace)[0])[index])
+    assert k8s.resources(kind).patch("orders", suspend).raw["spec"]["suspendAction"] == suspend["spec"]["suspendAction"]
 
 
 def test_prometheus_takes_its_configuration(namespace: str, tmp_path: Path) -> None:

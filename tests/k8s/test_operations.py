@@ -164,3 +164,35 @@ def test_bad_input_is_refused_at_once(k8s: OperatorClient, arguments: dict[str, 
     with pytest.raises(InvalidArgument, match=message):
         k8s.create_tikv_cluster(**{"name": "orders", **arguments})  # type: ignore[arg-type]
     assert k8s.clusters() == []
+
+
+def test_a_patch_is_refused_only_for_a_fault_that_it_adds(api: ApiServer, k8s: OperatorClient) -> None:
+    k8s.create_tikv_cluster("orders")
+    path = f"/apis/pingcap.com/v1alpha1/namespaces/{k8s.namespace}/tidbclusters/orders"
+    api.request("PATCH", path, b'{"spec": {"tikv": {"evictLeaderTimeout": "soon"}}}', "application/merge-patch+json")
+    assert k8s.scale("orders", tikv=5).tikv.wanted == 5
+    with pytest.raises(InvalidArgument, match="dataSubDir") as caught:
+        k8s.resources(TidbCluster).patch("orders", {"spec": {"tikv": {"dataSubDir": "/data"}}})
+    assert "evictLeaderTimeout" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("part", "is_refused"),
+    [
+        ({"tikv": {"baseImage": "pingcap/tikv:v8.5.6"}}, True),
+        ({"pd": {"baseImage": "registry:5000/pd@sha256:00"}}, True),
+        ({"tikv": {"baseImage": "", "image": "own/tikv:v8.5.6"}}, True),
+        ({"tidb": {"replicas": 1, "baseImage": "pingcap/tidb:v8.5.6"}}, True),
+        ({"tikv": {"baseImage": "registry:5000/tikv", "image": "ignored:1"}}, False),
+    ],
+)
+def test_v1_does_not_upgrade_an_image_with_a_tag(
+    k8s: OperatorClient, part: dict[str, object], is_refused: bool
+) -> None:
+    k8s.create_tikv_cluster("orders", version="v8.5.6", overrides={"spec": part})
+    if is_refused:
+        with pytest.raises(InvalidArgument, match="has a tag or digest"):
+            k8s.upgrade("orders", "v8.5.7")
+    else:
+        k8s.upgrade("orders", "v8.5.7")
+    assert k8s.resources(TidbCluster).get("orders").spec.version == ("v8.5.6" if is_refused else "v8.5.7")

@@ -19,3 +19,6 @@ spec:
           command: [pytikv, schema, apply, --folder, shop/migrations]
           env:
             - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
+          resources:
+            requests: {cpu: 200m, memory: 256Mi}
+            limits: {memory: 1Gi}

@@ -28,15 +28,20 @@ spec:
                     fieldRef: {fieldPath: metadata.name}
               envFrom: &credentials
                 - secretRef: {name: backup-s3}
+              resources: &resources
+                requests: {cpu: 200m, memory: 256Mi}
+                limits: {memory: 1Gi}
             - name: verify
               image: registry.example.com/orders-app:1
               securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
               command: [pytikv, verify, "s3://backups/shop/nightly/$(POD)"]
               env: *env
               envFrom: *credentials
+              resources: *resources
           containers:
             - name: prune
               image: registry.example.com/orders-app:1
               securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
               command: [pytikv, backups, "s3://backups/shop/nightly", --max-age, 20h, --prune, --keep, "14", --yes]
               envFrom: *credentials
+              resources: *resources

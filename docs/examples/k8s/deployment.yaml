@@ -39,3 +39,13 @@ spec:
           resources:
             requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 512Mi}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: orders-app
+  namespace: shop
+spec:
+  selector: {app: orders-app}
+  ports:
+    - {name: http, port: 80, targetPort: http}

@@ -19,6 +19,9 @@ spec:
           command: [pytikv, table, export, order, /export/orders.jsonl.gz]
           env:
             - {name: PYTIKV_URL, value: "tikv://orders-pd.shop:2379"}
+          resources:
+            requests: {cpu: 200m, memory: 256Mi}
+            limits: {memory: 1Gi}
           volumeMounts:
             - {name: export, mountPath: /export}
       volumes:

@@ -40,6 +40,10 @@ data:
       scrape_interval: 15s
     rule_files:
       - /prometheus-external-rules/*.rules.yml
+    alerting:
+      alertmanagers:                    # your Alertmanager, which sends the alerts to people
+        - static_configs:
+            - targets: ["alertmanager.monitoring:9093"]
     scrape_configs:
       - job_name: pytikv                # programs: pods with the annotations in deployment.yaml
         kubernetes_sd_configs:

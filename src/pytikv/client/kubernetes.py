@@ -6,14 +6,13 @@ from __future__ import annotations
 import contextlib
 import functools
 import importlib
-import tempfile
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple, Protocol
 
 from pytikv.client.connections.redirected import Locate
 from pytikv.errors import ConfigError
 from pytikv.rt.interface import Runtime
-from pytikv.rt.tls import TLS, TlsContext
+from pytikv.rt.tls import TLS
 from pytikv.settings.addresses import locate
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
@@ -30,12 +29,8 @@ class Route(Protocol):
         ...
 
     @property
-    def tls(self) -> TlsContext | None:
-        """The client certificates from Kubernetes, or None for a cluster without TLS."""
-        ...
-
-    def write_tls(self, folder: str) -> TLS | None:
-        """Write the certificates to files, for libraries that need files."""
+    def tls(self) -> TLS | None:
+        """Files with the certificates from Kubernetes, renewed until `close`. None for a cluster without TLS."""
         ...
 
     def runtime(self, rt: Runtime) -> Runtime:
@@ -67,7 +62,6 @@ async def find_route(rt: Runtime, target: Target, config: ClientConfig, deadline
         context=target.context,
         port_forward=target.port_forward,
         wants_tls=config.tls is None,
-        server_name=config.tls_server_name,
         timeout=max(0.1, deadline - rt.now()),
     )
     route: Route = await rt.run_blocking(find)
@@ -96,9 +90,8 @@ async def plain_target(rt: Runtime, target: Target, config: ClientConfig) -> Asy
         return
     route = await find_route(rt, target, config, rt.now() + config.timeout)
     try:
-        with tempfile.TemporaryDirectory(prefix="pytikv-") as folder:
-            found = Target("tikv", route.endpoints, target.keyspace, port_forward=target.port_forward)
-            with_files = config.replace(tls=config.tls or route.write_tls(folder))
-            yield Plain(route.runtime(rt), found, with_files, route.locate if target.port_forward else mapped)
+        found = Target("tikv", route.endpoints, target.keyspace, port_forward=target.port_forward)
+        with_files = config.replace(tls=config.tls or route.tls)
+        yield Plain(route.runtime(rt), found, with_files, route.locate if target.port_forward else mapped)
     finally:
         await rt.run_blocking(route.close)

@@ -11,7 +11,6 @@ import contextlib
 import http.client
 import io
 import json
-import tempfile
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
@@ -63,15 +62,12 @@ def _request(address: str, path: str, post: object) -> bytes:
 
 def _tls(cluster: Cluster, config: ClientConfig) -> TlsForName | None:
     """Return a context of its own, because that of the cluster selects HTTP/2."""
-    if config.tls is not None:
-        context = load_client_tls(config.tls).context()
-    elif cluster.route is not None and cluster.route.tls is not None:
-        with tempfile.TemporaryDirectory(prefix="pytikv-") as folder:
-            files = cluster.route.write_tls(folder)
-            assert files is not None
-            context = load_client_tls(files).context()
-    else:
+    files = config.tls
+    if files is None and cluster.route is not None:
+        files = cluster.route.tls
+    if files is None:
         return None
+    context = load_client_tls(files).context()
     context.set_alpn_protocols(["http/1.1"])
     # A context that was loaded again after a change of its files would select HTTP/2.
     return TlsForName(lambda: context, config.tls_server_name)

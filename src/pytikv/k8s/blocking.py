@@ -183,6 +183,7 @@ class OperatorClient:
         tikv_config: str | Mapping[str, Any] | None = None,
         operator: Generation | None = None,
         api_version: int | None = None,
+        overrides: Mapping[str, Any] | None = None,
     ) -> ClusterState:
         """Create a cluster of PD and TiKV. Use `wait_ready` to wait until the cluster serves requests.
 
@@ -198,6 +199,8 @@ class OperatorClient:
             operator: version of the operator that runs the cluster. None: v1 if it is installed, otherwise v2.
             api_version: TiKV's API version, which cannot be changed once there is data. 2 is recommended: it has
                 keyspaces, and keeps raw and transactional data apart. None: that of `tikv_config`, otherwise 1.
+            overrides: JSON merge patch for the new TidbCluster, such as resources and anti-affinity, which it has none
+                of by default. With operator v2, one patch each under the keys `Cluster`, `PDGroup` and `TiKVGroup`.
         """
         return drive(
             self._core.create_tikv_cluster(
@@ -213,6 +216,7 @@ class OperatorClient:
                 tikv_config=tikv_config,
                 operator=operator,
                 api_version=api_version,
+                overrides=overrides,
             )
         )
 
@@ -254,7 +258,7 @@ class OperatorClient:
 
         Operator v2 deletes the volume claims, so the reclaim policy of their volumes is first set to Retain. If that is
         not allowed, this raises Forbidden and deletes nothing. A paused cluster is resumed, so that the operator
-        removes it.
+        removes it. Operator v2 also removes the members from PD, so no cluster can start from these volumes again.
 
         With `delete_data`, the claims are deleted and no policy is changed: Kubernetes deletes each volume with its
         data, unless the volume's policy is Retain.

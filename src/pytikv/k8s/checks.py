@@ -10,7 +10,7 @@ from __future__ import annotations
 import ipaddress
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from decimal import Decimal
 from typing import Any, Final
 
@@ -33,7 +33,8 @@ _SUBDOMAIN: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0
 _KEY: Final = re.compile(r"(?!\.\.|\.\Z)[-._a-zA-Z0-9]{1,253}\Z")
 _DURATION: Final = re.compile(r"(?=.*[1-9])\+?((\d+(\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h))+\Z")
 _VARIABLE: Final = re.compile(r"[-._a-zA-Z][-._a-zA-Z0-9]*\Z")
-_COMPONENTS: Final = ("pd", "tikv", "tidb", "tiflash", "ticdc", "tiproxy", "pump", "discovery")
+# The operator has no rules for TiProxy.
+_COMPONENTS: Final = ("pd", "tikv", "tidb", "tiflash", "ticdc", "pump", "discovery")
 _FLAGS: Final = ("WaitForDnsNameIpMatch", "PreferPDAddressesOverDiscovery", "BashShebang", "NoWaitDNS")
 _LOG_VOLUMES: Final = (
     ("tikv", "separateRaftLog", "raftLogVolumeName"),
@@ -78,10 +79,18 @@ def has_rules(kind: type[Resource]) -> bool:
     return issubclass(kind, TidbCluster | PDGroup | TiKVGroup)
 
 
-def check_object(raw: Mapping[str, Any], kind: str = "TidbCluster") -> None:
-    """Raise InvalidArgument with everything that the operator would refuse in an object."""
-    faults = _group_faults(raw, kind) if kind in _MANAGED else _cluster_faults(raw)
-    found = [f"{path} {what}" for path, what in faults]
+def faults_of(raw: Mapping[str, Any], kind: str) -> list[Fault]:
+    """Return everything that the operator would refuse in an object."""
+    try:
+        return list(_group_faults(raw, kind) if kind in _MANAGED else _cluster_faults(raw))
+    except (AttributeError, TypeError):
+        # A field has the wrong type. The API server refuses that, and names the field.
+        return []
+
+
+def check_object(raw: Mapping[str, Any], kind: str = "TidbCluster", known: Collection[Fault] = ()) -> None:
+    """Raise InvalidArgument with all faults of an object, except those that are `known`."""
+    found = [f"{path} {what}" for path, what in faults_of(raw, kind) if (path, what) not in known]
     if found:
         name = setting(raw, "metadata.name")
         raise InvalidArgument(f"TiDB Operator would refuse {kind} {name!r}: {'; '.join(found)}")

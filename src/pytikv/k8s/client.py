@@ -28,7 +28,15 @@ from pytikv.k8s.kubeconfig import find_access
 from pytikv.k8s.operator_v1 import OperatorV1
 from pytikv.k8s.operator_v2 import OperatorV2
 from pytikv.k8s.operators import Generation, Operator
-from pytikv.k8s.plan import DEFAULT_VERSION, Plan, checked_count, image_tag, store_config, volume_bytes
+from pytikv.k8s.plan import (
+    DEFAULT_VERSION,
+    Plan,
+    checked_count,
+    checked_overrides,
+    image_tag,
+    store_config,
+    volume_bytes,
+)
 from pytikv.k8s.resource import Resource, Service
 from pytikv.k8s.resources import ALL_NAMESPACES, AsyncResources, Selector
 from pytikv.k8s.state import ClusterState
@@ -158,6 +166,7 @@ class AsyncOperatorClient:
         tikv_config: str | Mapping[str, Any] | None = None,
         operator: Generation | None = None,
         api_version: int | None = None,
+        overrides: Mapping[str, Any] | None = None,
     ) -> ClusterState:
         """Create a cluster of PD and TiKV. Use `wait_ready` to wait until the cluster serves requests.
 
@@ -173,6 +182,8 @@ class AsyncOperatorClient:
             operator: version of the operator that runs the cluster. None: v1 if it is installed, otherwise v2.
             api_version: TiKV's API version, which cannot be changed once there is data. 2 is recommended: it has
                 keyspaces, and keeps raw and transactional data apart. None: that of `tikv_config`, otherwise 1.
+            overrides: JSON merge patch for the new TidbCluster, such as resources and anti-affinity, which it has none
+                of by default. With operator v2, one patch each under the keys `Cluster`, `PDGroup` and `TiKVGroup`.
         """
         operators = await self._installed()
         chosen = operators[0] if operator is None else next((o for o in operators if o.generation == operator), None)
@@ -191,6 +202,7 @@ class AsyncOperatorClient:
             tls=tls,
             pd_config=pd_config,
             tikv_config=store_config(tikv_config, storage, api_version),
+            overrides={} if overrides is None else checked_overrides(overrides),
         )
         for other in operators:
             if other is not chosen and await self._takes_name(other, name):
@@ -275,7 +287,7 @@ class AsyncOperatorClient:
 
         Operator v2 deletes the volume claims, so the reclaim policy of their volumes is first set to Retain. If that is
         not allowed, this raises Forbidden and deletes nothing. A paused cluster is resumed, so that the operator
-        removes it.
+        removes it. Operator v2 also removes the members from PD, so no cluster can start from these volumes again.
 
         With `delete_data`, the claims are deleted and no policy is changed: Kubernetes deletes each volume with its
         data, unless the volume's policy is Retain.

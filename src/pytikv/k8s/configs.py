@@ -39,7 +39,7 @@ def write_configs(raw: Mapping[str, Any], current: Mapping[str, Any] | None = No
         config = owner["config"]
         if current is not None:
             before = setting(current, f"{path}.config") or {}
-            config = _merged(tomllib.loads(before) if isinstance(before, str) else before, config)
+            config = merged(tomllib.loads(before) if isinstance(before, str) else before, config)
         owner["config"] = config_text(config, f"{path}.config")
     return made
 
@@ -51,15 +51,15 @@ def _with_objects(raw: Mapping[str, Any]) -> Iterator[tuple[str, dict[str, Any]]
             yield path, owner
 
 
-def _merged(before: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
-    """Merge like a JSON merge patch: None removes a setting."""
+def merged(before: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+    """Apply a JSON merge patch (RFC 7386): None removes a field, and a list replaces a list."""
     made = dict(before)
     for name, value in changes.items():
         if value is None:
             made.pop(name, None)
         elif isinstance(value, Mapping):
             inner = made.get(name)
-            made[name] = _merged(inner if isinstance(inner, Mapping) else {}, value)
+            made[name] = merged(inner if isinstance(inner, Mapping) else {}, value)
         else:
             made[name] = value
     return made

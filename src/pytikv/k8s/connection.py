@@ -93,6 +93,8 @@ def _tls(access: Access) -> ssl.SSLContext:
     elif access.ca is not None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         _load_ca(context, access.ca, f"{access.source}: the certificate authority")
+    # An intermediate authority is trusted without its root, as by kubectl.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if access.cert is not None and access.key is not None:
         _load_pair(context, access.cert, access.key, f"{access.source}: the client certificate")
     return context

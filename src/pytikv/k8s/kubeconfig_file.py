@@ -115,10 +115,8 @@ _Loader.add_constructor("tag:yaml.org,2002:binary", _binary_text)
 def load(path: Path) -> Kubeconfig:
     """Return the content of a file, with absolute paths. Raises ConfigError."""
     try:
-        file = msgspec.convert(_without_empty(_parse(path.read_bytes()) or {}), Kubeconfig)
-    except OSError as error:
-        raise ConfigError(f"cannot read {path}: {error.strerror}") from None
-    except (yaml.YAMLError, RecursionError) as error:
+        file = msgspec.convert(_without_empty(load_document(path) or {}), Kubeconfig)
+    except RecursionError as error:
         raise ConfigError(f"{path} is not YAML: {_problem(error)}") from None
     except msgspec.ValidationError as error:
         raise ConfigError(f"{path} is not a kubeconfig: {error}") from None
@@ -130,6 +128,16 @@ def load(path: Path) -> Kubeconfig:
         if user.exec is not None and os.sep in user.exec.command:
             user.exec = msgspec.structs.replace(user.exec, command=str(folder / user.exec.command))
     return file
+
+
+def load_document(path: Path) -> Any:
+    """Return the first document of any YAML or JSON file, as kubectl reads it. Raises ConfigError."""
+    try:
+        return _parse(path.read_bytes())
+    except OSError as error:
+        raise ConfigError(f"cannot read {path}: {error.strerror}") from None
+    except (yaml.YAMLError, RecursionError) as error:
+        raise ConfigError(f"{path} is not YAML: {_problem(error)}") from None
 
 
 def _parse(data: bytes) -> Any:

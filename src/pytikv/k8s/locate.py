@@ -19,7 +19,7 @@ from pytikv.k8s.errors import Forbidden, NotFound, NotInstalled, is_temporary, n
 from pytikv.k8s.kubeconfig import Access, find_access
 from pytikv.k8s.port_forward import PortForwarder
 from pytikv.k8s.routed import Routed
-from pytikv.k8s.secret_tls import SecretNames, SecretTls
+from pytikv.k8s.secret_tls import SecretFiles, SecretNames
 from pytikv.k8s.v1 import TidbCluster
 from pytikv.k8s.v2 import Cluster
 from pytikv.rt.clock import monotonic
@@ -46,19 +46,19 @@ class Found:
 class KubernetesRoute:
     """How to connect to a cluster in Kubernetes (a `pytikv.client.kubernetes.Route`)."""
 
-    client: OperatorClient
     endpoints: tuple[str, ...]
-    tls: SecretTls | None
+    secret: SecretFiles | None
     forwarder: PortForwarder | None
     is_in_pod: bool
 
-    def write_tls(self, folder: str) -> TLS | None:
-        return None if self.tls is None else self.tls.write(folder)
+    @property
+    def tls(self) -> TLS | None:
+        return None if self.secret is None else self.secret.files
 
     def runtime(self, rt: Runtime) -> Runtime:
-        if self.tls is None and self.forwarder is None and self.is_in_pod:
+        if self.secret is None and self.forwarder is None and self.is_in_pod:
             return rt
-        return cast("Runtime", Routed(rt, self.locate, self.tls, self.forwarder))
+        return cast("Runtime", Routed(rt, self.locate, self.secret, self.forwarder))
 
     def locate(self, host: str, port: int) -> tuple[str, int]:
         return (host, port) if self.forwarder is None else self.forwarder.address(host, port)
@@ -66,7 +66,8 @@ class KubernetesRoute:
     def close(self) -> None:
         if self.forwarder is not None:
             self.forwarder.close()
-        self.client.close()
+        if self.secret is not None:
+            self.secret.close()
 
 
 def reach(
@@ -76,7 +77,6 @@ def reach(
     context: str | None = None,
     port_forward: bool = False,
     wants_tls: bool = True,
-    server_name: str | None = None,
     timeout: float = 10.0,
 ) -> KubernetesRoute:
     """Find a cluster. Blocks, and outlasts failures of the API for `timeout` seconds.
@@ -89,7 +89,7 @@ def reach(
     while True:
         client = OperatorClient(context, namespace, timeout=max(_FIRST_PAUSE_S, until - monotonic()))
         try:
-            route = _route(client, access, name, port_forward, wants_tls, server_name)
+            route = _route(client, access, name, port_forward, wants_tls)
             break
         except TikvError as error:
             if not is_temporary(error):
@@ -104,25 +104,28 @@ def reach(
     return route
 
 
-def _route(
-    client: OperatorClient, access: Access, name: str, port_forward: bool, wants_tls: bool, server_name: str | None
-) -> KubernetesRoute:
+def _route(client: OperatorClient, access: Access, name: str, port_forward: bool, wants_tls: bool) -> KubernetesRoute:
     """Make one attempt. The route owns the client; after a failure it is closed."""
     try:
         found = find_cluster(client, name)
         if port_forward and found.is_remote:
             raise ConfigError(f"cluster {name!r} uses PD in another Kubernetes cluster, which no port-forward reaches")
-        tls = None
+        secret = None
         if wants_tls and found.secrets is not None and found.endpoints:
-            tls = SecretTls(client, found.secrets, server_name)
-        if tls is None:
-            # The client is only needed to read renewed certificates.
-            client.close()
-        forwarder = PortForwarder(access, client.namespace) if port_forward else None
-        return KubernetesRoute(client, found.endpoints, tls, forwarder, access.is_in_pod)
+            secret = SecretFiles(client, found.secrets)
     except BaseException:
         client.close()
         raise
+    # The client is only needed to read renewed certificates.
+    if secret is None:
+        client.close()
+    try:
+        forwarder = PortForwarder(access, client.namespace) if port_forward else None
+    except BaseException:
+        if secret is not None:
+            secret.close()
+        raise
+    return KubernetesRoute(found.endpoints, secret, forwarder, access.is_in_pod)
 
 
 def find_cluster(client: OperatorClient, name: str) -> Found:

@@ -12,7 +12,7 @@ from pytikv.errors import InvalidArgument, TikvError
 from pytikv.k8s.configs import setting
 from pytikv.k8s.errors import NotFound
 from pytikv.k8s.operators import Operator
-from pytikv.k8s.plan import Plan, check_scale_in
+from pytikv.k8s.plan import Plan, check_scale_in, overridden
 from pytikv.k8s.resource import PersistentVolumeClaim, Pod
 from pytikv.k8s.state import ClusterState, judge_tidb_cluster
 from pytikv.k8s.v1 import PdSpec, TidbCluster, TidbClusterSpec, TikvSpec
@@ -22,6 +22,7 @@ logger: Final = logging.getLogger("pytikv")
 _EVICT: Final = "tidb.pingcap.com/evict-leader"
 _INSTANCE: Final = "app.kubernetes.io/instance"
 _COMPONENT: Final = "app.kubernetes.io/component"
+_FOLLOWING_VERSION: Final = ("pd", "tikv", "tidb", "tiflash", "ticdc", "pump")
 
 
 class OperatorV1(Operator):
@@ -49,7 +50,7 @@ class OperatorV1(Operator):
         spec.enable_dynamic_configuration = True
         if plan.tls:
             spec.tls_cluster.enabled = True
-        cluster = TidbCluster.named(plan.name, spec=spec)
+        cluster = overridden(TidbCluster.named(plan.name, spec=spec), plan.overrides)
         old: list[str] = []
         # Creating a cluster needs no rights for claims.
         with contextlib.suppress(TikvError):
@@ -74,7 +75,9 @@ class OperatorV1(Operator):
 
     async def upgrade(self, name: str, version: str) -> None:
         """Also changes the version of components that have their own."""
-        spec = (await self._resources(TidbCluster).get(name)).spec
+        cluster = await self._resources(TidbCluster).get(name)
+        _check_images(cluster)
+        spec = cluster.spec
         parts = {"pd": spec.pd, "tikv": spec.tikv}
         for key, part in parts.items():
             if part.version == "":
@@ -110,6 +113,22 @@ class OperatorV1(Operator):
         )
         claims = await self._resources(PersistentVolumeClaim).list(labels=labels)
         return [claim.name for claim in claims if _is_of_pod(claim, cluster)]
+
+
+def _check_images(cluster: TidbCluster) -> None:
+    """Raise InvalidArgument if an image cannot take a version. The operator appends the version to `baseImage`."""
+    for key in _FOLLOWING_VERSION:
+        part = setting(cluster.raw, f"spec.{key}") or {}
+        # `upgrade` changes the versions of PD and TiKV only.
+        if key not in ("pd", "tikv") and part.get("version") is not None:
+            continue
+        field = "baseImage" if part.get("baseImage") else "image"
+        image = part.get(field) or ""
+        if ":" in image.rpartition("/")[2]:
+            raise InvalidArgument(
+                f"spec.{key}.{field} of cluster {cluster.name!r} is {image!r}, which has a tag or digest: first put "
+                "the image without it into baseImage, and its tag into version"
+            )
 
 
 def _is_of_pod(claim: PersistentVolumeClaim, cluster: TidbCluster) -> bool:

@@ -12,7 +12,7 @@ from pytikv.errors import InvalidArgument, Outcome, TikvError, UnsupportedByServ
 from pytikv.k8s.configs import setting
 from pytikv.k8s.errors import Forbidden, NotFound, NotInstalled
 from pytikv.k8s.operators import Operator
-from pytikv.k8s.plan import Plan, Settings, check_scale_in
+from pytikv.k8s.plan import Plan, Settings, check_scale_in, overridden
 from pytikv.k8s.resource import PersistentVolume, PersistentVolumeClaim, Resource
 from pytikv.k8s.resources import AsyncResources
 from pytikv.k8s.state import ClusterState, judge_groups
@@ -43,7 +43,12 @@ class OperatorV2(Operator):
         cluster.raw["spec"] = {"tlsCluster": {"enabled": True}} if plan.tls else {}
         members = _new_group(PDGroup, plan, plan.pd, plan.pd_storage, plan.pd_config)
         stores = _new_group(TiKVGroup, plan, plan.tikv, plan.storage, plan.tikv_config)
-        await self._create_all([cluster, members, stores])
+        objects: list[Resource] = [cluster, members, stores]
+        for key in plan.overrides.keys() - {one.kind for one in objects}:
+            raise InvalidArgument(
+                f"with TiDB Operator v2, overrides has one patch each under Cluster, PDGroup and TiKVGroup, not {key!r}"
+            )
+        await self._create_all([overridden(one, plan.overrides.get(one.kind, {})) for one in objects])
 
     async def _create_all(self, objects: Sequence[Resource]) -> None:
         """Create all objects or none. The server checks all of them before the operator sees the first."""

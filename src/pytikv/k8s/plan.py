@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 import re
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from pytikv.errors import InvalidArgument
 from pytikv.k8s.checks import check_quantity
-from pytikv.k8s.configs import read_config, setting
+from pytikv.k8s.configs import merged, read_config, setting, write_configs
+from pytikv.k8s.resource import Resource
 
 DEFAULT_VERSION: Final = "v8.5.7"
 _VERSION: Final = re.compile(r"v?(\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?)\Z", re.ASCII)
 _MIN_VOLUME_BYTES: Final = 100 * 10**6
 _DEFAULT_RESERVE_BYTES: Final = 5 << 30  # TiKV's storage.reserve-space
 _DEFAULT_REPLICAS: Final = 3  # PD's replication.max-replicas
+_IDENTITY: Final = ("apiVersion", "kind", "metadata.name", "metadata.namespace")
 
+R = TypeVar("R", bound=Resource)
 Settings = str | Mapping[str, Any] | None
 
 
@@ -34,6 +38,39 @@ class Plan:
     tls: bool
     pd_config: Settings
     tikv_config: Settings
+    overrides: Mapping[str, Any]
+
+
+def checked_overrides(overrides: object) -> dict[str, Any]:
+    """Return a copy of the overrides that has only JSON's types. Raises InvalidArgument."""
+    if not isinstance(overrides, Mapping):
+        raise InvalidArgument(f"overrides must be a mapping, not {type(overrides).__name__}")
+    try:
+        copied: dict[str, Any] = json.loads(json.dumps(overrides, allow_nan=False, default=_as_dict))
+    except (TypeError, ValueError) as error:
+        raise InvalidArgument(f"overrides must be JSON: {error}") from None
+    return copied
+
+
+def _as_dict(value: object) -> dict[Any, Any]:
+    if not isinstance(value, Mapping):
+        raise TypeError(f"it contains a {type(value).__name__}")
+    return dict(value)
+
+
+def overridden(resource: R, patch: object) -> R:
+    """Return a new object after a merge patch. Configurations are merged as by `patch`. Raises InvalidArgument."""
+    if not isinstance(patch, Mapping):
+        raise InvalidArgument(f"overrides for {resource.kind} must be a mapping, not {type(patch).__name__}")
+    for key in patch.keys() - {"apiVersion", "kind", "metadata", "spec"}:
+        raise InvalidArgument(f"overrides for {resource.kind} may change metadata and spec, not {key!r}")
+    raw = merged(resource.raw, write_configs(patch, resource.raw))
+    for path in _IDENTITY:
+        if setting(raw, path) != setting(resource.raw, path):
+            raise InvalidArgument(f"overrides for {resource.kind} must not change {path}")
+    if "template" in resource.raw["spec"] and setting(raw, "spec.cluster") != resource.raw["spec"]["cluster"]:
+        raise InvalidArgument(f"overrides for {resource.kind} must not change spec.cluster")
+    return type(resource)(raw)
 
 
 def checked_count(count: int, what: str) -> int:

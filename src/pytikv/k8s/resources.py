@@ -17,9 +17,9 @@ from urllib.parse import quote
 import msgspec
 
 from pytikv.errors import InvalidArgument
-from pytikv.k8s.checks import check_object, has_rules
+from pytikv.k8s.checks import check_object, faults_of, has_rules
 from pytikv.k8s.configs import has_config_objects, write_configs
-from pytikv.k8s.errors import Conflict, NotFound, NotInstalled, api_error
+from pytikv.k8s.errors import Conflict, Expired, Forbidden, NotFound, NotInstalled, api_error
 from pytikv.k8s.resource import Resource
 from pytikv.k8s.transport import Http, Request, read
 from pytikv.rt.clock import monotonic
@@ -90,15 +90,22 @@ class AsyncResources(Generic[R]):
     async def list(self, *, labels: Selector = None, fields: Selector = None) -> builtins.list[R]:
         """Return all objects with these labels and fields. They are fetched in pages."""
         found: builtins.list[R] = []
-        async with contextlib.aclosing(self._pages(labels, fields)) as pages:
-            async for page in pages:
-                found += [self._view(item) for item in page.items]
+        try:
+            async with contextlib.aclosing(self._pages(labels, fields)) as pages:
+                async for page in pages:
+                    found += [self._view(item) for item in page.items]
+        except Expired:
+            # The version of the first page is gone. A list without pages cannot expire (source: client-go tools/pager).
+            return [self._view(item) for item in (await self._page(_selectors(labels, fields))).items]
         return found
+
+    async def _page(self, params: Mapping[str, str]) -> Page:
+        return read(self.http.access, _PAGES.decode, await self._send("GET", self._path(), params))
 
     async def _pages(self, labels: Selector, fields: Selector) -> AsyncGenerator[Page, None]:
         params = {"limit": str(_PAGE), **_selectors(labels, fields)}
         while True:
-            page = read(self.http.access, _PAGES.decode, await self._send("GET", self._path(), params))
+            page = await self._page(params)
             yield page
             if not page.metadata.continue_:
                 return
@@ -219,8 +226,18 @@ class AsyncResources(Generic[R]):
         # Only the server knows the complete object after the change.
         if has_rules(self.kind):
             preview = await self._send("PATCH", self._path_of(name), params | _DRY_RUN, raw, content_type)
-            check_object(self._view(preview).raw, self.kind.kind)
+            await self._check_change(name, self._view(preview).raw)
         return self._view(await self._send("PATCH", self._path_of(name), params, raw, content_type))
+
+    async def _check_change(self, name: str, changed: Mapping[str, Any]) -> None:
+        """Raise InvalidArgument for the faults that a change adds. The running operator may accept the others."""
+        if not faults_of(changed, self.kind.kind):
+            return
+        try:
+            known = faults_of((await self.get(name)).raw, self.kind.kind)
+        except (NotFound, Forbidden):
+            known = []
+        check_object(changed, self.kind.kind, known)
 
     async def _check_patch(self, name: str, changes: Mapping[str, Any]) -> None:
         """Raise the error with which `patch` would be refused. Changes nothing."""

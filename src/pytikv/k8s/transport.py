@@ -4,8 +4,11 @@ Both are written as coroutines, so that the clients are written only once. The c
 for an event loop, so `drive` runs them to the end in one step.
 
 A request may take `timeout` seconds. If the server refuses temporarily (429 or 503 with Retry-After), the request was
-not executed and is sent again within this time. Errors: `k8s.errors`, ConnectionFailed, DeadlineExceeded. If the
-response to a write was lost, `outcome` is UNDETERMINED.
+not executed and is sent again within this time. A GET is also sent again after any 5xx with Retry-After, and if its
+connection closes before the response (source: client-go rest/with_retry.go).
+
+Errors: `k8s.errors`, ConnectionFailed, DeadlineExceeded. If the response to a write was lost, `outcome` is
+UNDETERMINED.
 """
 
 from __future__ import annotations
@@ -32,6 +35,9 @@ T = TypeVar("T")
 Stream = tuple[httpx2.Response, AsyncIterator[bytes]]
 
 _RETRY_S: Final = 1.0
+# A server may have closed an idle connection, so the first repetition does not wait.
+_PAUSES_AFTER_CLOSE_S: Final = (0.0, _RETRY_S, _RETRY_S)
+_CLOSED: Final = (httpx2.ReadError, httpx2.WriteError, httpx2.RemoteProtocolError)
 _CONNECT_S: Final = 5.0
 # These are events of httpcore2's `trace` extension.
 _FAILED_HANDSHAKES: Final = (".start_tls.failed", ".setup_socks5_connection.failed")
@@ -82,7 +88,8 @@ class Http(ABC):
         until = monotonic() + request.timeout
         while True:
             with translated(self.access, request):
-                async with self._stream(arguments(self.access, request)) as (response, chunks):
+                async with contextlib.AsyncExitStack() as stack:
+                    response, chunks = await self._open(request, until, stack)
                     if response.is_success:
                         async for chunk in chunks:
                             yield chunk
@@ -90,10 +97,26 @@ class Http(ABC):
                     body = b"".join([chunk async for chunk in chunks])
             await self._pause(response, body, until)
 
+    async def _open(self, request: Request, until: float, stack: contextlib.AsyncExitStack) -> Stream:
+        """Send a request, and return its response, which `stack` closes."""
+        options = arguments(self.access, request)
+        for pause in () if request.is_write else _PAUSES_AFTER_CLOSE_S:
+            try:
+                return await stack.enter_async_context(self._stream(options))
+            except _CLOSED:
+                if monotonic() + pause >= until:
+                    raise
+            await self.sleep(pause)
+        return await stack.enter_async_context(self._stream(options))
+
     async def _pause(self, response: httpx2.Response, body: bytes, until: float) -> None:
         """Wait if the request may be sent again, otherwise raise the error."""
         after = response.headers.get("Retry-After", "")
-        if response.status_code in (429, 503) and after.isdigit():
+        # After another 5xx a write may have been executed, and its repetition would hide that.
+        may_repeat = response.status_code in (429, 503) or (
+            response.is_server_error and response.request.method == "GET"
+        )
+        if may_repeat and after.isdigit():
             pause = max(float(after), _RETRY_S)
             if monotonic() + pause < until:
                 await self.sleep(pause)

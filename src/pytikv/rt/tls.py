@@ -88,6 +88,8 @@ class FileTlsContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if self._server_side else ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.set_alpn_protocols(_ALPN)
+        # An intermediate authority in the CA file is trusted without its root, as by TiKV and by Go.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         _load_ca(context, self._files.ca, system=not self._server_side)
         _load_pair(context, self._files.cert, self._files.key)
         if self._server_side and self._require_client_cert:

@@ -46,12 +46,14 @@ def _host(host: str) -> x509.GeneralName:
 class Authority:
     """Signs certificates. `pem` is its own certificate."""
 
-    def __init__(self, name: str = "tests") -> None:
+    def __init__(self, name: str = "tests", issuer: Authority | None = None) -> None:
+        """With an `issuer`, this is an intermediate authority."""
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = _names(name, None)
+        issuer = issuer or self
         usage = x509.KeyUsage(True, False, False, False, False, True, True, False, False)
-        signed = self._build(self._name, self._key).add_extension(x509.BasicConstraints(True, None), True)
-        self.pem = signed.add_extension(usage, True).sign(self._key, hashes.SHA256()).public_bytes(_PEM)
+        signed = issuer._build(self._name, self._key).add_extension(x509.BasicConstraints(True, None), True)
+        self.pem = signed.add_extension(usage, True).sign(issuer._key, hashes.SHA256()).public_bytes(_PEM)
 
     def _build(self, subject: x509.Name, key: ec.EllipticCurvePrivateKey) -> x509.CertificateBuilder:
         now = datetime.datetime.now(datetime.UTC)

@@ -22,7 +22,8 @@ POD_EXAMPLES = ("apply", "backup", "deployment", "finish", "follow", "job", "mai
 
 def template_of(name: str) -> dict[str, Any]:
     """Return the template of an example's pods."""
-    spec = yaml.safe_load((EXAMPLES / f"{name}.yaml").read_text())["spec"]
+    workload, *_ = yaml.safe_load_all((EXAMPLES / f"{name}.yaml").read_text())
+    spec = workload["spec"]
     return spec.get("jobTemplate", {"spec": spec})["spec"]["template"]
 
 

@@ -273,7 +273,9 @@ async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Clu
     route = await find_route(rt, target, config, deadline)
     try:
         found = dataclasses.replace(target, endpoints=route.endpoints)
-        cluster = await _open(route.runtime(rt), found, tls or route.tls, config, deadline)
+        if tls is None and route.tls is not None:
+            tls = load_client_tls(route.tls, server_name=config.tls_server_name)
+        cluster = await _open(route.runtime(rt), found, tls, config, deadline)
     except BaseException:
         await rt.run_blocking(route.close)
         raise

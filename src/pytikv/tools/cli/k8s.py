@@ -148,6 +148,12 @@ class SpecFlags:
         int | None,
         typer.Option(metavar="1|2", help="TiKV's API version; 2 is recommended. Fixed once there is data. Default: 1."),
     ] = None
+    overrides: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE", help="YAML or JSON merge patch for the cluster; with operator v2, one for each kind."
+        ),
+    ] = None
 
 
 @command("pytikv k8s create orders -n shop --api-version 2 --wait", "pytikv k8s create orders --tls")
@@ -160,8 +166,16 @@ def create(
 ) -> None:
     """Create a cluster of PD and TiKV."""
     given = {option: value for option, value in vars(spec).items() if value is not None}
-    given |= {option: value.read_text() for option, value in given.items() if isinstance(value, Path)}
-    _change(lambda client: client.create_tikv_cluster(name, **given), wait, timeout, flags)
+    given |= {option: given[option].read_text() for option in ("pd_config", "tikv_config") if option in given}
+
+    def create_cluster(client: OperatorClient) -> ClusterState:
+        from pytikv.k8s.kubeconfig_file import load_document
+
+        if spec.overrides is not None:
+            given["overrides"] = load_document(spec.overrides)
+        return client.create_tikv_cluster(name, **given)
+
+    _change(create_cluster, wait, timeout, flags)
 
 
 @command("pytikv k8s scale orders --tikv 5 --wait")
@@ -242,7 +256,11 @@ def delete(
     ] = False,
     flags: Flags = Flags(),
 ) -> None:
-    """Delete a cluster. Its volumes are kept, unless --delete-data is given."""
+    """Delete a cluster. Its volumes are kept, unless --delete-data is given.
+
+    With operator v2, no cluster can start from these volumes again. To stop a cluster instead, set
+    spec.suspendAction.suspendCompute in its Cluster.
+    """
     with _client(flags) as client:
         where = _announce(client, flags.as_json)
         state = client.cluster(name)
@@ -264,7 +282,10 @@ def _fate_of_data(state: ClusterState, delete_data: bool) -> str:
     if delete_data:
         return "The data will be DELETED, except on volumes whose reclaim policy is Retain."
     if state.operator == "v2":
-        return "The data stays: the volumes are set to Retain, and their claims are deleted."
+        return (
+            "The volumes are set to Retain, but NO CLUSTER CAN START from them, because the operator removes PD's "
+            "members. To stop a cluster instead, set spec.suspendAction.suspendCompute in its Cluster."
+        )
     return "The data stays: the volumes and their claims are kept."
 
 
