@@ -74,7 +74,7 @@ def test_ordinary_rows_take_the_fast_path(shape, name):
     assert not codec.translated.may_have_omitted(codec.opened(value))
 
 
-# --- replacing the keys of JSON ---------------------------------------------------------------------------------------
+# --- texts that look like keys ----------------------------------------------------------------------------------------
 
 TEXTS = st.lists(st.sampled_from(['"', "\\", ":", ",", "{", "a", "b", '"a":', '"b":']), max_size=4).map("".join)
 
@@ -113,11 +113,3 @@ def test_a_rename_changes_no_text_and_no_other_key(kind, outer, outer_type, defa
         assert codec.decode_one(codec.head + stored) == User(lines=[Line(b=line.get("a")), Line(b=text)], **others)
 
     check()
-
-
-def test_a_plain_rename_needs_no_parser():
-    codec, User, Line = renamed_codec(dataclass)
-    assert codec.translated.written(b'"b": and no JSON') == b'"a": and no JSON'
-    codec.translated._shown_quickly = lambda _: pytest.fail("it was parsed twice")
-    record = User(id=1, c="", lines=[Line(b="text")])
-    assert codec.decode_one(codec.encode(record)) == record

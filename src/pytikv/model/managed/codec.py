@@ -1,6 +1,6 @@
 """The codec of a class under a stored schema: the class's own `Body`, with a `translation` around it. No I/O.
 
-A whole body takes the first of these that can translate it: `json_keys`, `renaming`, `translation`.
+A whole body takes the fast path of `renaming` if that can translate it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import msgspec
 
 from pytikv._interrupts import pass_interrupt
 from pytikv._properties import cached_property
-from pytikv.model.managed import json_keys, needs
+from pytikv.model.managed import needs
 from pytikv.model.managed.translation import (
     AmbiguousElementError,
     Context,
@@ -66,31 +66,22 @@ class TranslatedBody(Body[R]):
         self.reads_back_directly = False
         """Whether `read_back` gives the record that a read of the stored body would."""
         if self.translates_reads:
-            self._prepare_reads(fit, schema)
+            self._prepare_reads(fit)
         if self.translates_writes:
-            self._prepare_writes(fit, schema)
+            self._prepare_writes(fit)
 
-    def _prepare_reads(self, fit: Fit, schema: Schema) -> None:
+    def _prepare_reads(self, fit: Fit) -> None:
         records, own = self._records, self._own
         self.typed = self._typed
-        renames = needs.replaceable_keys(records, fit.record, schema)
-        if renames is not None and own.typed is not None and not needs.has_wrong_defaults(records, fit.record):
-            self.typed = json_keys.reader(renames, own.typed, self._typed)
-
         is_deep = needs.translates_nested_reads(records, fit)
         with contextlib.suppress(NoFastPathError):
             self._shown_quickly = self._translation.quick_shown(() if is_deep else None).function(self._shown_slowly)
             # The fast path never has to choose among the records of a union.
             self.reads_back_directly = needs.encodes_all_fields(records, fit.record) and own.encode_whole is not None
 
-    def _prepare_writes(self, fit: Fit, schema: Schema) -> None:
+    def _prepare_writes(self, fit: Fit) -> None:
         if (encode := self._own.encode_whole) is not None:
             self.encode_whole = lambda record: self.written(encode(record))
-        renames = needs.replaceable_keys(self._records, fit.record, schema)
-        if renames is not None and needs.encodes_all_fields(self._records, fit.record):
-            self.written = json_keys.writer(renames)
-            return
-
         is_deep = needs.translates_writes(self._records, needs.nested_in(fit))
         with contextlib.suppress(NoFastPathError):
             renaming = self._translation.quick_written(() if is_deep else None)

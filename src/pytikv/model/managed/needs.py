@@ -8,14 +8,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from pytikv.model.description.field_types import LIMITS
-from pytikv.model.managed import json_keys
 from pytikv.model.records.classes import Records
 from pytikv.model.records.extras import may_have_extras
 from pytikv.model.records.fields import Field as ClassField
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import class_of, is_model, reachable
 from pytikv.model.records.pydantic_schemas import settings_of
-from pytikv.model.schemas.fields import Field, records_in
+from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.fit import FieldFit, Fit, RecordFit
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.subtypes import includes
@@ -102,12 +101,6 @@ def translates_nested_reads(records: Records[Any], fit: Fit) -> bool:
     return any(field.lacks_records for field in fit.record.fields) or translates_reads(records, nested_in(fit))
 
 
-def has_wrong_defaults(records: Records[Any], fit: RecordFit) -> bool:
-    """Tell whether the class would misread a row that lacks a field, and not just refuse it."""
-    optional = {one.name for one in _class_fields(records) if one.default is not None}
-    return any(own.may_be_absent or own.name in optional for own in _with_other_missing(records, [fit]))
-
-
 def translates_writes(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
     """Tell whether the class itself would encode some new records with other members than the schema asks for."""
     if may_have_extras(records.cls) and _hides_fields(fits):
@@ -120,23 +113,6 @@ def _adds_members(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
     configs = [getattr(class_of(arm), "__struct_config__", None) for arm in reachable(records.cls)]
     omits_defaults = any(config is not None and config.omit_defaults for config in configs)
     return any(omits_defaults or any(one.fill for one in record.omitted) for record in _records_within(fits))
-
-
-def replaceable_keys(records: Records[Any], fit: RecordFit, schema: Schema) -> dict[str, str] | None:
-    """Return the stored names of the renamed members, if `json_keys` can translate the bodies of a class."""
-    if schema.codec != "json" or schema.tag or records.runs_code or may_have_extras(records.cls):
-        return None
-    if any(one.older_stored_names for record in _records_within([fit]) for one in record.stored.fields.values()):
-        return None
-    fields = _fields_within([fit])
-    for type_ in [one.type for own, stored, _ in fields for one in (own, stored)]:
-        kinds = list(map(kind_of, arms_within(type_)))
-        # The keys of a dict are the user's data, and the names of its members tell which record of a union it is.
-        if "dict" in kinds or "any" in kinds or kinds.count("record") > 1:
-            return None
-    if any(records_in(own.type) and not paired for own, _, paired in fields):
-        return None
-    return json_keys.replaceable([(own.stored_name, stored.stored_name) for own, stored, _ in fields])
 
 
 def encodes_all_fields(records: Records[Any], fit: RecordFit) -> bool:
