@@ -46,7 +46,7 @@ class Migration:
 
     def loss_of(self, step: MigrationStep) -> str:
         """Name what later functions no longer find in the table because of one of its steps, if anything."""
-        if isinstance(step, DropField):
+        if isinstance(step, FieldStep) and step.is_drop:
             return f"the values of the field {step.name!r}"
         if not isinstance(step, AlterTable) or not (field := step.options.get("expires")):
             return ""

@@ -17,12 +17,9 @@ from pytikv.model.migrations.runner.history import is_ahead
 from pytikv.model.migrations.runner.records import Position, Running, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
-from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.migrations.steps.base import MigrationStep, RowWork
 from pytikv.model.migrations.steps.data import Run
-from pytikv.model.migrations.steps.fields import AddField, DropField
-from pytikv.model.migrations.steps.references import AddReference, DropReference
-from pytikv.model.migrations.steps.rules import AddIndex, DropIndex
-from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
+from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schemas import stored_form
 from pytikv.model.schemas.evolution import check_schema
 from pytikv.model.schemas.schema import Schema
@@ -42,23 +39,19 @@ def has_work(state: State, task: Task) -> bool:
     if isinstance(step, Run) or state.is_running(task):
         return True
     # Nobody can write a table before the transaction that creates or opens it.
-    if task.place not in state.existing:
-        return False
-    schema = state.schemas[task.place]
-    if isinstance(step, AlterTable):
-        # Expired rows would come back, unless they are swept first.
-        return schema.expires not in (None, step.apply(schema).expires)
-    if step.is_data or isinstance(step, (AddIndex, AddReference, DropIndex, DropReference, DropTable)):
-        return True
-    return _enforced(step, schema) != schema
+    return task.place in state.existing and work_of(state, task) is not RowWork.NONE
 
 
-def _enforced(step: MigrationStep, schema: Schema) -> Schema:
-    """Return the schema while a step works on the rows."""
-    # Rows may already have a new field as an extra one, with any type.
-    if isinstance(step, AddIndex) or (isinstance(step, AddField) and schema.has_extras):
-        return step.apply(schema)
-    return step.enforce(schema)
+def work_of(state: State, task: Task) -> RowWork:
+    """Return what a step needs on the rows of its table."""
+    schema = schema_before(state, task.place)
+    return step_for(schema, task).work(schema)
+
+
+def step_for(schema: Schema, task: Task) -> MigrationStep:
+    """Return the step of a task, with the names that its fields have in a schema."""
+    assert task.step is not None
+    return task.step.in_names_of(schema)
 
 
 def begun(folder: Folder, state: State, task: Task, now: int) -> State:
@@ -74,7 +67,7 @@ def begun(folder: Folder, state: State, task: Task, now: int) -> State:
             # Earlier versions are shut out, which they notice within a lease.
             state = state.with_record(place, needs_wait=True)
         else:
-            state = state.with_schema(_enforced(task.step, schema))
+            state = state.with_schema(step_for(schema, task).enforce(schema))
     return state
 
 
@@ -170,12 +163,13 @@ def _after_step(folder: Folder, state: State, task: Task) -> State:
         return _recorded(state, task, "skipped")
     if isinstance(step, CreateTable):
         return _recorded(_created(folder, state, task).with_schema(step.schema), task, "done")
-    schema = step.apply(schema_before(state, task.place))
+    earlier = schema_before(state, task.place)
+    schema = step_for(earlier, task).apply(earlier)
     check_schema(schema)
     state = without_backfill(_recorded(state.with_schema(schema), task, "done"), task)
-    if isinstance(step, DropField) and task.place in state.existing:
+    if step.deletes == "field" and task.place in state.existing:
         return state.with_record(task.place, needs_purge=True)
-    return _dropped(state, task.place) if isinstance(step, DropTable) else state
+    return _dropped(state, task.place) if step.deletes == "table" else state
 
 
 def _recorded(state: State, task: Task, attribute: str) -> State:
@@ -234,7 +228,7 @@ def announced(folder: Folder, state: State) -> State:
             admitted = dataclasses.replace(state.schemas[place].announced, ending_refs=())
             schema = state.schemas[place].without_announcements().replace(announced=admitted)
             for step in steps.values():
-                schema = step.announce(schema)
+                schema = step.in_names_of(schema).announce(schema)
             state = state.with_schema(schema).with_record(place, waiting={key: str(one) for key, one in steps.items()})
     return state
 

@@ -14,10 +14,10 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, needs_rule_gone
 from pytikv.model.migrations.steps.base import Subject
-from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
+from pytikv.model.migrations.steps.fields import DropField, FieldStep
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropIndex
-from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
+from pytikv.model.migrations.steps.tables import AlterTable, DropTable
 
 _STOPPED: Final = "Or stop all programs that use the tables, and run apply with --stopped (stopped=True)"
 
@@ -72,15 +72,14 @@ def refuse_losses(folder: Folder, state: State, due: Sequence[Task]) -> None:
     _, applied, finished = state.folder.position
     functions = [(at, task) for at, task in enumerate(due) if task.is_data and task.file >= applied]
     for at, task in enumerate(due):
-        is_drop = isinstance(task.step, (DropField, DropTable))
-        if not (is_drop or task.loss) or task.file < finished or task.place not in state.existing:
+        if not (task.is_drop or task.loss) or task.file < finished or task.place not in state.existing:
             continue
         for position, function in functions:
-            if task.place in function.places and position < at and is_drop:
+            if task.place in function.places and position < at and task.is_drop:
                 raise _drop_behind_function(folder, function, task)
             if task.place in function.places and position > at and _needs_own_release(folder, task, function):
                 raise _function_behind_loss(folder, state, task, function)
-        if is_drop and task.file >= applied:
+        if task.is_drop and task.file >= applied:
             _refuse_skipped_release(folder, state, task)
 
 
@@ -88,7 +87,7 @@ def _needs_own_release(folder: Folder, earlier: Task, function: Task) -> bool:
     """Tell whether a loss cannot wait for a function, or drops a field while the function gets a new one to fill."""
     if not earlier.is_after:
         return bool(earlier.loss)
-    added = [task for task in folder.tasks if isinstance(task.step, (AddField, CreateTable))]
+    added = [task for task in folder.tasks if task.step and task.step.adds_storage]
     has_target = any(earlier.file <= task.file <= function.file and task.place in function.places for task in added)
     return isinstance(earlier.step, DropField) and has_target
 
@@ -141,11 +140,10 @@ def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
             continue
         if task.file > function.file:
             tables = {Subject(name, "table", name) for name in task.step.tables}
-            is_drop = isinstance(task.step, (DropField, DropTable))
-            if not is_drop and not targets.isdisjoint(task.step.touches | tables):
+            if not task.is_drop and not targets.isdisjoint(task.step.touches | tables):
                 yield task.file
         # A function may have a file of its own, behind the one that `make` has written.
-        elif task.file >= max(function.file - 1, 1) and isinstance(task.step, (AddField, CreateTable)):
+        elif task.file >= max(function.file - 1, 1) and task.step.adds_storage:
             targets |= task.step.touches
 
 
@@ -159,8 +157,7 @@ def _skipped_release(folder: Folder, state: State, function: Task, skipped: int,
 
 def repeated_drops(state: State, tasks: Sequence[Task]) -> list[Task]:
     """Return the planned drops that the store has done before, on tables that a restore has taken back."""
-    drops = [task for task in tasks if task.kind is Kind.STEP and isinstance(task.step, (DropField, DropTable))]
-    return [task for task in drops if task.place in state.existing and _was_done(state, task)]
+    return [task for task in tasks if task.is_drop and task.place in state.existing and _was_done(state, task)]
 
 
 def _was_done(state: State, task: Task) -> bool:

@@ -16,8 +16,7 @@ from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, wit
 from pytikv.model.migrations.runner.records import file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
-from pytikv.model.migrations.steps.fields import DropField
-from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.migrations.steps.tables import CreateTable
 
 Command = Literal["apply", "stopped", "finish"]
 
@@ -129,7 +128,7 @@ def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> i
 
 def _is_repeated(state: State, task: Task) -> bool:
     """Tell whether a restore has undone a step that the running release relies on. It may be meant to undo a drop."""
-    return task.file < state.folder.position.finished and not isinstance(task.step, (DropField, DropTable))
+    return task.file < state.folder.position.finished and not task.is_drop
 
 
 def _first_blocked_file(waiting: Task, due: Sequence[Task], opening: Collection[int]) -> int | None:

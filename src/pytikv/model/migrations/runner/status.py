@@ -12,8 +12,6 @@ from pytikv.model.migrations.runner.losses import awaited_releases
 from pytikv.model.migrations.runner.planning import pending_tasks, upkeep_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
-from pytikv.model.migrations.steps.fields import DropField
-from pytikv.model.migrations.steps.tables import AlterTable, DropTable
 
 _BOOKKEEPING: Final = (Kind.ANNOUNCE, Kind.MARK_APPLIED, Kind.MARK_FINISHED, Kind.WAIT)
 
@@ -78,12 +76,12 @@ def steps_of(folder: Folder, state: State, tasks: Iterable[Task], *, are_done: b
 
 
 def _drops(state: State, task: Task) -> bool:
-    return task.kind is Kind.STEP and isinstance(task.step, (DropField, DropTable)) and task.place in state.existing
+    return task.is_drop and task.place in state.existing
 
 
 def _sweeps(state: State, task: Task) -> bool:
-    is_due = isinstance(task.step, AlterTable) and task.place in state.schemas and state.is_pending(task)
-    return is_due and has_work(state, task)
+    is_due = task.step is not None and task.step.deletes == "expired rows" and state.is_pending(task)
+    return is_due and task.place in state.schemas and has_work(state, task)
 
 
 def _end_of(task: Task) -> str:

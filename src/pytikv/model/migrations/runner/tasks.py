@@ -60,6 +60,11 @@ class Task:
         """Whether it runs a function of the file."""
         return self.kind is Kind.STEP and self.step is not None and self.step.is_data
 
+    @property
+    def is_drop(self) -> bool:
+        """Whether it deletes a field or a table."""
+        return self.kind is Kind.STEP and self.step is not None and self.step.is_drop
+
     def with_kind(self, kind: Kind) -> Task:
         """Return a task that does something else with the same step."""
         return dataclasses.replace(self, kind=kind)

@@ -21,16 +21,15 @@ from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.adoption import EarlierRows, read_past
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import link_of, parent_of
-from pytikv.model.migrations.runner.effects import schema_before
+from pytikv.model.migrations.runner.effects import schema_before, step_for
 from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label
 from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
+from pytikv.model.migrations.steps.base import RowWork
 from pytikv.model.migrations.steps.data import Backfill
-from pytikv.model.migrations.steps.fields import AddField, DropField
 from pytikv.model.migrations.steps.references import AddReference
 from pytikv.model.migrations.steps.rules import AddIndex
-from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.place import Place
@@ -84,25 +83,30 @@ class Work:
         return NO_ROWS
 
     async def _step(self) -> Progress:
-        step = self._task.step
-        assert step is not None
-        if isinstance(step, Backfill):
-            job = BackfillJob(self._db, self._task)
-            return await job.run(self._schema, step.function, step.keep_updated, self._pace, self._on_progress)
-        if isinstance(step, DropField):
-            # It has only waited for the leases. The purge deletes the values.
-            return NO_ROWS
-        if isinstance(step, AlterTable):
-            return await Sweep(self._db, self.rows, Pace(self._pace.batch), self._on_progress).run(full=True)
-        if step.scans or isinstance(step, AddField):
-            test = functools.partial(_constraints_of, self._schema)
-            return await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
-        if isinstance(step, AddIndex):
-            return await self._build([step.index.name])
-        # A reference stays in force until the one that replaces it is ready.
-        linked = await self._link([step.reference]) if isinstance(step, AddReference) else None
-        removed = await self._keep_only(step.apply(self._schema))
-        return linked or removed
+        step = step_for(self._before, self._task)
+        match step.work(self._before):
+            case RowWork.BACKFILL:
+                assert isinstance(step, Backfill)
+                job = BackfillJob(self._db, self._task)
+                return await job.run(self._schema, step.function, step.keep_updated, self._pace, self._on_progress)
+            case RowWork.SWEEP:
+                return await Sweep(self._db, self.rows, Pace(self._pace.batch), self._on_progress).run(full=True)
+            case RowWork.SCAN:
+                test = functools.partial(_constraints_of, self._schema)
+                return await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
+            case RowWork.BUILD:
+                assert isinstance(step, AddIndex)
+                return await self._build([step.index.name])
+            case RowWork.LINK:
+                assert isinstance(step, AddReference)
+                # A reference stays in force until the one that replaces it is ready.
+                linked = await self._link([step.reference])
+                await self._keep_only(step.apply(self._schema))
+                return linked
+            case RowWork.REMOVE:
+                return await self._keep_only(step.apply(self._schema))
+            case _:
+                return NO_ROWS
 
     async def withdraw(self) -> None:
         """Remove the indexes, links and jobs that the running step has added."""

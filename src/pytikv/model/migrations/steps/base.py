@@ -3,7 +3,7 @@
 A step changes the schema of its table in up to three stages:
 
     announce    during `apply`, for a step that waits for `finish`: the classes of the new release are admitted
-    enforce     for a step that `scans`: writes must meet the new rule, and then the rows are checked
+    enforce     for a step with `work`: writes must meet the new rule, and then the rows are checked or indexed
     apply       the step is done. If rows break the rule, the runner puts the earlier schema back instead
 """
 
@@ -11,10 +11,11 @@ from __future__ import annotations
 
 import abc
 import copy
+import enum
 import hashlib
 import json
 from collections.abc import Mapping
-from typing import Any, ClassVar, NamedTuple, Self
+from typing import Any, ClassVar, Literal, NamedTuple, Self
 
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source
@@ -29,13 +30,34 @@ class Subject(NamedTuple):
     name: str
 
 
+class RowWork(enum.Enum):
+    """What a step needs on a table that is in use, besides another schema."""
+
+    NONE = enum.auto()
+    WAIT = enum.auto()
+    """All programs must know the schema that `enforce` returns."""
+    SCAN = enum.auto()
+    """All rows must fit that schema."""
+    BUILD = enum.auto()
+    LINK = enum.auto()
+    REMOVE = enum.auto()
+    """Take an index or a reference out of use."""
+    SWEEP = enum.auto()
+    BACKFILL = enum.auto()
+    CALL = enum.auto()
+    DROP = enum.auto()
+
+
+Deletion = Literal["nothing", "expired rows", "field", "table"]
+
+
 class MigrationStep(abc.ABC):
     """One entry of `before` or `after`. It does not change once it is made."""
 
     is_data: ClassVar[bool] = False
     """Whether it runs a function of the file."""
-    scans: ClassVar[bool] = False
-    """Whether all rows must be checked against the schema that `enforce` returns, if that is another one."""
+    adds_storage: ClassVar[bool] = False
+    """Whether it adds a field or a table, which a function could fill."""
 
     tables: tuple[str, ...]
     migration = ""
@@ -48,6 +70,24 @@ class MigrationStep(abc.ABC):
         step = copy.copy(self)
         step.migration = migration
         return step
+
+    def in_names_of(self, schema: Schema) -> Self:
+        """Return the step for a schema in which later files have renamed its fields while it waited."""
+        return self
+
+    @property
+    @abc.abstractmethod
+    def deletes(self) -> Deletion:
+        """The data that is gone afterwards. The runner keeps such a step behind all that may still need it."""
+
+    @property
+    def is_drop(self) -> bool:
+        """Whether it deletes a field or a table."""
+        return self.deletes in ("field", "table")
+
+    @abc.abstractmethod
+    def work(self, schema: Schema) -> RowWork:
+        """Return what it needs if the table has this schema."""
 
     @property
     def touches(self) -> frozenset[Subject]:
@@ -67,6 +107,9 @@ class MigrationStep(abc.ABC):
     def check(self, schema: Schema) -> None:  # noqa: B027 (most steps have nothing to add)
         """Raise SchemaError for a mistake in the files that `apply` tolerates, because a store may skip a step."""
 
+    def check_waiting(self, schema: Schema) -> None:  # noqa: B027 (likewise)
+        """Raise SchemaError if the release with this step could not work under a schema that announces it."""
+
     def announce(self, schema: Schema) -> Schema:
         """Return the schema while the step waits."""
         return schema
@@ -82,6 +125,14 @@ class MigrationStep(abc.ABC):
     def cancels(self, earlier: MigrationStep) -> bool:
         """Tell whether a store that has not finished a step of an earlier file can skip it, because of this one."""
         return False
+
+    def prepares(self, function: MigrationStep) -> bool:
+        """Tell whether a later function on its table would do something else without this step, and get no error."""
+        return False
+
+    def is_recorded_as(self, text: str) -> bool:
+        """Tell whether a store's description of a step in its file stands for this step, or for an earlier form."""
+        return text == str(self)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, MigrationStep) and self.digest == other.digest

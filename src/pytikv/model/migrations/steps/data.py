@@ -10,7 +10,8 @@ from pytikv.introspection.syntax_trees import function_syntax
 from pytikv.jobs.source_modules import source_of
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.definitions import field_names
-from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork
+from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.table_schema import check_name
 
 OWN_FILE: Final = (
@@ -34,6 +35,10 @@ class DataStep(MigrationStep):
             check_name(table)
         self.function = function
         self.tables = tuple(dict.fromkeys(tables))
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
 
     def content(self) -> Any:
         function = inspect.unwrap(self.function)
@@ -64,6 +69,9 @@ class Backfill(DataStep):
         self.table = table
         self.keep_updated = keep_updated
 
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.BACKFILL
+
     def __str__(self) -> str:
         return f"backfill {self.table} with {self.function.__name__}"
 
@@ -76,6 +84,9 @@ class Run(DataStep):
 
     def __init__(self, function: Callable[..., object], tables: str | Sequence[str]) -> None:
         super().__init__(function, field_names(tables))
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.CALL
 
     def __str__(self) -> str:
         return f"run {self.function.__name__} on {', '.join(self.tables)}"
@@ -90,6 +101,13 @@ class Cancel(MigrationStep):
     def __init__(self, migration: str, function: str) -> None:
         self.cancelled = (migration, function)
         self.tables = ()
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE
 
     def cancels(self, earlier: MigrationStep) -> bool:
         return isinstance(earlier, DataStep) and (earlier.migration, earlier.function.__name__) == self.cancelled

@@ -10,7 +10,7 @@ from typing import Any, Self
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations import definitions
-from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
+from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
 from pytikv.model.schemas import paths
 from pytikv.model.schemas.evolution import conversion_reason
 from pytikv.model.schemas.fields import Dropped, Field, Record, records_in
@@ -90,6 +90,8 @@ class AddField(FieldStep):
     `cancels` names an earlier file that drops the field. A store that has not finished that drop keeps the values.
     """
 
+    adds_storage = True
+
     def __init__(
         self, table: str, name: str, type: object, *, missing: object = ..., cancels: str = "", **options: Any
     ) -> None:
@@ -102,6 +104,17 @@ class AddField(FieldStep):
             raise SchemaError(f"the new field {name!r} cannot have older stored names: use RenameField")
         if self.field.group and len(self.path) > 1:
             raise SchemaError(f"the nested field {name!r} cannot have a group")
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE if self.enforce(schema) == schema else RowWork.SCAN
+
+    def enforce(self, schema: Schema) -> Schema:
+        # Rows may already have the field as an extra one, with any type.
+        return self.apply(schema) if schema.has_extras else schema
 
     def apply(self, schema: Schema) -> Schema:
         if self.cancelled and self._exists(schema):
@@ -155,7 +168,6 @@ class AlterField(FieldStep):
     type excludes the field's missing value, the field becomes required. `may_be_absent` is as in `Field`.
     """
 
-    scans = True
     narrows = False
     """Whether it allows no new value, once it is `placed`. Only then can the later steps do without it."""
 
@@ -169,6 +181,13 @@ class AlterField(FieldStep):
         old = self.field_in(schemas[self.table]).type
         step.narrows = includes(old, self.type)
         return step
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE if self.enforce(schema) == schema else RowWork.SCAN
 
     def _type_in(self, schema: Schema) -> Type:
         known = {record.name: record.type for record in records_in(self.field_in(schema).type)}
@@ -233,6 +252,13 @@ class SetMissing(FieldStep):
         super().__init__(table, name)
         self.value = value
 
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE
+
     def check(self, schema: Schema) -> None:
         if not self.field_in(schema).is_required:
             raise schema.error(f"rows may lack {self.name!r}, so this would change their values: use a Backfill")
@@ -272,6 +298,13 @@ class DropField(FieldStep):
         step = super().placed(migration, schemas)
         step.dropped = self.field_in(schemas[self.table])
         return step
+
+    @property
+    def deletes(self) -> Deletion:
+        return "field"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.WAIT
 
     def announce(self, schema: Schema) -> Schema:
         if not self._exists(schema):

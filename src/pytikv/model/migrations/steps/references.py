@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Self
 
 from pytikv.model.migrations import definitions
-from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
+from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
 from pytikv.model.schemas.rule_text import names_source, reference_arguments
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.schemas.source import Source, call, literal
@@ -35,6 +35,13 @@ class AddReference(SchemaStep):
         super().__init__(table)
         self.reference = definitions.Reference(fields, parent, **options)
         self.fields = self.reference.fields
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.LINK
 
     @property
     def touches(self) -> frozenset[Subject]:
@@ -80,6 +87,13 @@ class DropReference(SchemaStep):
     def __init__(self, table: str, fields: str | tuple[str, ...]) -> None:
         super().__init__(table)
         self.fields = definitions.field_names(fields)
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.REMOVE
 
     def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
         step, schema = super().placed(migration, schemas), schemas[self.table]

@@ -6,7 +6,7 @@ import dataclasses
 from typing import Any
 
 from pytikv.model.migrations import definitions
-from pytikv.model.migrations.steps.base import MigrationStep, Subject
+from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, Subject
 from pytikv.model.migrations.steps.fields import FieldStep, check_free
 from pytikv.model.schemas import paths
 from pytikv.model.schemas.schema import Schema
@@ -20,6 +20,13 @@ class RenameField(FieldStep):
     def __init__(self, table: str, name: str, new_name: str) -> None:
         super().__init__(table, name)
         self.new_name = definitions.Field(new_name, ANY).name
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE
 
     @property
     def touches(self) -> frozenset[Subject]:
@@ -57,6 +64,13 @@ class DropName(FieldStep):
     def __init__(self, rename: RenameField) -> None:
         super().__init__(rename.table, rename.name)
         self.new_name = rename.new_name
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE
 
     def apply(self, schema: Schema) -> Schema:
         record, old = self._records(schema)[-1], self.path[-1]

@@ -7,7 +7,7 @@ from typing import Any, Self, TypeVar
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.expression_json import to_json
-from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
+from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
 from pytikv.model.queries.language.rules import expression_of, index_as_data
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.rule_text import expression_source, index_arguments
@@ -60,6 +60,13 @@ class AddIndex(SchemaStep):
         self.index = checked_index(parts[0] if is_whole else Index(*parts, **options))
 
     @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.BUILD
+
+    @property
     def touches(self) -> frozenset[Subject]:
         fields = [path[0] for path in rules.index_paths(self.index)]
         return self._subjects("index", self.index.name) | self._subjects("field", *fields)
@@ -67,6 +74,9 @@ class AddIndex(SchemaStep):
     def check(self, schema: Schema) -> None:
         if self.index.name in schema.indexes:
             raise schema.error(f"it has an index {self.index.name!r} already: give the new one another name")
+
+    def enforce(self, schema: Schema) -> Schema:
+        return self.apply(schema)
 
     def apply(self, schema: Schema) -> Schema:
         return schema.replace(indexes={**schema.indexes, self.index.name: self.index})
@@ -104,6 +114,13 @@ class DropIndex(SchemaStep):
         return step
 
     @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.REMOVE
+
+    @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("index", self.name)
 
@@ -130,8 +147,6 @@ class DropIndex(SchemaStep):
 class AddCheck(SchemaStep):
     """Add a check, or replace the one of this name. All rows must pass it."""
 
-    scans = True
-
     def __init__(self, table: str, name: str, condition: object) -> None:
         super().__init__(table)
         if not isinstance(name, str) or not name:
@@ -140,6 +155,13 @@ class AddCheck(SchemaStep):
         self.condition = expression_of(condition)
         self._replaced = f"{name} (until finish)"
         """The name of the check that it replaces, which stays in force until the rows are known to pass the new one."""
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE if self.enforce(schema) == schema else RowWork.SCAN
 
     @property
     def touches(self) -> frozenset[Subject]:
@@ -195,6 +217,13 @@ class DropCheck(SchemaStep):
         opposite = AddCheck(self.table, self.name, schemas[self.table].checks[self.name])
         step.opposite, step.frees = opposite, opposite.touches
         return step
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE
 
     @property
     def touches(self) -> frozenset[Subject]:
