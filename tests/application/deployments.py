@@ -148,7 +148,8 @@ class Operator:
             self._note("refused deployments", target)
             fleet.change_rules(before)
             return False
-        assert not any(release.backfills for release in pending[:-1]), "apply has passed an unfinished backfill"
+        for one, later in itertools.combinations(pending, 2):
+            assert not (one.backfills and "drop_field" in later.changes), "a drop has passed an unfinished backfill"
         self.applied = target
         await self._settle(after)
         await self._retire_values()
@@ -218,14 +219,19 @@ class Operator:
             try:
                 return await fleet.run(command, is_quiet=attempt > 1)
             except SchemaError as error:
-                if "Correct the rows" not in str(error):
+                is_unreadable = "First correct these rows" in str(error)
+                if "Correct the rows" not in str(error) and not is_unreadable:
                     raise
+                rules = self._excluded_by(target) if is_unreadable else during.uncertain()
                 self._note("failed steps", target)
                 self._app.log.append(str(error))
-                reason = Call(f"rows break a new rule: {error}", lambda db: bool(broken(db, during.uncertain())))
+                reason = Call(f"rows break a new rule: {error}", lambda db, rules=rules: bool(broken(db, rules)))
             activity.event.steps.append((reason, True))
             self._app.witness.succeed(activity)
-            await self._repair(target, during.uncertain())
+            if is_unreadable:
+                self._note("files that need a stop", target)
+                fleet.retired.update((rule.field, rule.value) for rule in rules)
+            await self._repair(target, rules)
         raise AssertionError(f"{name} keeps failing, although the rows are corrected")
 
     def _command(self, name: str, release: int, **options: Any) -> Command:
@@ -260,11 +266,13 @@ class Operator:
 
     async def _retire_values(self) -> None:
         """Remove the values that a narrower class cannot read, before it is deployed."""
-        coming = self._releases.rules(range(self.finished, self.applied + 1)).uncertain()
-        rules = [rule for rule in coming if isinstance(rule, Excluded) and rule not in self._fleet.rules.certain()]
-        if rules:
+        if rules := self._excluded_by(self.applied):
             self._fleet.retired.update((rule.field, rule.value) for rule in rules)
             await self._repair(self.applied, rules)
+
+    def _excluded_by(self, target: int) -> list[Rule]:
+        coming = self._releases.rules(range(self.finished, target + 1)).uncertain()
+        return [rule for rule in coming if isinstance(rule, Excluded) and rule not in self._fleet.rules.certain()]
 
     async def _repair(self, target: int, rules: list[Rule]) -> None:
         await self._fleet.drain()
@@ -320,8 +328,11 @@ class Operator:
 
 def _may_refuse(pending: list[Release]) -> bool:
     """Tell whether `apply` has a reason not to take a store through the pending releases at once."""
-    if any(one.backfills or one.touched & later.touched for one, later in itertools.combinations(pending, 2)):
-        return True
+    for one, later in itertools.combinations(pending, 2):
+        # Types and new indexes may follow each other on a field.
+        is_harmless = {*one.changes, *later.changes} <= {"add_field", "change_type", "add_index", "add_unique_index"}
+        if one.backfills or (one.touched & later.touched and not is_harmless):
+            return True
     return bool(pending[-1].backfills) and any("drop_field" in one.changes for one in pending)
 
 

@@ -51,7 +51,7 @@ class Migrations:
     interruption, and any number of programs may call them at once: one does the work, and the others wait for it.
 
     Declare the tables before these calls. They then log a warning if a table has another prefix than in the files, if
-    `finish` stops it, or if its validators reject one of its first rows or change its key or indexed values.
+    `finish` stops it, or if it cannot read one of its first rows, or changes its key or indexed values.
     """
 
     def __init__(self, folder: str | os.PathLike[str]) -> None:
@@ -113,8 +113,9 @@ class Migrations:
 
         Raises SchemaError before any change if an earlier release must be finished first, if a finished step was
         edited, if another folder owns a table, or if the rows of a table do not fit the file that adopts it. Without
-        `stopped`, it also refuses to repeat a drop that a restore has undone. Raises SchemaError too if rows break a
-        new rule, which is then no longer enforced. Other errors of a file's functions are raised as they are.
+        `stopped`, it also refuses to repeat a drop that a restore has undone, and a file with `stopped = True` whose
+        release could not read the rows. Raises SchemaError too if rows break a new rule, which is then no longer
+        enforced. Other errors of a file's functions are raised as they are.
         """
         return self._run(db, "stopped" if _flag("stopped", stopped) else "apply", dict(options))
 
@@ -148,6 +149,9 @@ class Migrations:
         folder = Folder(load(self.folder))
         if not folder.names:
             logger.warning("%s has no migration files. Are they part of your package or image?", self.folder)
+        for migration in folder.migrations:
+            for text in migration.warnings:
+                logger.warning("%s", text)
         warn_of_prefixes(folder.places)
         return folder
 

@@ -33,11 +33,19 @@ class Migration:
     path: Path
     before: tuple[MigrationStep, ...]
     after: tuple[MigrationStep, ...]
+    is_stopped: bool = False
+    warnings: tuple[str, ...] = ()
+    """What the file sets without any effect."""
 
     @property
     def steps(self) -> tuple[MigrationStep, ...]:
         """All steps, in their order."""
         return (*self.before, *self.after)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it has no steps. Such a file marks a release that no store may skip."""
+        return not self.steps
 
     @property
     def late_functions(self) -> list[MigrationStep]:
@@ -87,7 +95,21 @@ def _read(path: Path) -> Migration:
         raise SchemaError(f"{path} must set `parent` to the name of the migration before it, or to None")
     if "before" not in names and "after" not in names:
         raise SchemaError(f"{path} must list its steps in `before` and `after`")
-    return migration_of(path, names["parent"], _steps(path, names, "before"), _steps(path, names, "after"))
+    before, after = _steps(path, names, "before"), _steps(path, names, "after")
+    warnings = tuple(f"{path}: {text}" for text in _without_effect(names, [*before, *after]))
+    migration = migration_of(path, names["parent"], before, after)
+    return dataclasses.replace(migration, is_stopped=names.get("stopped") is True, warnings=warnings)
+
+
+def _without_effect(names: Mapping[str, object], listed: Sequence[MigrationStep]) -> Iterator[str]:
+    """Describe the likely mistakes among the variables of a file. It may use any name, so they are no errors."""
+    stopped = names.get("stopped", False)
+    if not isinstance(stopped, bool) and not callable(stopped):
+        yield "`stopped` has no effect unless it is True"
+    for name, value in names.items():
+        steps = [one for one in value if isinstance(one, MigrationStep)] if isinstance(value, (list, tuple)) else []
+        if not set(map(id, steps)) <= set(map(id, listed)):
+            yield f"`{name}` has steps that never run, because only `before` and `after` count"
 
 
 def _steps(path: Path, names: Mapping[str, object], name: str) -> Sequence[MigrationStep]:
@@ -159,6 +181,18 @@ def _check_kept_rules(steps: Sequence[MigrationStep], old: Mapping[str, Schema],
         check_reads(schema.replace(indexes=indexes, checks=checks), new[table])
 
 
+def check_applied(steps: Sequence[MigrationStep], old: Mapping[str, Schema], new: Mapping[str, Schema]) -> None:
+    """Raise SchemaError unless programs can use the schemas that some steps of `before` have made of others."""
+    check_parents(new)
+    _check_unions(steps, old, new)
+    _check_kept_rules(steps, old, new)
+
+
+def _check_unions(steps: Sequence[MigrationStep], old: Mapping[str, Schema], new: Mapping[str, Schema]) -> None:
+    for table in _with_nested_steps(steps, old, new):
+        check_unions(old[table], new[table])
+
+
 class History:
     """Follows the schemas of a folder's tables from file to file."""
 
@@ -175,7 +209,7 @@ class History:
         try:
             check_parents(applied)
             self._check_references(migration)
-            self._check_unions(migration, start)
+            _check_unions(migration.steps, start, self.schemas)
             _check_kept_rules(before, start, applied)
             _check_kept_rules(after, applied, self.schemas)
         except SchemaError as error:
@@ -208,9 +242,7 @@ class History:
         if isinstance(step, AddField) and step.cancelled:
             step.check_cancelled([one for one in self._steps if isinstance(one, DropField)])
         if waits and isinstance(step, DropField):
-            field = step.field_in(step.announce(self.schemas[step.table]))
-            if field.is_required and not field.fill:
-                raise SchemaError("it is required, so give fill=, the value for the rows that the new release inserts")
+            step.check_fill(step.announce(self.schemas[step.table]))
 
     def _apply(self, step: MigrationStep) -> None:
         for table in step.tables:
@@ -219,10 +251,6 @@ class History:
                 continue
             self.schemas[table] = step.schema if isinstance(step, CreateTable) else step.apply(self.schemas[table])
             check_schema(self.schemas[table])
-
-    def _check_unions(self, migration: Migration, start: Mapping[str, Schema]) -> None:
-        for table in _with_nested_steps(migration.steps, start, self.schemas):
-            check_unions(start[table], self.schemas[table])
 
     def _check_references(self, migration: Migration) -> None:
         check_parents(self.schemas)

@@ -7,7 +7,7 @@ a field may hold several kinds of record, the name of one comes next, as in `pet
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from pytikv.model.schemas.fields import Field, Record, records_in
@@ -54,6 +54,25 @@ def field_names(record: Record, path: Path) -> Path:
     if len(path) == 1:
         return path
     return path[0], *field_names(*_descend(field_in(record, path[0]), path[1:]))
+
+
+def present_names(record: Record, path: Path) -> Path:
+    """Return the path of a step, with the new names of the fields that still answer to their former ones."""
+    field = record.find(path[0]) if path else None
+    if field is None:
+        return path
+    try:
+        inner, rest = _descend(field, path[1:])
+    except NoSuchFieldError:
+        return field.name, *path[1:]
+    name_of_record = path[1 : len(path) - len(rest)]
+    return field.name, *name_of_record, *present_names(inner, rest)
+
+
+def is_read(record: Record, path: Path, columns: Iterable[Path]) -> bool:
+    """Tell whether one of some columns leads to or through the field of a step. Raises NoSuchFieldError."""
+    read = {names for column in columns for names, inner in visits(record, column) if names[-1] in inner.fields}
+    return field_names(record, path) in read
 
 
 def with_record_at(record: Record, path: Path, changed: Record) -> Record:

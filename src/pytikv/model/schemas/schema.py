@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from pytikv.model.errors import SchemaError
@@ -152,19 +152,40 @@ class Schema:
         def new(field: str) -> str:
             return rename((field,))[0]
 
+        def moved_ref(ref: Reference) -> Reference:
+            return ref._replace(fields=tuple(map(new, ref.fields)))
+
         moved = functools.partial(rules.moved, rename=rename)
+        announced = Announced(
+            checks=tuple(check.with_terms(moved) for check in self.announced.checks),
+            refs=tuple(map(moved_ref, self.announced.refs)),
+            options=tuple(renamed_options(self.announced.options, new)),
+            ending_refs=tuple(map(moved_ref, self.announced.ending_refs)),
+        )
         return self.replace(
             key=tuple(part._replace(field=new(part.field)) for part in self.key),
             indexes={name: index.with_terms(moved) for name, index in self.indexes.items()},
             checks={name: check.with_terms(moved) for name, check in self.checks.items()},
             dropped_checks=tuple(sorted({check.with_terms(moved) for check in self.dropped_checks}, key=repr)),
-            refs=tuple(sorted(ref._replace(fields=tuple(map(new, ref.fields))) for ref in self.refs)),
+            refs=tuple(sorted(map(moved_ref, self.refs))),
+            announced=announced,
             **{option: new(getattr(self, option)) for option in FIELD_OPTIONS if getattr(self, option)},
         )
+
+    def present_name(self, name: str) -> str:
+        """Return the name of the field that answers to a name, which may be a former one."""
+        field = self.record.find(name)
+        return name if field is None else field.name
 
     def error(self, text: str) -> SchemaError:
         """Return an error about this table. Logs show the text, so it must quote no row."""
         return free_of_values(SchemaError(f"table {self.name!r}: {text}"))
+
+
+def renamed_options(options: Iterable[tuple[str, Any]], rename: Callable[[str], str]) -> Iterator[tuple[str, Any]]:
+    """Yield options with their values, in which fields have other names."""
+    for option, value in options:
+        yield option, rename(value) if value and option in FIELD_OPTIONS else value
 
 
 def _unannounced(record: Record) -> Record:

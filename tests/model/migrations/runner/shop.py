@@ -5,6 +5,8 @@ import tempfile
 import textwrap
 
 from pytikv.model import Migrations, Table
+from pytikv.model.schemas import stored_form
+from pytikv.model.storage.place import Place
 
 USER = 'CreateTable("user", [Field("id", int), Field("email", str), Field("credit", int, missing=0)], key="id"%s)'
 ORDER = 'CreateTable("order", [Field("id", int), Field("user", int)], key="id", index=["user"]%s)'
@@ -46,6 +48,11 @@ def rows(db, name="user"):
 
 def column(db, field="credit"):
     return [row[field] for row in rows(db)]
+
+
+def stored_schema(db, name="user", prefix=b""):
+    place = Place(name, prefix, is_text=False)
+    return stored_form.decode(db.snapshot().get(place.schema_key), place)
 
 
 def pairs(db):

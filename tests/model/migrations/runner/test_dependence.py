@@ -3,12 +3,14 @@
 import pytest
 
 from pytikv.model import SchemaError
-from tests.model.migrations.runner.shop import rows
+from pytikv.model.migrations.files import load, replay
+from tests.model.migrations.runner.shop import rows, stored_schema
 
 pytestmark = pytest.mark.long(after=1)
 
 TABLES = """
 CreateTable("shelf", [Field("id", int)], key="id"),
+CreateTable("card", [Field("id", int)], key="id"),
 CreateTable(
     "book",
     [
@@ -19,37 +21,53 @@ CreateTable(
         Field("shelf", int | None),
         Field("state", Literal["a", "b"]),
         Field("extra", Any),
+        Field("count", int),
         Field("size", Record("Size", Field("wide", int), Field("high", int), Field("deep", int | None))),
     ],
     key="id", unique=["code", "note"], index=["shelf"], checks={"titled": c.title != ""},
     refs=[Reference("shelf", "shelf", on_delete="cascade")],
 )
 """
-CODE = "from datetime import date, datetime\nfrom typing import Any, Literal"
+CODE = "from datetime import date, datetime\nfrom typing import Any, Literal\ndef look(given): pass"
 WIDEN, CHECK = 'AlterField("book", "state", Literal["a", "b", "c"])', 'AddCheck("book", "no_b", c.state != "b")'
 DROP, RENAME = 'DropField("book", "size.high", fill=0)', 'RenameField("book", "size.high", "tall")'
+REFER = 'AddReference("book", "shelf", "shelf")'
 EXPIRY = 'AddField("shelf", "end", datetime | None), AddIndex("shelf", "end"), AlterTable("shelf", expires="end")'
 
 INDEPENDENT = [
     (("", DROP), ('AddField("book", "size.thick", int | None), AddIndex("book", c.size["wide"], name="wide")', "")),
     ((RENAME, ""), ('RenameField("book", "size.wide", "broad")', 'DropField("book", "size.deep")')),
     (("", 'DropIndex("book", "note")'), ("", 'DropField("book", "note")')),
-]
-DEPENDENT = [
     (("", WIDEN), ("", 'AlterField("book", "state", Literal["a", "b", "c", "d"])')),
     (("", WIDEN), ("", 'AlterField("book", "state", Literal["a", "b"])')),
     (("", WIDEN), ('AddIndex("book", "state")', CHECK)),
     (("", CHECK), ('AddIndex("book", "state")', WIDEN)),
-    (("", 'AddReference("book", "shelf", "shelf")'), ('AddIndex("book", "shelf", "code")', "")),
-    (("", 'DropIndex("book", "code")'), ("", 'DropField("book", "code", fill="")')),
+    (("", REFER), ('AddIndex("book", "shelf", "code")', "")),
     (("", 'DropCheck("book", "titled")'), ("", 'DropField("book", "title", fill="")')),
+    (("", f"{WIDEN}, {CHECK}"), ('RenameField("book", "state", "phase")', "")),
+    (("", REFER), ('RenameField("book", "shelf", "place")', "")),
+    (("", 'DropReference("book", "shelf")'), ('RenameField("book", "shelf", "place")', "")),
+    (("", 'AlterTable("book", revision="count")'), ('RenameField("book", "count", "revision")', "")),
+    (("", DROP), ('RenameField("book", "size", "form")', "")),
+    ((RENAME, ""), ('RenameField("book", "size", "form")', "")),
+    (("", WIDEN), ('Backfill("book", look)', "")),
+    (("", 'Backfill("book", look)'), ('AddField("shelf", "note", str | None)', 'DropTable("card")')),
+    (("", 'Backfill("book", look)'), ("", f'{CHECK}, Backfill("book", look)')),
+]
+DEPENDENT = [
+    (("", 'DropIndex("book", "code")'), ("", 'DropField("book", "code", fill="")')),
+    (("", 'DropIndex("book", "code")'), ('RenameField("book", "code", "id2")', 'DropField("book", "id2", fill="")')),
+    (("", 'DropIndex("book", "code")'), ('AddIndex("book", "code")', "")),
     (("", 'DropReference("book", "shelf")'), (EXPIRY, "")),
+    (("", 'DropReference("book", "shelf")'), ('Run(look, "book")', "")),
     (("", 'AlterField("book", "extra", date)'), ('AddIndex("book", "extra")', "")),
     (("", 'AlterField("book", "state", Literal["a", "b"] | None)'), ("", 'DropField("book", "state")')),
-    (("", WIDEN), ('RenameField("book", "state", "phase")', "")),
+    (("", WIDEN), ("", 'AlterField("book", "state", Literal["c"])')),
     (("", DROP), ('RenameField("book", "size.wide", "high")', "")),
-    (("", DROP), ('RenameField("book", "size", "form")', "")),
+    (("", DROP), ('RenameField("book", "size", "form"), AddField("book", "form.high", int | None)', "")),
     ((RENAME, ""), ('AddField("book", "size.high", int | None)', "")),
+    (("", 'Backfill("book", look)'), ("", 'DropField("book", "size.deep")')),
+    (("", 'Run(look, ["book", "card"])'), ("", 'DropTable("card")')),
 ]
 
 
@@ -63,12 +81,16 @@ def library(folder, db):
 def test_independent_steps_share_a_deployment(library, db, first, second):
     library.write(2, *first, CODE).write(3, *second, CODE).deploy(db)
     assert (library.states(db), rows(db, "book")) == (["finished"] * 3, [])
+    assert stored_schema(db, "book") == replay(load(library.folder))["book"]
 
 
 @pytest.mark.parametrize(("first", "second"), DEPENDENT)
 def test_a_step_waits_for_the_finish_that_it_needs(library, db, first, second):
     with pytest.raises(SchemaError, match="First deploy the release with 0002_step"):
         library.write(2, *first, CODE).write(3, *second, CODE).apply(db)
+    library.release(2).deploy(db)
+    library.deploy(db)
+    assert library.states(db) == ["finished"] * 3
 
 
 def test_a_parent_cannot_expire_before_the_same_file_drops_its_reference(library, db):

@@ -163,14 +163,15 @@ def test_a_dry_run_and_a_current_store_write_nothing(shop, db):
 @pytest.mark.parametrize(
     ("after", "later"),
     [
-        (BACKFILL, 'AddField("order", "note", str | None)'),
+        (BACKFILL, 'AddField("user", "other", str | None)'),
+        (BACKFILL, ""),
         ('DropField("user", "credit")', 'AddField("user", "credit", str | None)'),
-        ('AddCheck("user", "credit", c.credit >= 0)', 'RenameField("user", "credit", "points")'),
+        ('AddField("user", "other", str | None)', BACKFILL),
         ('DropTable("order")', ORDER % ""),
     ],
 )
-def test_apply_does_not_pass_a_data_step_or_a_step_on_the_same_field(shop, db, after, later, caplog):
-    shop.write(2, NOTE, after, RAISE).write(3, later)
+def test_apply_does_not_pass_a_step_that_a_later_file_needs(shop, db, after, later, caplog):
+    shop.write(2, NOTE, after, RAISE).write(3, later, code=RAISE)
     before = pairs(db)
     with pytest.raises(SchemaError, match=r"irst deploy the release with 0002_step.*--stopped"):
         shop.apply(db)

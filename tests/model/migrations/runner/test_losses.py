@@ -149,3 +149,19 @@ def test_an_empty_file_behind_a_drop_is_no_skipped_release(shop, db):
     shop.write(3, "", 'DropField("user", "credit")').write(4).deploy(db)
     assert shop.states(db) == ["finished"] * 4
     assert ["credit" in row for row in rows(db, "user")] == [False] * 5
+
+
+def test_the_guess_of_a_second_release_only_warns_once_a_later_file_is_finished(shop, db, caplog):
+    shop.write(2, 'AddField("user", "cents", int | None)', BACKFILL, RAISE).deploy(db)
+    shop.write(3, 'AddIndex("order", "id")').deploy(db)
+    shop.write(4, 'AddIndex("user", "cents")').write(5, "", 'DropField("user", "credit")').apply(db)
+    assert "The release with 0002_step may still run" in caplog.text
+    assert shop.states(db)[3:] == ["finished", "applied"]
+
+
+def test_the_empty_file_of_a_later_conversion_holds_up_no_drop_for_an_ended_one(shop, db):
+    shop.write(2, "", BACKFILL, RAISE).deploy(db)
+    shop.write(3).write(4, "", 'Backfill("order", look)', "def look(row): pass").deploy(db)
+    with pytest.raises(SchemaError, match="First deploy the release with 0005_step"):
+        shop.write(5).write(6, "", 'DropTable("order")').apply(db)
+    assert shop.write(6, "", 'DropField("user", "credit")').deploy(db)[0] == "drop the field user.credit"

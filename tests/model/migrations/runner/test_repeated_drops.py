@@ -91,7 +91,9 @@ def test_a_table_with_children_is_dropped_again_once_they_are_gone(shop, db, sav
 
 @pytest.mark.long
 def test_finish_warns_before_it_repeats_a_drop(shop, db, saved, caplog):
-    drop_and_add(shop, db, ('DropField("user", "email", fill="")', BACKFILL))
+    drop_and_add(
+        shop, db, ('DropField("user", "email", fill="")', f'AddField("user", "email", str | None), {BACKFILL}')
+    )
     restore(saved, db, tables=["user"], replace=True)
     with pytest.raises(SchemaError, match="a second time"):
         shop.apply(db)
@@ -99,7 +101,7 @@ def test_finish_warns_before_it_repeats_a_drop(shop, db, saved, caplog):
     shop.finish(db, dry_run=True)
     assert "`drop the field user.email` of 0002_step runs again" in caplog.text
     shop.finish(db)
-    assert (shop.apply(db), rows(db)[1]) == ([], {"id": 1, "credit": 2})
+    assert (shop.apply(db), rows(db)[1]) == ([], {"id": 1, "credit": 2, "email": None})
 
 
 @pytest.mark.long

@@ -34,6 +34,8 @@ class Draft:
 
     def __init__(self) -> None:
         self.entries: list[Entry] = []
+        self.is_stopped = False
+        """Whether the new release cannot read all rows that the old one may have stored."""
 
     def add(self, stage: Stage, step: SchemaStep, note: str = "") -> None:
         """Add a step."""

@@ -81,6 +81,10 @@ class FieldChanges:
         self.schema = step.apply(self.schema)
         self._draft.add(Stage.EXPAND, step, note)
 
+    def _narrow(self, step: AlterField, note: str) -> None:
+        self._draft.add(Stage.TIGHTEN, step, note)
+        self._draft.is_stopped = True
+
     # --- fields that the classes no longer have -----------------------------------------------------------------------
 
     def _rename_and_drop(self, declared: Record, path: Path) -> None:
@@ -162,7 +166,7 @@ class FieldChanges:
         if missing is None and fault_of(type_, None):
             type_ = union([type_, NULL])
             note = "Put a Backfill before this step, and apply with --stopped: the new release cannot read None."
-            self._draft.add(Stage.TIGHTEN, AlterField(table, name, outline(field.type)), note)
+            self._narrow(AlterField(table, name, outline(field.type)), note)
         options: dict[str, Any] = {
             "group": field.group,
             "may_be_absent": field.may_be_absent,
@@ -261,7 +265,7 @@ class FieldChanges:
             new = outline(new)
         if narrows:
             note = f"Was {type_text(old)}. {_NARROWED}"
-            self._draft.add(Stage.TIGHTEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
+            self._narrow(AlterField(table, name, new, may_be_absent=may_be_absent), note)
         elif not widens and not is_same(old, new):
             note = f"Was {type_text(old)}. {_RENAMED_MEMBERS}"
             self._draft.add(Stage.LOOSEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)

@@ -18,6 +18,9 @@ _STANDARD: Final = {
     "typing": ("Annotated", "Any", "Literal", "NamedTuple"),
     "uuid": ("UUID",),
 }
+_STOPPED: Final = """# If a stored row does not fit the narrower types, apply needs --stopped.
+stopped = True
+"""
 
 
 def file_text(parent: str | None, draft: Draft) -> str:
@@ -29,6 +32,7 @@ def file_text(parent: str | None, draft: Draft) -> str:
         "".join(_import(module, names, used) for module, names in _STANDARD.items()),
         _import(migrations.__name__, migrations.__all__, used),
         f"parent = {one_line(literal(parent))}\n",
+        _STOPPED if draft.is_stopped else "",
         _list("before", draft.before),
         _list("after", draft.after),
     ]

@@ -17,7 +17,7 @@ from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.schemas import rules
-from pytikv.model.schemas.paths import field_names, visits
+from pytikv.model.schemas.paths import is_read
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import OPTIONS, Schema
 from pytikv.model.schemas.values import typed
@@ -64,6 +64,8 @@ class RuleChanges:
                     note = "Until finish, it also refuses the duplicates of the new release."
                     self._check_droppable(f"the unique index {index.name!r}", rules.part_paths(index))
                 self._draft.add(Stage.DROP_INDEX, DropIndex(table, index.name), note)
+        # A store may not have finished the drop that frees a name. Other programs know text keys by their names.
+        former = _dropped_indexes(history, table) if self._schema.keys != "text" else {}
         for index in declared.indexes.values():
             if rules.same_index(index, indexes):
                 continue
@@ -71,7 +73,7 @@ class RuleChanges:
             self._check_indexable(index, self._added_constants)
             # Only an index with the same name calls off a drop that a store has not finished.
             dropped = _dropped_index(history, table, index)
-            named = dropped if dropped and dropped.name not in indexes else with_free_name(index, indexes)
+            named = dropped if dropped and dropped.name not in indexes else with_free_name(index, indexes | former)
             indexes[named.name] = named
             notes = []
             if index.is_unique and not self._read_by(rules.part_paths(index), self._added_empty):
@@ -163,9 +165,13 @@ class RuleChanges:
 
     def _read_by(self, paths: Iterable[Path], steps: Sequence[FieldStep]) -> str:
         """Return the name of a step's field that one of the paths leads to or through, or an empty text."""
-        record = self._schema.record
-        read = {names for path in paths for names, inner in visits(record, path) if names[-1] in inner.fields}
-        return next((step.name for step in steps if field_names(record, step.path) in read), "")
+        columns = list(paths)
+        return next((step.name for step in steps if is_read(self._schema.record, step.path, columns)), "")
+
+
+def _dropped_indexes(history: Sequence[MigrationStep], table: str) -> dict[str, IndexSchema]:
+    steps = [step for step in history if isinstance(step, DropIndex) and step.table == table]
+    return {step.name: step.dropped for step in steps if step.dropped is not None}
 
 
 def _dropped_index(history: Sequence[MigrationStep], table: str, index: IndexSchema) -> IndexSchema | None:

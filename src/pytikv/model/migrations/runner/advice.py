@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Iterator, Sequence
 
 from pytikv.model.errors import SchemaError
-from pytikv.model.migrations.runner.losses import repeated_drops
+from pytikv.model.migrations.runner.losses import doubted_drops, repeated_drops
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
@@ -35,7 +35,9 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         yield text
     if command == "apply":
         yield from _left_for_finish(folder, state, tasks)
-        yield from _functions_behind_drops(folder, state)
+        pending = pending_tasks(folder, state, len(folder.names))
+        yield from doubted_drops(folder, state, pending)
+        yield from _functions_behind_drops(folder, state, pending)
         yield from _functions_after_restore(folder, state, tasks)
     for task in repeated_drops(state, tasks):
         yield f"`{task}` of {folder.names[task.file]} runs again, and deletes what a restore has brought back"
@@ -68,9 +70,8 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
             yield f"{text}, so the new release must not rely on it before"
 
 
-def _functions_behind_drops(folder: Folder, state: State) -> Iterator[str]:
-    pending = pending_tasks(folder, state, len(folder.names))
-    drops = [task for task in pending if task.kind is Kind.STEP and isinstance(task.step, DropField)]
+def _functions_behind_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
+    drops = [task for task in pending if task.is_drop and task.loss]
     functions = [task for task in pending if task.is_data and task.file >= state.folder.position.applied]
     for drop, function in itertools.product(drops, functions):
         if drop.file < function.file and drop.place in state.existing.intersection(function.places):

@@ -15,7 +15,6 @@ from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.migrations.runner.declarations import warn_of_validators
 from pytikv.model.migrations.runner.loop import Options, Runner
 from pytikv.model.migrations.runner.status import StepStatus
 from pytikv.model.migrations.runner.tasks import Folder
@@ -40,7 +39,7 @@ def run_blocking(db: TransactionClient, folder: Folder, options: Options) -> lis
                 run(runner.end_call(call, None))
     finally:
         run(runner.close())
-    run(warn_of_validators(core_of(db), folder.places))
+    run(runner.try_classes())
     return runner.steps
 
 
@@ -68,7 +67,7 @@ async def run_async(db: AsyncTransactionClient, folder: Folder, options: Options
         await runner.close()
         raise
     await runner.close()
-    await warn_of_validators(db, folder.places)
+    await runner.try_classes()
     return runner.steps
 
 

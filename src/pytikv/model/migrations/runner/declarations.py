@@ -84,10 +84,13 @@ def warn_of_prefixes(migrated: Iterable[Place]) -> None:
         logger.warning("%s, so they do not reach it: %s", text, PREFIX_ADVICE)
 
 
-async def warn_of_validators(db: AsyncTransactionClient, migrated: Collection[Place]) -> None:
-    """Warn of each class whose code rejects one of the first rows of its table, or changes how that is found."""
+async def warn_of_classes(db: AsyncTransactionClient, migrated: Collection[Place], narrowed: Collection[Place]) -> None:
+    """Warn of each class that rejects one of the first rows of its table, or changes how that is found.
+
+    That takes code of its own, or a narrower type that waits for `finish`, as in the `narrowed` tables.
+    """
     for rows in [table.rows for table in program_tables()]:
-        if rows.schema.place not in migrated or not rows.records.runs_code:
+        if rows.schema.place not in (migrated if rows.records.runs_code else narrowed):
             continue
         try:
             await _compare_first_rows(db, rows)
@@ -95,7 +98,7 @@ async def warn_of_validators(db: AsyncTransactionClient, migrated: Collection[Pl
             # The class is of another release, and its own calls say so.
             continue
         except TikvError as error:
-            logger.warning("the validators of table %r were not tried on its rows: %s", rows.schema.name, error)
+            logger.warning("the class of table %r was not tried on its rows: %s", rows.schema.name, error)
 
 
 async def _compare_first_rows(db: AsyncTransactionClient, declared: Rows[Any]) -> None:

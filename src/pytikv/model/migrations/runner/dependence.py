@@ -1,81 +1,192 @@
-"""Decide whether the release with a step needs the `finish` of a step in an earlier file. No I/O.
+"""Decide whether a file needs the `finish` of a step in an earlier file. No I/O.
 
-Steps on the same field, index, check or option depend on each other. The fields of a nested record count separately.
+A file is no release. A deployment runs `before` of all its files and then `after` of all, as if they were one file. So
+this order is tried on the schemas. It must give the same result as one deployment for each file, and no further fault.
+Only functions, adoptions and expiry need rules of their own, because no schema shows what they do.
 """
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
 import itertools
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from pytikv.model.migrations.runner.tasks import Task
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.files import check_applied
+from pytikv.model.migrations.runner.effects import schema_before, step_for
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.base import MigrationStep
-from pytikv.model.migrations.steps.fields import DropField, FieldStep
-from pytikv.model.migrations.steps.references import AddReference, DropReference
-from pytikv.model.migrations.steps.renames import RenameField
-from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
-from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
-from pytikv.model.schemas import rules
-from pytikv.model.schemas.rules import Path
+from pytikv.model.migrations.steps.references import AddReference
+from pytikv.model.migrations.steps.rules import DropCheck
+from pytikv.model.migrations.steps.tables import CreateTable
+from pytikv.model.schemas.evolution import check_schema
+from pytikv.model.schemas.schema import Schema
 
 
-def depends_on(later: Task, earlier: Task) -> bool:
-    """Tell whether `apply` must not bring a step while one in `after` of an earlier file is unfinished."""
-    step, other = later.step, earlier.step
-    if step is None or other is None:
+def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collection[int]) -> Iterator[tuple[Task, int]]:
+    """Yield steps that wait for `finish`, each with a file among `opening` that `apply` must not bring meanwhile."""
+    waiting = [task for task in due if task.is_after and task.file < max(opening, default=0)]
+    for task in waiting:
+        files = [later.file for later in due if later.file > task.file and _needs(later, task)]
+        if task.is_data or task.kind is Kind.END_ADOPTION:
+            # An empty file marks a release that relies on all before it.
+            files += [file for file in range(task.file + 1, len(folder.names)) if folder.migrations[file].is_empty]
+        if blocked := [file for file in files if file in opening]:
+            yield task, min(blocked)
+    if waiting:
+        yield from _blockers_in_schemas(_schemas_in(state), due, opening)
+
+
+def schemas_after(state: State, due: Sequence[Task]) -> dict[str, Schema]:
+    """Return the schemas, by the names of their tables, when some tasks have run in the order of their files."""
+    return _Trial(_schemas_in(state), _by_file(_steps_among(due))).schemas
+
+
+def _schemas_in(state: State) -> dict[str, Schema]:
+    return {place.name: schema_before(state, place).without_announcements() for place in state.schemas}
+
+
+def _steps_among(tasks: Iterable[Task]) -> list[Task]:
+    return [task for task in tasks if task.step is not None and task.places]
+
+
+def with_checks_dropped_early(state: State, pending: Sequence[Task]) -> list[Task]:
+    """Move the drop of a check to `before` if a new file drops one of its fields, as `make` does within one file."""
+    drops = [task for task in pending if task.is_drop and task.file >= state.folder.position.applied]
+
+    def is_in_the_way(task: Task) -> bool:
+        if task.kind is not Kind.STEP or not isinstance(task.step, DropCheck):
+            return False
+        return any(drop.step and drop.file > task.file and drop.step.touches & task.step.frees for drop in drops)
+
+    return [dataclasses.replace(task, is_after=False) if is_in_the_way(task) else task for task in pending]
+
+
+# --- functions, adoptions and expiry ----------------------------------------------------------------------------------
+
+
+def _needs(later: Task, waiting: Task) -> bool:
+    if later.step is None:
         return False
-    if _needs_removal(later, other) or (not later.is_after and _refers_to_expiring(step, other)):
+    shares_table = not set(later.places).isdisjoint(waiting.places)
+    if waiting.step is None:
+        # Until an adoption has ended, the table may have writers that know no schema.
+        return shares_table or waiting.place.name in _parents_of(later.step)
+    if not shares_table:
+        return False
+    if waiting.is_data:
+        return not later.is_after or later.is_drop
+    # One file would go straight to the later option, and delete no rows on the way.
+    if waiting.loss and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
         return True
-    if set(step.tables).isdisjoint(other.tables):
-        return False
-    if isinstance(other, (CreateTable, DropTable)):
-        return True
-    if not later.is_after and (later.is_data or isinstance(step, DropTable)):
-        return True
-    shared = step.touches & other.touches
-    if any(subject.kind != "field" for subject in shared):
-        return True
-    return bool(shared) and not _are_apart(step, other)
+    return later.is_data and not later.is_after and waiting.step.prepares(later.step)
 
 
-def _needs_removal(later: Task, removal: MigrationStep) -> bool:
-    """Tell whether the rule that a step removes would harm the release with a later step."""
-    step = later.step
-    if step is None or step.touches.isdisjoint(removal.frees):
-        return False
-    if isinstance(step, AlterTable):
-        # A sweep of the parent would cascade.
-        return isinstance(removal, DropReference) and not later.is_after and step.table != removal.table
-    if not isinstance(step, DropField):
-        return False
-    # All rows that the release inserts get the same value.
-    has_value = step.fill not in (None, ...) or step.dropped.missing not in ((), (None,))
-    is_unique = isinstance(removal, DropIndex) and removal.dropped is not None and removal.dropped.is_unique
-    return isinstance(removal, DropCheck) or (is_unique and has_value)
-
-
-def _refers_to_expiring(step: MigrationStep, earlier: MigrationStep) -> bool:
-    """Tell whether a step brings a reference to a table whose rows expire until an earlier step is finished."""
-    if not isinstance(earlier, AlterTable) or not earlier.replaced.get("expires"):
-        return False
+def _parents_of(step: MigrationStep) -> list[str]:
     if isinstance(step, CreateTable):
-        return any(ref.parent == earlier.table for ref in step.schema.refs)
-    return isinstance(step, AddReference) and step.reference.parent == earlier.table
+        return [ref.parent for ref in step.schema.refs]
+    return [step.reference.parent] if isinstance(step, AddReference) else []
 
 
-def _are_apart(step: MigrationStep, other: MigrationStep) -> bool:
-    """Tell whether two steps only concern different fields of nested records."""
-    pairs = [pair for pair in itertools.product(_paths(step), _paths(other)) if pair[0][0] == pair[1][0]]
-    # A path may or may not have the names of records, so the paths are not compared from their starts.
-    return bool(pairs) and all(one[-1] not in two and two[-1] not in one for one, two in pairs)
+# --- all other steps --------------------------------------------------------------------------------------------------
 
 
-def _paths(step: MigrationStep) -> list[Path]:
-    if isinstance(step, RenameField):
-        return [step.path, (*step.path[:-1], step.new_name)]
-    if isinstance(step, FieldStep):
-        return [step.path]
-    if isinstance(step, AddIndex):
-        return rules.index_paths(step.index)
-    if isinstance(step, AddCheck):
-        return rules.paths(step.condition)
+def _blockers_in_schemas(
+    schemas: Mapping[str, Schema], due: Sequence[Task], opening: Collection[int]
+) -> Iterator[tuple[Task, int]]:
+    """Yield the steps that block the first file for which the order matters."""
+    steps = _steps_among(due)
+    if _Trial(schemas, [steps]).is_as_good_as(_Trial(schemas, _by_file(steps))):
+        return
+    for file in sorted(opening):
+        if found := _needed_by(schemas, [task for task in steps if task.file <= file], file):
+            yield from ((task, file) for task in found)
+            return
+
+
+def _needed_by(schemas: Mapping[str, Schema], steps: Sequence[Task], file: int) -> list[Task]:
+    """Return the last step that must be finished before a file is applied, after any drops that it needs too."""
+    wanted = _Trial(schemas, _by_file(steps))
+
+    def fails(first: Iterable[Task], rest: Sequence[Task]) -> bool:
+        return not _Trial(schemas, [*_by_file(first), rest]).is_as_good_as(wanted)
+
+    if not fails([], steps):
+        return []
+    waiting = [at for at, task in enumerate(steps) if task.is_after and task.file < file]
+    for at in reversed(waiting):
+        if fails(steps[:at], steps[at:]):
+            drops = [task for task in steps[:at] if task.is_after and task.loss]
+            return [*(one for one in drops if fails((task for task in steps if task != one), [one])), steps[at]]
     return []
+
+
+def _by_file(tasks: Iterable[Task]) -> list[list[Task]]:
+    return [list(own) for _, own in itertools.groupby(tasks, lambda task: task.file)]
+
+
+class _Trial:
+    """The schemas after some deployments, and the faults on the way.
+
+    A store that skips steps may have faults in any order, so they only count in a comparison.
+    """
+
+    def __init__(self, schemas: Mapping[str, Schema], deployments: Iterable[Sequence[Task]]) -> None:
+        self.schemas = dict(schemas)
+        self.faults: set[tuple[str, str]] = set()
+        for tasks in deployments:
+            self._apply([task for task in tasks if not task.is_after])
+            waiting = [task for task in tasks if task.is_after]
+            self._serve(waiting)
+            for task in waiting:
+                self._take(task)
+
+    def is_as_good_as(self, other: _Trial) -> bool:
+        return self.faults <= other.faults and self.schemas == other.schemas
+
+    @contextlib.contextmanager
+    def _noting(self, stage: str, key: str = "") -> Iterator[None]:
+        try:
+            yield
+        except SchemaError as error:
+            self.faults.add((stage, key or str(error)))
+
+    def _apply(self, tasks: Sequence[Task]) -> None:
+        start = dict(self.schemas)
+        for task in tasks:
+            self._take(task)
+        with self._noting("applied"):
+            check_applied([task.step for task in tasks if task.step], start, self.schemas)
+
+    def _serve(self, waiting: Sequence[Task]) -> None:
+        """Try the release that runs between `apply` and `finish`."""
+        schemas = dict(self.schemas)
+        known = [(task, task.place.name) for task in waiting if task.place.name in schemas]
+        for task, table in known:
+            with self._noting("announce", task.key):
+                schemas[table] = step_for(schemas[table], task).announce(schemas[table])
+        for task, table in known:
+            with self._noting("wait", task.key):
+                step_for(schemas[table], task).check_waiting(schemas[table])
+
+    def _take(self, task: Task) -> None:
+        table = task.place.name
+        if (table in self.schemas) == isinstance(task.step, CreateTable):
+            self.faults.add(("table", task.key))
+        if isinstance(task.step, CreateTable):
+            self.schemas[table] = task.step.schema
+        elif table in self.schemas:
+            self._change(task, self.schemas[table])
+
+    def _change(self, task: Task, schema: Schema) -> None:
+        step = step_for(schema, task)
+        if step.deletes == "table":
+            del self.schemas[schema.name]
+            return
+        with self._noting("check", task.key):
+            step.check(schema)
+        with self._noting("apply", task.key):
+            self.schemas[schema.name] = step.apply(schema)
+            check_schema(self.schemas[schema.name])

@@ -22,12 +22,13 @@ from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.adoption import check_adoption, first_repair
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for
 from pytikv.model.migrations.runner.backfills import BackfillJob
-from pytikv.model.migrations.runner.declarations import stopped_by_finish
+from pytikv.model.migrations.runner.declarations import stopped_by_finish, warn_of_classes
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.losses import refuse_repeated_drops
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.status import StepStatus, steps_of
+from pytikv.model.migrations.runner.stops import refuse_without_stop
 from pytikv.model.migrations.runner.store import StateChanged, commit, read_state, write_state
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.runner.work import NO_ROWS, Work
@@ -68,6 +69,9 @@ class FunctionCall(NamedTuple):
 class Runner:
     """Call `start`, then `proceed` until it returns None, and in any case `close`."""
 
+    _state: State
+    """The state that was read last."""
+
     def __init__(self, db: AsyncTransactionClient, folder: Folder, options: Options) -> None:
         self._db = db
         self._folder = folder
@@ -81,7 +85,7 @@ class Runner:
         """What this call has done, or would do."""
 
     async def _plan(self) -> tuple[State, list[Task]]:
-        state = await read_state(await self._db.snapshot(), self._folder)
+        state = self._state = await read_state(await self._db.snapshot(), self._folder)
         if self._restored is None:
             self._restored = state.restored
         # The restore may be meant to undo these very steps.
@@ -97,6 +101,7 @@ class Runner:
             # Later plans may also drop from a table that this call has created. A restore meanwhile stops the call.
             refuse_repeated_drops(self._folder, state, tasks)
             refuse_past_expiry(self._folder, state, (await self._db.current_timestamp()).datetime)
+            await refuse_without_stop(self._db, self._folder, state, options.pace)
         for text in warnings_for(self._folder, state, tasks, options.command):
             logger.warning("%s", text)
         if options.command == "finish":
@@ -129,6 +134,12 @@ class Runner:
                     logger.warning("waiting for another program that runs the migrations")
                 await backend_of(self._db).rt.sleep(pause_s)
                 pause_s = min(2 * pause_s, _LAST_POLL_S)
+
+    async def try_classes(self) -> None:
+        """Warn if the program's classes misread the first rows of their tables."""
+        pending = [task for task in self._folder.tasks if self._state.is_pending(task)]
+        narrowed = [task.place for task in pending if task.step and task.step.narrowed_field]
+        await warn_of_classes(self._db, self._folder.places, narrowed)
 
     async def _advance(self, state: State, tasks: Sequence[Task]) -> FunctionCall | None:
         task = tasks[0]

@@ -7,8 +7,9 @@ conversion in fewer than three releases.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.state import State
@@ -109,28 +110,69 @@ def _function_behind_loss(folder: Folder, state: State, loss: Task, function: Ta
     )
 
 
+class _Release(NamedTuple):
+    """A file that may stand for the release which begins to read the result of a function."""
+
+    file: int
+    is_likely: bool
+
+
 def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
+    for release, text in _skipped_releases(folder, state, drop):
+        if release.is_likely:
+            raise SchemaError(
+                f"{folder.names[drop.file]} cannot be applied, because it would {drop}. {text}. "
+                + _ways_past(folder, state, release.file)
+            )
+
+
+def doubted_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
+    """Describe the new drops that may come too early for a conversion, although that has probably ended long ago."""
+    for drop in pending:
+        if drop.is_drop and drop.file >= state.folder.position.applied and drop.place in state.existing:
+            for release, text in itertools.islice(_skipped_releases(folder, state, drop), 1):
+                name = folder.names[release.file]
+                yield f"finish will {drop}. {text}. If so, first deploy and finish the release with {name}"
+
+
+def _skipped_releases(folder: Folder, state: State, drop: Task) -> Iterator[tuple[_Release, str]]:
     """The release that converts a field still reads it, so it must not run beside one that no longer writes it."""
     for task in reversed(folder.tasks):
-        has_run = task.is_data and state.has_run(task, drop.place)
-        for skipped in awaited_releases(folder, state, task) if has_run else ():
-            if skipped < drop.file:
-                raise _skipped_release(folder, state, task, skipped, drop)
+        if not (task.is_data and state.has_run(task, drop.place)):
+            continue
+        name = folder.names[task.file]
+        text = f"The release with {name} may still run, and read these values in place of the result of `{task}`"
+        yield from ((one, text) for one in _second_releases(folder, state, task) if one.file < drop.file)
 
 
 def awaited_releases(folder: Folder, state: State, function: Task) -> list[int]:
-    """Return the unfinished files that may stand for the release which begins to read the result of a function.
+    """Return the unfinished files that hold up a drop in the tables of a function."""
+    return [one.file for one in _second_releases(folder, state, function) if one.is_likely]
+
+
+def _second_releases(folder: Folder, state: State, function: Task) -> list[_Release]:
+    """Return the unfinished files that may stand for the second release of a conversion.
 
     These are the empty ones. If another file is the first to change the field or table that was added for the
-    function, that one counts too.
+    function, that is a guess. It is likely only until the store has finished a later file than the function's.
     """
     if not (function.is_data and function.is_after):
         return []
-    later = range(function.file + 1, len(folder.names))
-    empty = [file for file in later if not folder.migrations[file].steps]
-    first = sorted([*empty, *_files_on_targets(folder, function)])[:1]
     finished = max(state.folder.position.finished, state.folder.initial)
-    return [file for file in sorted({*empty, *first}) if file >= finished]
+    found = _empty_files(folder, function.file)
+    guess = next(_files_on_targets(folder, function), None)
+    if guess is not None and all(guess < one.file for one in found):
+        found.insert(0, _Release(guess, is_likely=finished <= function.file + 1))
+    return [one for one in found if one.file >= finished]
+
+
+def _empty_files(folder: Folder, file: int) -> list[_Release]:
+    """Return the empty files behind a function. Once it has had one, those behind another function are for that."""
+    empty = [later for later in range(file + 1, len(folder.names)) if folder.migrations[later].is_empty]
+    if not empty:
+        return []
+    others = [task.file for task in folder.tasks if task.is_data and task.is_after and task.file > empty[0]]
+    return [_Release(later, is_likely=not others or later < others[0]) for later in empty]
 
 
 def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
@@ -145,14 +187,6 @@ def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
         # A function may have a file of its own, behind the one that `make` has written.
         elif task.file >= max(function.file - 1, 1) and task.step.adds_storage:
             targets |= task.step.touches
-
-
-def _skipped_release(folder: Folder, state: State, function: Task, skipped: int, drop: Task) -> SchemaError:
-    return SchemaError(
-        f"{folder.names[drop.file]} cannot be applied, because it would {drop}. The release with "
-        f"{folder.names[function.file]} may still run, and read these values in place of the result of `{function}`. "
-        + _ways_past(folder, state, skipped)
-    )
 
 
 def repeated_drops(state: State, tasks: Sequence[Task]) -> list[Task]:

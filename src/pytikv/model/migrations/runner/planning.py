@@ -5,11 +5,12 @@ The runner plans again after each commit, so a call that continues an interrupte
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Collection, Iterator, Sequence
 from typing import Literal
 
 from pytikv.model.errors import SchemaError
-from pytikv.model.migrations.runner.dependence import depends_on
+from pytikv.model.migrations.runner.dependence import blockers, with_checks_dropped_early
 from pytikv.model.migrations.runner.effects import announced
 from pytikv.model.migrations.runner.history import check_history, is_ahead, is_later_use, is_superseded
 from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, with_losses_last
@@ -31,7 +32,10 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
         # The release of a file that is not applied cannot be running.
         applies = min(applies, state.folder.position.applied)
     pending = pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip))
-    finishes = _files_to_finish(folder, state, pending) if command == "apply" else applies
+    finishes = applies
+    if command == "apply":
+        pending = with_checks_dropped_early(state, pending)
+        finishes = _files_to_finish(folder, state, pending)
 
     tasks = with_losses_last(state, list(_in_order(state, pending, applies, finishes)))
     for task in tasks:
@@ -110,32 +114,36 @@ def _reached_by_all(state: State) -> tuple[int, int]:
 
 def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> int:
     """Return of how many files `apply` runs all steps in `after`. Raises SchemaError if it would have to run more."""
-    count, position = min(state.folder.initial, len(folder.names)), state.folder.position
+    count = min(state.folder.initial, len(folder.names))
     due = [task for task in pending if task.kind is not Kind.SKIP and task.file >= count]
-    opening = {*range(_reached_by_all(state)[0], len(folder.names)), *(one.file for one in due if not one.is_after)}
-    # An error must name a drop if there is one, because its advice to finish would delete values.
-    for task in sorted(due, key=lambda one: not one.loss):
-        blocked = _first_blocked_file(task, due, opening) if task.is_after else None
-        if blocked is None or _is_repeated(state, task):
-            continue
-        if task.file >= position.finished or blocked >= position.applied:
-            raise blocked_by(folder, state, task, blocked)
-        # A restore has undone a drop, and the running release needs a later step that depends on it.
-        count = max(count, task.file + 1)
+    while (needed := _restored_drop_in_the_way(folder, state, due, count)) is not None:
+        count = needed.file + 1
     refuse_losses(folder, state, due)
     return count
+
+
+def _restored_drop_in_the_way(folder: Folder, state: State, due: Sequence[Task], count: int) -> Task | None:
+    """Return the last drop that a restore has undone, and that a step of the running release depends on.
+
+    The first `count` files are finished anyway. Raises SchemaError if any other step is in the way.
+    """
+    _, applied, finished = state.folder.position
+    opening = {*range(_reached_by_all(state)[0], len(folder.names)), *(one.file for one in due if not one.is_after)}
+    due = [
+        dataclasses.replace(task, is_after=False) if task.file < count or _is_repeated(state, task) else task
+        for task in due
+    ]
+    # An error must name a drop if there is one, because its advice to finish would delete values.
+    found = sorted(blockers(folder, state, due, opening), key=lambda pair: (not pair[0].loss, pair[0].file))
+    for task, blocked in found:
+        if task.file >= finished or blocked >= applied:
+            raise blocked_by(folder, state, task, blocked)
+    return max((task for task, _ in found), key=lambda task: task.file, default=None)
 
 
 def _is_repeated(state: State, task: Task) -> bool:
     """Tell whether a restore has undone a step that the running release relies on. It may be meant to undo a drop."""
     return task.file < state.folder.position.finished and not task.is_drop
-
-
-def _first_blocked_file(waiting: Task, due: Sequence[Task], opening: Collection[int]) -> int | None:
-    files = [file for file in opening if file > waiting.file]
-    if not waiting.is_data and waiting.kind is Kind.STEP:
-        files = [task.file for task in due if task.file in files and depends_on(task, waiting)]
-    return min(files, default=None)
 
 
 def _refuse_partial(folder: Folder, state: State, task: Task) -> None:

@@ -64,11 +64,16 @@ class MigrationStep(abc.ABC):
     """The name of its file, once it is `placed`."""
     frees: frozenset[Subject] = frozenset()
     """The rule that it removes and all that this rule needs, once it is `placed`."""
+    narrowed_field = ""
+    """The field of the row in which its release cannot read all values that were allowed, once it is `placed`."""
 
     def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
         """Return a copy that knows its file. `schemas` are what the steps before it have made."""
+        return self._with(migration=migration)
+
+    def _with(self, **attributes: object) -> Self:
         step = copy.copy(self)
-        step.migration = migration
+        vars(step).update(attributes)
         return step
 
     def in_names_of(self, schema: Schema) -> Self:

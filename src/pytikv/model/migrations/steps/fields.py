@@ -6,24 +6,26 @@ import contextlib
 import dataclasses
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Self
+from typing import Any, ClassVar, Self
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
-from pytikv.model.schemas import paths
+from pytikv.model.schemas import paths, rules
 from pytikv.model.schemas.evolution import conversion_reason
 from pytikv.model.schemas.fields import Dropped, Field, Record, records_in
 from pytikv.model.schemas.hints import with_implied_missing
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source, call, literal
-from pytikv.model.schemas.subtypes import includes, joined
+from pytikv.model.schemas.subtypes import conflict, includes, joined
 from pytikv.model.schemas.type_text import field_options, type_source, type_text
 from pytikv.model.schemas.types import ANY, Type, outline
 
 
 class FieldStep(SchemaStep):
     """A step on one field, whose `name` has dots if it is nested."""
+
+    _names_present_field: ClassVar[bool] = True
 
     def __init__(self, table: str, name: str) -> None:
         super().__init__(table)
@@ -35,6 +37,13 @@ class FieldStep(SchemaStep):
     @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("field", self.path[0])
+
+    def in_names_of(self, schema: Schema) -> Self:
+        if self._names_present_field:
+            path = paths.present_names(schema.record, self.path)
+        else:
+            path = (*paths.present_names(schema.record, self.path[:-1]), self.path[-1])
+        return self._with(path=path, name=".".join(path))
 
     def _call(self, *arguments: Source, **keywords: Source) -> Source:
         return call(type(self).__name__, literal(self.table), literal(self.name), *arguments, **keywords)
@@ -91,6 +100,7 @@ class AddField(FieldStep):
     """
 
     adds_storage = True
+    _names_present_field = False
 
     def __init__(
         self, table: str, name: str, type: object, *, missing: object = ..., cancels: str = "", **options: Any
@@ -136,6 +146,9 @@ class AddField(FieldStep):
                 f"For make, pass --value {self.table}.{self.name}=JSON"
             ) from None
 
+    def prepares(self, function: MigrationStep) -> bool:
+        return True
+
     def check_cancelled(self, drops: Sequence[DropField]) -> None:
         """Raise SchemaError unless stores get the same field whether they have finished the cancelled drop or not."""
         own = [drop for drop in drops if (drop.table, drop.name) == (self.table, self.name)]
@@ -180,6 +193,8 @@ class AlterField(FieldStep):
         step = super().placed(migration, schemas)
         old = self.field_in(schemas[self.table]).type
         step.narrows = includes(old, self.type)
+        if self.work(schemas[self.table]) is RowWork.SCAN:
+            step.narrowed_field = self.path[0]
         return step
 
     @property
@@ -199,6 +214,10 @@ class AlterField(FieldStep):
             raise schema.error(f'write Record("{name}"), and change its fields by steps on "{self.name}.FIELD"')
         if reason := conversion_reason(schema, self.path, field.type, self._type_in(schema)):
             raise schema.error(reason)
+
+    def check_waiting(self, schema: Schema) -> None:
+        if self._exists(schema) and (reason := conflict(self.field_in(schema).type, self.type)):
+            raise schema.error(f"the new release could neither read nor write {self.name!r}: {reason}")
 
     def announce(self, schema: Schema) -> Schema:
         # An earlier step of `after` may add the field.
@@ -305,6 +324,25 @@ class DropField(FieldStep):
 
     def work(self, schema: Schema) -> RowWork:
         return RowWork.WAIT
+
+    def check_fill(self, schema: Schema) -> None:
+        """Raise SchemaError if a class without the field cannot add rows under a schema that announces the step."""
+        field = self.field_in(schema)
+        if field.is_required and not field.fill:
+            raise SchemaError("it is required, so give fill=, the value for the rows that the new release inserts")
+
+    def check_waiting(self, schema: Schema) -> None:
+        if not self._exists(schema):
+            return
+        self.check_fill(schema)
+        field = self.field_in(schema)
+        columns = [path for check in schema.checks.values() for path in rules.paths(check)]
+        # All rows that the release inserts get the same value.
+        if (field.fill or field.missing) not in ((), (None,)):
+            columns += [path for one in schema.indexes.values() if one.is_unique for path in rules.part_paths(one)]
+            columns += [(name,) for ref in schema.refs for name in ref.fields]
+        if paths.is_read(schema.record, self.path, columns):
+            raise schema.error(f"a rule on {self.name!r} would refuse the rows that the new release inserts")
 
     def announce(self, schema: Schema) -> Schema:
         if not self._exists(schema):

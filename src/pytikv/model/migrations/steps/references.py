@@ -8,6 +8,7 @@ from typing import Any, Self
 
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
+from pytikv.model.migrations.steps.data import Run
 from pytikv.model.schemas.rule_text import names_source, reference_arguments
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.schemas.source import Source, call, literal
@@ -46,6 +47,14 @@ class AddReference(SchemaStep):
     @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("field", *self.fields)
+
+    def in_names_of(self, schema: Schema) -> Self:
+        fields = tuple(map(schema.present_name, self.fields))
+        return self._with(fields=fields, reference=self.reference._replace(fields=fields))
+
+    def prepares(self, function: MigrationStep) -> bool:
+        # The deletes of a `Run` would follow the other rule.
+        return isinstance(function, Run)
 
     def announce(self, schema: Schema) -> Schema:
         for ref in schema.refs:
@@ -107,6 +116,13 @@ class DropReference(SchemaStep):
     @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("field", *self.fields)
+
+    def in_names_of(self, schema: Schema) -> Self:
+        return self._with(fields=tuple(map(schema.present_name, self.fields)))
+
+    def prepares(self, function: MigrationStep) -> bool:
+        # The deletes of a `Run` would follow the other rule.
+        return isinstance(function, Run)
 
     def check(self, schema: Schema) -> None:
         if self.apply(schema) == schema:

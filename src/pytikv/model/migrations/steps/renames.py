@@ -44,6 +44,9 @@ class RenameField(FieldStep):
         schema = self._with_field(schema, field, name=self.new_name, former_names=former, retired_names=retired)
         return schema.with_rules_renamed(lambda path: paths.resolved(schema.record, path) or path)
 
+    def prepares(self, function: MigrationStep) -> bool:
+        return True
+
     def cancels(self, earlier: MigrationStep) -> bool:
         back = (self.table, (*self.path[:-1], self.new_name), self.path[-1])
         return isinstance(earlier, DropName) and (earlier.table, earlier.path, earlier.new_name) == back
@@ -60,6 +63,8 @@ class RenameField(FieldStep):
 
 class DropName(FieldStep):
     """Stop the old name of a renamed field from working. Each `RenameField` implies it, so files do not list it."""
+
+    _names_present_field = False
 
     def __init__(self, rename: RenameField) -> None:
         super().__init__(rename.table, rename.name)

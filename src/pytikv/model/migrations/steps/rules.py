@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping
 from typing import Any, Self, TypeVar
 
@@ -9,7 +10,8 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.expression_json import to_json
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
 from pytikv.model.queries.language.rules import expression_of, index_as_data
-from pytikv.model.schemas import rules
+from pytikv.model.records.terms import Term
+from pytikv.model.schemas import paths, rules
 from pytikv.model.schemas.rule_text import expression_source, index_arguments
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source, call, literal
@@ -51,6 +53,10 @@ def _without(named: Mapping[str, T], name: str) -> dict[str, T]:
     return {key: value for key, value in named.items() if key != name}
 
 
+def _present_term(schema: Schema, term: Term) -> Term:
+    return rules.moved(term, lambda path: paths.resolved(schema.record, path) or path)
+
+
 class AddIndex(SchemaStep):
     """Build an index. It takes the arguments of `Index`. A unique one binds all releases from the start."""
 
@@ -70,6 +76,9 @@ class AddIndex(SchemaStep):
     def touches(self) -> frozenset[Subject]:
         fields = [path[0] for path in rules.index_paths(self.index)]
         return self._subjects("index", self.index.name) | self._subjects("field", *fields)
+
+    def in_names_of(self, schema: Schema) -> Self:
+        return self._with(index=self.index.with_terms(functools.partial(_present_term, schema)))
 
     def check(self, schema: Schema) -> None:
         if self.index.name in schema.indexes:
@@ -166,6 +175,9 @@ class AddCheck(SchemaStep):
     @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("check", self.name) | self._subjects("field", *self.condition.fields)
+
+    def in_names_of(self, schema: Schema) -> Self:
+        return self._with(condition=self.condition.with_terms(functools.partial(_present_term, schema)))
 
     def announce(self, schema: Schema) -> Schema:
         return schema.with_announced("checks", self.condition)

@@ -139,7 +139,7 @@ def _report(draft: Draft, path: Path | None, *, as_json: bool) -> None:
     parts = {"before": draft.before, "after": draft.after}
     if as_json:
         steps = {when: [{"step": str(one.step), "note": one.note} for one in part] for when, part in parts.items()}
-        output.print_json({"path": path and str(path), **steps})
+        output.print_json({"path": path and str(path), "stopped": draft.is_stopped, **steps})
         return
     if path is not None:
         output.line(f"wrote {os.path.relpath(path)}")

@@ -1,0 +1,83 @@
+"""Refuse to apply a file with `stopped = True` beside the old release, if the new one could not read the rows."""
+
+from __future__ import annotations
+
+import datetime
+import functools
+from collections.abc import Sequence
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.managed.constraints import Constraints
+from pytikv.model.migrations.runner.dependence import schemas_after
+from pytikv.model.migrations.runner.planning import pending_tasks
+from pytikv.model.migrations.runner.scans import Scan
+from pytikv.model.migrations.runner.schema_rows import shared_rows
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.rows.expiry import is_expired
+from pytikv.model.schemas.schema import Schema
+from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.storage.walk import Pace
+
+_STOP = "stop all programs that use the tables, and run apply with --stopped (stopped=True)"
+
+
+async def refuse_without_stop(db: AsyncTransactionClient, folder: Folder, state: State, pace: Pace) -> None:
+    """Raise SchemaError if a file that is not applied yet needs a stop in this store. Writes nothing."""
+    for file in range(max(state.folder.position.applied, state.folder.initial), len(folder.names)):
+        migration = folder.migrations[file]
+        if not migration.is_stopped:
+            continue
+        if any(step.narrowed_field for step in migration.steps):
+            await _refuse_unreadable(db, folder, state, file, pace)
+        else:
+            await _refuse_any_row(db, folder, state, file)
+
+
+async def _refuse_any_row(db: AsyncTransactionClient, folder: Folder, state: State, file: int) -> None:
+    """Only its author knows why a file without a narrower type needs a stop, so each row counts."""
+    own = [place for task in folder.tasks if task.file == file for place in task.places]
+    for place in dict.fromkeys(own or folder.places):
+        if not await is_empty(await db.snapshot(), [prefix_range(place.rows_head)]):
+            raise SchemaError(f"{folder.names[file]} has stopped = True, and table {place.name!r} has rows: {_STOP}")
+
+
+async def _refuse_unreadable(db: AsyncTransactionClient, folder: Folder, state: State, file: int, pace: Pace) -> None:
+    due = [task for task in pending_tasks(folder, state, len(folder.names)) if task.kind is not Kind.SKIP]
+    for at, task in enumerate(due):
+        if task.file == file and (faults := await _unreadable_rows(db, state, due[: at + 1], pace)):
+            raise SchemaError(
+                f"{folder.names[file]} cannot be applied, because its release could not read all rows of table "
+                f"{task.place.name!r}: {faults.rstrip('.')}. First correct these rows, as by a Backfill in an earlier "
+                f"release. Or let a Backfill stand before the step `{task}`, {_STOP}"
+            )
+
+
+async def _unreadable_rows(db: AsyncTransactionClient, state: State, tasks: Sequence[Task], pace: Pace) -> str:
+    """Describe the stored rows that the last of some tasks excludes, or return an empty text."""
+    task = tasks[-1]
+    if task.step is None or not task.step.narrowed_field or task.place not in state.existing:
+        return ""
+    schema, now = schemas_after(state, tasks)[task.place.name], (await db.current_timestamp()).datetime
+    test = functools.partial(_ReadableRows, schema, schema.present_name(task.step.narrowed_field), now)
+    return await Scan(db, schema, test, pace, None).faults_in([prefix_range(task.place.rows_head)])
+
+
+class _ReadableRows:
+    """A `RowTest`: one field has its type, unless the row has expired. No read returns such a row."""
+
+    def __init__(self, schema: Schema, field: str, now: datetime.datetime) -> None:
+        self._constraints = Constraints(schema.replace(checks={}), [field])
+        self._stored = shared_rows(schema).stored
+        self._expires = schema.expires
+        self._now = now
+
+    def __call__(self, row: StoredRow) -> None:
+        try:
+            self._constraints.check_stored(row.values)
+        except RowError:
+            if self._expires is None or not is_expired(self._stored.field(row, self._expires), self._now):
+                raise

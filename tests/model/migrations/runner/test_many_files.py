@@ -1,0 +1,101 @@
+"""Generated histories, cut into files and deployments at random. A file is no release."""
+
+import dataclasses
+import itertools
+
+import pytest
+
+from pytikv.model import SchemaError
+from pytikv.model.migrations.files import load
+from tests.model.migrations.runner.pull_requests import TABLES, Team
+from tests.model.migrations.runner.shop import rows
+
+
+def passes_a_function(commits, files):
+    """Tell whether a file must wait for a backfill: it is empty, or needs `apply` or drops in the same table."""
+    for (first, _), (later, file) in itertools.combinations(zip(commits, files, strict=True), 2):
+        needs_table = later.changed == first.changed and (file.before or any(step.is_drop for step in file.after))
+        if first.kind == "function" and (later.kind == "empty" or needs_table):
+            return True
+    return False
+
+
+def may_skip_a_reader(commits, files, count):
+    """Tell whether one of the last files is empty, and stands between a backfill and a drop in its table."""
+    for (_, first), (at, marker), (last, later) in itertools.combinations(enumerate(commits), 3):
+        drops = later.changed == first.changed and any(step.is_drop for step in files[last].after)
+        if first.kind == "function" and marker.kind == "empty" and drops and at >= len(commits) - count:
+            return True
+    return False
+
+
+class Production:
+    def __init__(self, db):
+        self.db = db
+        self.visits = {table: {} for table in TABLES}
+
+    def serve(self, *releases):
+        """Let each release add a row, and read all."""
+        for table, visits in self.visits.items():
+            for commit in releases:
+                declared = commit.declared(table)
+                declared.insert(self.db, declared.cls(**commit.row(table, len(visits))))
+                visits[len(visits)] = 0
+            for commit in releases:
+                found = commit.declared(table).select().allow_scan().all(self.db)
+                assert list(map(dataclasses.asdict, found)) == self.rows(commit, table)
+
+    def rows(self, commit, table):
+        return [commit.row(table, key) | {"visits": count} for key, count in self.visits[table].items()]
+
+    def finish(self, folder, commits):
+        folder.finish(self.db, batch=2)
+        for commit in commits:
+            if commit.kind == "function":
+                self.visits[commit.changed] = {key: count + 1 for key, count in self.visits[commit.changed].items()}
+        for table in TABLES:
+            assert rows(self.db, table) == self.rows(commits[-1], table)
+            assert commits[-1].declared(table).check(self.db).problems == []
+
+
+def refusal_of(folder, db):
+    try:
+        folder.apply(db, batch=2)
+    except SchemaError as error:
+        return str(error)
+    return ""
+
+
+def deploys_as_one_file(folder, db, deployed, commit):
+    try:
+        commit.make(folder, deployed)
+        folder.apply(db, dry_run=True)
+    except SchemaError:
+        return False
+    return True
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("seed", range(8))
+def test_files_deploy_together_whenever_one_file_would(folder, strict_db, seed):
+    team, db, production = Team(seed), strict_db, Production(strict_db)
+    commits = [team.first]
+    team.first.make(folder)
+    folder.apply(db)
+    for _ in range(1 + 2 * bool(seed)):
+        deployed, count = len(commits), team.rng.randint(2, 5)
+        for _ in range(count):
+            commits.append(team.merge(folder, commits[-1]))
+        old, new, files = commits[deployed - 1], commits[deployed:], load(folder.folder)
+        is_one_release = deploys_as_one_file(folder.release(deployed), db, old, new[-1])
+        must_wait = passes_a_function(new, files[deployed:])
+        if refusal := refusal_of(folder, db):
+            assert must_wait or may_skip_a_reader(commits, files, count) or not is_one_release, refusal
+            for number in range(deployed + 1, len(commits) + 1):
+                folder.release(number).apply(db)
+                production.finish(folder.release(number), [commits[number - 1]])
+        else:
+            assert not must_wait
+            production.serve(old, new[-1])
+            production.finish(folder, new)
+        assert set(folder.states(db)) == {"finished"}

@@ -1,0 +1,129 @@
+"""A file can require a stop, and `apply` enforces that wherever the new release could not read a row."""
+
+import datetime
+import weakref
+from typing import Literal
+
+import pytest
+
+from pytikv.model import SchemaError, Table
+from tests.model.migrations.make.folders import record
+from tests.model.migrations.runner.shop import BACKFILL, RAISE, column, pairs, users
+
+pytestmark = pytest.mark.long(after=1)
+
+PAST = datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)
+FILL = """
+from pytikv.model.migrations import Backfill
+def fill(row): return {"x": %r}
+after.insert(%d, Backfill("trip", fill))
+"""
+# The fields of both releases, a row that only the old one can read, and a value that the new one can.
+CHANGES = {
+    "required": ({"x": (int | None, None)}, {"x": (int, 0)}, {"x": None}, 4),
+    "member": ({"x": Literal["a", "b"]}, {"x": Literal["a", "c"]}, {"x": "b"}, "a"),
+    "new field": ({}, {"x": int}, {}, 4),
+    "nested": ({"x": record("In", n=int | None)}, {"x": record("In", n=int)}, {"x": {"n": None}}, {"n": 1}),
+}
+
+
+def trips(fields, **options):
+    return Table("trip", record(id=int, **fields), key="id", **options)
+
+
+def change(folder, db, name):
+    """Deploy the old release, and write the file of the new one."""
+    old, new = map(trips, CHANGES[name][:2])
+    folder.make([old], "initial")
+    folder.apply(db)
+    return old, new, folder.make([new], "change", values={"trip.x": None} if name == "new field" else {})
+
+
+def put(table, db, fields):
+    if isinstance(fields.get("x"), dict):
+        fields = {"x": table.cls.__annotations__["x"](**fields["x"])}
+    table.put(db, table.cls(id=1, **fields))
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_apply_refuses_unreadable_rows_and_a_stop_with_a_backfill_works(folder, strict_db, name):
+    db, (*_, unreadable, readable) = strict_db, CHANGES[name]
+    old, new, path = change(folder, db, name)
+    assert "\nstopped = True\n" in path.read_text()
+    put(old, db, unreadable)
+    stored = pairs(db)
+    for dry_run in (True, False):
+        with pytest.raises(SchemaError, match=r"could not read all rows of table 'trip'.*the key 1.*--stopped"):
+            folder.apply(db, dry_run=dry_run)
+    assert pairs(db) == stored
+
+    path.write_text(path.read_text() + FILL % (readable, name == "member"))
+    folder.apply(db, stopped=True)
+    assert (new.get(db, 1).id, folder.deploy(db)) == (1, [])
+
+
+@pytest.mark.parametrize("name", ["required", "member", "nested"])
+def test_corrected_rows_need_no_stop(folder, strict_db, name):
+    db, (*_, unreadable, readable) = strict_db, CHANGES[name]
+    old, new, _ = change(folder, db, name)
+    put(old, db, unreadable)
+    with pytest.raises(SchemaError, match="First correct these rows"):
+        folder.apply(db)
+    put(old, db, {"x": readable})
+    folder.apply(db)
+    assert (new.get(db, 1).id, folder.states(db)) == (1, ["finished", "applied"])
+
+
+def test_a_row_that_lacks_the_field_counts_although_the_new_class_has_a_default(shop, db):
+    narrow = 'AlterField("user", "x", int), SetMissing("user", "x", 0)'
+    shop.write(2, 'AddField("user", "x", int | None)').write(3, 'RenameField("user", "x", "y")')
+    with pytest.raises(SchemaError, match="could not read all rows"):
+        shop.write(4, "", narrow.replace('"x"', '"y"'), "stopped = True").apply(db)
+
+
+def test_a_later_file_that_undoes_the_change_needs_no_stop(folder, strict_db):
+    old, *_ = change(folder, strict_db, "required")
+    put(old, strict_db, {"x": None})
+    folder.make([old], "undo")
+    folder.deploy(strict_db)
+    assert old.get(strict_db, 1).x is None
+
+
+def test_expired_rows_need_no_stop(folder, strict_db):
+    old, new = (trips({"end": datetime.datetime, "x": hint}, expires="end") for hint in (int | None, int))
+    folder.make([old], "initial")
+    folder.apply(strict_db)
+    old.put(strict_db, old.cls(id=1, end=PAST, x=None))
+    folder.make([new], "change")
+    assert len(folder.deploy(strict_db)) == 1
+
+
+@pytest.mark.parametrize("after", [BACKFILL, ""])
+def test_a_file_without_a_narrower_type_needs_its_stop_if_there_are_rows(shop, db, new_place, after):
+    shop.write(2, "", after, f"stopped = True{RAISE}")
+    with pytest.raises(SchemaError, match=r"0002_step has stopped = True, and table 'user' has rows.*--stopped"):
+        shop.apply(db)
+    shop.apply(db, stopped=True)
+    assert (shop.deploy(db), column(db)[0]) == ([], bool(after))
+    with new_place().connect() as unused:
+        shop.release(1).apply(unused)
+        shop.deploy(unused)
+        assert shop.states(unused) == ["finished"] * 2
+
+
+def test_a_file_from_before_the_option_gets_a_warning(folder, strict_db, caplog, monkeypatch):
+    monkeypatch.setattr("pytikv.model.references.relations._declared", weakref.WeakValueDictionary())
+    old, _new, path = change(folder, strict_db, "required")
+    put(old, strict_db, {"x": None})
+    path.write_text(path.read_text().replace("stopped = True", ""))
+    folder.apply(strict_db)
+    assert "Row does not fit a stored row of table 'trip'" in caplog.text
+
+
+def test_only_a_narrower_type_makes_a_file_require_a_stop(shop):
+    assert "stopped" not in shop.make([users(index=["email"])], "index").read_text()
+
+
+def test_another_value_than_a_bool_gets_a_warning(shop, db, caplog):
+    shop.write(2, code="stopped = 'yes'").apply(db)
+    assert "`stopped` has no effect" in caplog.text
