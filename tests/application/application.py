@@ -117,7 +117,7 @@ class Application:
         """Set the limits and declare the tables. Clients work only inside this block."""
         with limits.applied(self.limits), tempfile.TemporaryDirectory() as folder:
             self._folder = Path(folder)
-            self.repository = Repository(self.releases, self._folder, self._prefix, self._common_fields)
+            self.repository = Repository(self.releases, self._folder, self._prefix, self._common_fields, self.seed)
             self._program = self._old_program = Program(self._declarations(with_new_indexes=False), self._prefix)
             if self._upgrades:
                 self._program = Program(self._declarations(with_new_indexes=True), self._prefix)

@@ -314,7 +314,9 @@ class Operator:
 
     async def _states(self, release: int) -> list[str]:
         status = functools.partial(self._app.repository.migrations(release).status, self.db)
-        return [file.state for file in await self._retried(status)]
+        files = await self._retried(status)
+        # The first file may stand for several.
+        return [files[0].state] * (int(files[0].name[:4]) - 1) + [file.state for file in files]
 
     def _client(self, view: View) -> Client:
         return self._fleet.client(view, self.db, self._rt)

@@ -9,7 +9,7 @@ from typing import Any
 
 from pytikv.model import Migrations
 from tests.application.program import Program, Properties
-from tests.application.workload.draw import NESTED
+from tests.application.workload.draw import NESTED, Draw
 from tests.application.workload.releases import NOTHING, SERVICES, Release, Releases, View, with_names
 
 # These use fields, so each program needs them with its own names.
@@ -33,10 +33,11 @@ fill{number}.name_in_truth = {name!r}
 
 
 class Repository:
-    def __init__(self, releases: Releases, root: Path, prefix: bytes, common_fields: dict[str, str]) -> None:
+    def __init__(self, releases: Releases, root: Path, prefix: bytes, common_fields: dict[str, str], seed: int) -> None:
         self.releases = releases
         self.files: list[str] = []
         """The text of each migration that was made so far."""
+        self._draw = Draw(seed, "repository")
         self._root = root
         self._prefix = prefix
         self._common_fields = common_fields
@@ -76,6 +77,9 @@ class Repository:
         assert path is not None, f"make has not noticed {release.changes}"
         self.files.append(_with_backfills(path.read_text(), release))
         path.write_text(self.files[-1])
+        # The replaced files stay, for the stores that have skipped releases or were restored.
+        if number > 1 and self._draw.has("squashes", 0.4) and self._draw.chance(0.6):
+            self.files[-1] += f"# then {migrations.squash(f'{number:04}_release{number - 1}').name}\n"
         if release is self.releases[-1]:
             assert migrations.make(tables, "again") is None, "the files do not lead to the declared tables"
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import ast
 import types
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 _IGNORED: Final = ("annotation", "returns", "type_comment", "type_params", "kind", "ctx", "simple")
 _DEFINITIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
@@ -25,6 +25,25 @@ def function_syntax(function: types.FunctionType, source: bytes) -> list[Any]:
             nodes += [one for one in tree.body if name in _bound_by(one) and one not in nodes]
     enclosed = [cell.cell_contents for cell in function.__closure__ or ()]
     return [*map(_plain, nodes), *(ascii(one) for one in enclosed if type(one) in (bool, int, float, str, bytes))]
+
+
+class CallSyntax(NamedTuple):
+    """A call by the last part of its name. `literals` has None for each argument that is computed."""
+
+    name: str
+    literals: dict[int | str, str | None]
+    """The `str` of the arguments by their positions and keywords, or by `**`."""
+
+
+def calls_in(source: bytes) -> list[CallSyntax]:
+    """Return all calls in a file."""
+    found = []
+    for call in (node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Call)):
+        given: dict[int | str, ast.expr] = dict(enumerate(call.args))
+        given.update((one.arg or "**", one.value) for one in call.keywords)
+        literals = {key: str(one.value) if isinstance(one, ast.Constant) else None for key, one in given.items()}
+        found.append(CallSyntax(ast.unparse(call.func).rpartition(".")[2], literals))
+    return found
 
 
 def _definition(code: types.CodeType, tree: ast.Module) -> list[ast.AST]:

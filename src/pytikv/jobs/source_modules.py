@@ -29,10 +29,11 @@ class ModuleSource(NamedTuple):
         digest = hashlib.sha256(ascii(tuple(self)).encode()).hexdigest()
         return f"{Path(self.path).stem.replace('.', '_')}_{digest[:16]}"
 
-    def load(self) -> types.ModuleType:
-        """Return the module. It runs once in each process. Raises what its code raises."""
-        with _locks.setdefault(os.getpid(), threading.RLock()):
-            return sys.modules.get(self.name) or self._run()
+    def load(self, *, again: bool = False) -> types.ModuleType:
+        """Return the module. It runs once in each process, unless `again` replaces it. Raises what its code raises."""
+        with loading_lock():
+            known = None if again else sys.modules.get(self.name)
+            return known or self._run()
 
     def _run(self) -> types.ModuleType:
         # Python 3.15 warns at each traceback through a module that has no loader.
@@ -50,6 +51,11 @@ class ModuleSource(NamedTuple):
 
 _locks: Final[dict[int, threading.RLock]] = {}
 """One for each process id, because a forked child must not wait for a thread of its parent."""
+
+
+def loading_lock() -> threading.RLock:
+    """Return the lock that keeps other threads from running or replacing any of these modules."""
+    return _locks.setdefault(os.getpid(), threading.RLock())
 
 
 def load_module(path: str | Path) -> types.ModuleType:

@@ -47,7 +47,11 @@ def deploy(db, migrations):
 def test_a_field_is_required_only_when_all_rows_have_a_value(db, migrations, deploy):
     old = deploy(table(seats=int | None))
     old.put_many(db, [old.cls(key, None if key == 37 else 4) for key in range(60)])
+    with pytest.raises(SchemaError, match=r"\b37\b"):
+        deploy(table(seats=int))
+    old.update(db, 37, seats=4)
     new = deploy(table(seats=int))
+    old.update(db, 37, seats=None)
     with pytest.raises(SchemaError, match=r"\b37\b"):
         migrations.finish(db, batch=8)
     assert migrations.status(db)[-1].state == "applied"

@@ -10,8 +10,10 @@ import pytest
 
 import pytikv
 from pytikv.model import Table
+from pytikv.model.catalog import leases
 from pytikv.model.upkeep.dropping import drop_table
 from pytikv.server.raftstore.transport import Faults
+from tests.model.migrations.runner.shop import ORDER, USER, Folder, Order, User, orders, users
 from tests.support.served_stores import run
 from tests.support.table_parts import inner_table, key_ranges_of
 
@@ -53,6 +55,28 @@ def test_jobs_delete_from_almost_full_disks(tmp_path, monkeypatch):
                 rows = key_ranges_of(tables[name])[0]
                 assert len([pair async for pair in db.snapshot().scan(*rows)]) == left, name
             await db.gc()
+
+    run(test, tmp_path)
+
+
+@pytest.mark.long
+def test_migrations_drop_from_almost_full_disks(tmp_path, monkeypatch):
+    folder = Folder(tmp_path / "migrations").write(1, f"{USER % ', index=[MAIL]'}, {ORDER % ''}", code="MAIL = 'email'")
+    folder.write(2, 'AddReference("order", "user", "user")')
+    monkeypatch.setattr(leases, "LEASE_S", 0.2)
+
+    async def test(cluster):
+        async with pytikv.AsyncTransactionClient.connect(cluster.url, strict=True) as db:
+            await folder.apply(db)
+            await users().put(db, User(1, "secret", 12345))
+            await orders().put(db, Order(1, 1))
+            fill_disks(monkeypatch)
+            drops = 'DropReference("order", "user"), DropTable("order"), DropIndex("user", "email")'
+            folder.write(3, "", f'{drops}, DropField("user", "email", fill="")')
+            await folder.apply(db)
+            await folder.finish(db)
+            assert [one.state for one in await folder.status(db)] == ["finished"] * 3
+            assert [pair async for pair in db.snapshot().scan() if b"secret" in b"".join(pair)] == []
 
     run(test, tmp_path)
 

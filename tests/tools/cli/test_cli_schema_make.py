@@ -111,3 +111,33 @@ def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
     asked = run("schema", "make", "tidy", stdin='y\nn\ny\n""\n"Oslo"\n')
     assert asked.out.endswith(f"wrote steps/0002_tidy.py\n{told.out}")
     assert 'AddField("guest", "city", str, missing="Oslo")' in (module.parent / "steps/0002_tidy.py").read_text()
+
+
+def test_values_are_read_by_their_types_and_all_missing_ones_are_named(run, module):
+    declare(module, "mail: str; fax: str; zip: str; vip: bool")
+    refused = run("schema", "make", "more")
+    assert (refused.code, "--value guest.zip" in refused.err, "--value guest.vip" in refused.err) == (1, True, True)
+    assert run("schema", "make", "more", "--value", "guest.zip=10115", "--value", "guest.vip=no").code == 0
+    text = (module.parent / "steps/0002_more.py").read_text()
+    assert ('str, missing="10115"' in text, "bool, missing=False" in text) == (True, True)
+
+
+def test_an_unknown_setting_gets_one_warning(run, module):
+    path = module.with_name("pyproject.toml")
+    path.write_text(f'{path.read_text()}\ntabels = "other"')
+    done = run("schema", "make", "--check")
+    assert (done.code, done.err.count("'tabels' under [tool.pytikv]")) == (0, 1)
+
+
+def test_squash_names_the_files_that_can_go(run, module):
+    declare(module, "mail: str; fax: str | None")
+    run("schema", "make", "fax")
+    assert run("schema", "squash", "0003_none").code == 1
+    lines = run("schema", "squash", "0002_fax").out.splitlines()
+    assert (lines[0], "have finished 0002_fax" in lines[1]) == ("wrote steps/0002_fax_squashed.py", True)
+    for line in lines[2:]:
+        module.parent.joinpath(line.strip()).unlink()
+    assert run("schema", "make", "--check").code == 0
+    assert run("schema", "apply").out == "0002_fax_squashed: create the table guest\n"
+    run("schema", "make", "mark", "--empty")
+    assert len(run("schema", "squash", "0003_mark", "--json").json()["replaced"]) == 2

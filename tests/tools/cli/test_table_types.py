@@ -261,3 +261,25 @@ def test_an_editor_completes_the_columns(run: Run, out: Path, monkeypatch: pytes
 def test_annotations_work_at_run_time() -> None:
     hints = [Column[int], Column[int, float], Select[int], Table[int]]
     assert list(map(typing.get_origin, hints)) == [Column, Column, Select, Table]
+
+
+ODD = """
+Kind = enum.Enum("Kind", {"from": 1, "a] if 1/0 else [b": 2})
+Spaced = globals()["unit price"] = dataclasses.make_dataclass("unit price", [("net", int)])
+Spaced.__module__ = __name__
+fields = {"from": str, "unit price": Spaced, "\\N{MICRO SIGN}g": int, "kind": typing.Literal[tuple(Kind)]}
+Odd = pydantic.create_model("Odd", id=(int, ...), **{name: (hint, ...) for name, hint in fields.items()})
+odd = Table("odd_with_types", Odd, key="id")
+"""
+
+
+def test_names_that_python_cannot_spell_are_left_out(run: Run, out: Path) -> None:
+    declare(TABLES + ODD)
+    assert run(*WRITE).code == 0
+    text = out.read_text()
+    ast.parse(text)
+    assert [word for word in ("1/0", "unit price", "Kind.from", "\N{MICRO SIGN}g") if word in text] == []
+
+    declare(f"{TABLES}globals()['a; b'] = Table('other_with_types', User, key='id')")
+    refused = run(*WRITE)
+    assert (refused.code, "cannot be imported by name" in refused.err, out.read_text()) == (2, True, text)

@@ -16,14 +16,15 @@ TOMBSTONE: Final = b'{"dropped": true}'
 
 It is no catalog row, so searches for tables pass over it.
 """
+LET_COMPLETE: Final = "let pytikv schema apply complete. "
 
 
 def refuse_closed(table: str, value: bytes | None, row: CatalogRow) -> None:
     """Raise SchemaError if a catalog row, stored and decoded, is in one of these states."""
     if row.closed == CREATING:
         raise SchemaError(
-            f"table {table!r} is still being created: let pytikv schema apply complete. A Run step must name all "
-            "tables that its function uses"
+            f"table {table!r} is still being created: {LET_COMPLETE}A Run step must name all tables that its function "
+            "uses"
         )
     if row.closed or value == TOMBSTONE:
         raise SchemaError(

@@ -137,6 +137,8 @@ class Leases:
         """When an insert has last found its key or a unique value taken, as a value of `rt.now()`."""
         self.bindings: Any = None
         """The rows of a managed table for those who have no class; see `managed.binding`."""
+        self.waits_for_others = True
+        """False while a migration works on a new store's table, which it checks after one wait at its end."""
 
     @staticmethod
     def of(backend: TxnBackend, key: bytes) -> Leases:
@@ -227,7 +229,7 @@ class Leases:
         self.revoke()
         rt = backend.rt
         deadline = end_of_call(rt.now(), backend.config, 2 * LEASE_S)
-        if is_alone(backend):
+        if is_alone(backend) or not self.waits_for_others:
             running = set(self.committing)
             while running & self.committing:
                 await self._sleep(backend, _POLL_S, deadline)

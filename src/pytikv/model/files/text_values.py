@@ -138,6 +138,12 @@ def plain_reader(field: Field, form: Form) -> Reader | None:
     return lambda text: read(text, form)
 
 
+def scalar_from_text(cls: type, text: str) -> Any:
+    """Convert one text without a column, so only unambiguous forms count. Raises ValueError, ArithmeticError."""
+    read = _READERS.get(cls)
+    return text if read is None else read(text, Form())
+
+
 def column_reader(field: Field, form: Form) -> ColumnReader | None:
     """Return a function that converts many texts at once, if they all have the most common form of the field's class.
 

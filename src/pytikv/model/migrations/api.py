@@ -16,13 +16,13 @@ from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.client.txn.state.open_blocks import check_write
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
-from pytikv.model.migrations.files import load
+from pytikv.model.migrations.files import load, log_warnings
 from pytikv.model.migrations.runner.calls import run_async, run_blocking
 from pytikv.model.migrations.runner.declarations import warn_of_prefixes
 from pytikv.model.migrations.runner.loop import Options
 from pytikv.model.migrations.runner.planning import Command
 from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus, status_of
-from pytikv.model.migrations.runner.store import read_state
+from pytikv.model.migrations.runner.store import folder_and_state
 from pytikv.model.migrations.runner.tasks import Folder, skip_name
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.storage.walk import Pace, Progress
@@ -92,6 +92,23 @@ class Migrations:
 
         return make(self.folder, tables, name, renames=renames, drops=drops, values=values, empty=empty)
 
+    def squash(self, file: str) -> Path:
+        """Write one file that stands for the migrations up to `file`, such as "0040_orders", and return its path.
+
+        It needs no store, and deletes nothing. New stores start from the new file, and get the same schemas. Delete
+        the replaced files when all stores, and all backups that you may restore, have finished them.
+
+        The new file has no `Run` step, so each of those gets a warning. Raises SchemaError if a replaced file computes
+        a prefix, or if a later file names one of their steps.
+        """
+        # The import is here because a deployed program makes no files.
+        from pytikv.model.migrations.squash import squash
+
+        squashed = squash(self.folder, file)
+        for text in squashed.warnings:
+            logger.warning("%s", text)
+        return squashed.path
+
     @overload  # generated
     def apply(
         self, db: TransactionClient, *, stopped: bool = False, **options: Unpack[RunOptions]
@@ -149,9 +166,7 @@ class Migrations:
         folder = Folder(load(self.folder))
         if not folder.names:
             logger.warning("%s has no migration files. Are they part of your package or image?", self.folder)
-        for migration in folder.migrations:
-            for text in migration.warnings:
-                logger.warning("%s", text)
+        log_warnings(folder.migrations)
         warn_of_prefixes(folder.places)
         return folder
 
@@ -170,7 +185,7 @@ class Migrations:
 async def _status(db: AsyncTransactionClient, folder: Folder) -> list[MigrationStatus]:
     if not folder.places:
         return [MigrationStatus(name, "finished") for name in folder.names]
-    return status_of(folder, await read_state(await db.snapshot(), folder))
+    return status_of(*await folder_and_state(db, folder))
 
 
 def _flag(name: str, value: object) -> bool:
@@ -187,7 +202,9 @@ def _checked(folder: Folder, command: Command, given: dict[str, Any]) -> Options
             raise WrongType(f"{name} must be a function, not {type(value).__name__}")
     skip = listed("skip", given.pop("skip", ()))
     for name in skip:
-        if name not in filter(None, map(skip_name, folder.tasks)):
+        # The store may still need a file that was squashed.
+        may_be_replaced = any(one.replaced for one in folder.migrations) and not str(name).startswith(folder.names)
+        if not may_be_replaced and name not in filter(None, map(skip_name, folder.tasks)):
             raise InvalidArgument(
                 f"cannot skip {name!r}: name a file and the function of its step, as in FILE.FUNCTION"
             )

@@ -34,6 +34,7 @@ def Field(
     may_be_absent: bool = False,
     stored_name: str | None = None,
     older_stored_names: Sequence[str] = (),
+    retired_names: Sequence[str] = (),
 ) -> fields.Field:
     """A field of a table or of a nested record.
 
@@ -46,6 +47,7 @@ def Field(
         may_be_absent: Whether a record may have no value at all, as with `NotRequired` or `msgspec.UNSET`.
         stored_name: Its name in stored values, if that differs.
         older_stored_names: The names that an adopted table had for it in `renamed`.
+        retired_names: Its names before finished renames, as `squash` writes them.
     """
     if not isinstance(name, str) or not name or "." in name:
         raise SchemaError(f"{name!r} is not a valid name for a field")
@@ -53,19 +55,21 @@ def Field(
         raise SchemaError(f"{group!r} is not a valid name for a group")
     field = fields.Field(name, stored_name or name, checked_type(type), may_be_absent=may_be_absent, group=group)
     held = checked_value(field, "missing", missing)
-    return with_implied_missing(dataclasses.replace(field, missing=held, older_stored_names=tuple(older_stored_names)))
+    field = dataclasses.replace(field, older_stored_names=tuple(older_stored_names), retired_names=tuple(retired_names))
+    return with_implied_missing(dataclasses.replace(field, missing=held))
 
 
-def Record(name: str, *members: fields.Field) -> Any:
+def Record(name: str, *members: fields.Field, dropped: Sequence[Sequence[str]] = ()) -> Any:
     """The type of a nested record: `Record("Address", Field("city", str))`.
 
     Without fields, it stands for the record of this name that encloses it, or that an altered field has already.
+    `dropped` is as in `CreateTable`.
     """
     if not isinstance(name, str) or not name.isidentifier():
         raise SchemaError(f"{name!r} is not a valid name for a record")
-    if not members:
+    if not members and not dropped:
         return Annotated[object, Described({"$ref": name})]
-    return Annotated[object, Described(fields.Record(name, checked_fields(members)).type)]
+    return Annotated[object, Described(checked_record(name, members, dropped).type)]
 
 
 def Reference(
@@ -120,6 +124,17 @@ def checked_fields(given: Sequence[object]) -> dict[str, fields.Field]:
             raise SchemaError(f"the field {field.name!r} is listed twice")
         found[field.name] = field
     return found
+
+
+def checked_record(name: str, members: Sequence[object], dropped: Sequence[Sequence[str]]) -> fields.Record:
+    """Return a record with some fields, and the names of those that it once had. Raises SchemaError."""
+    record = fields.Record(name, checked_fields(members))
+    taken = {stored for field in record.fields.values() for stored in field.stored_names}
+    for one in dropped:
+        is_tuple = isinstance(one, tuple) and len(one) in (2, 3) and all(isinstance(part, str) for part in one)
+        if not is_tuple or one[1] in taken:
+            raise SchemaError(f"a dropped field needs a tuple of its name and a stored name of its own, not {one!r}")
+    return record.with_dropped(*(fields.Dropped(*one) for one in dropped))
 
 
 def with_records(type_: Type, known: Mapping[str, Type], around: Sequence[str]) -> Type:

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import dataclasses
+import logging
 import os
 import re
 import traceback
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.jobs.source_modules import load_module
+from pytikv.jobs.source_modules import ModuleSource, loading_lock
 from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.prefixes import has_fixed_prefixes
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Cancel, DataStep
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
@@ -20,8 +22,14 @@ from pytikv.model.migrations.steps.renames import DropName, RenameField
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.schemas.evolution import check_parents, check_reads, check_schema, check_unions
 from pytikv.model.schemas.schema import Schema
+from pytikv.model.storage.place import Place
+
+logger: Final = logging.getLogger("pytikv")
 
 FILE_NAME: Final = re.compile(r"[0-9]+(_[\w-]+)?")
+
+_last_places: Final[dict[tuple[Path, ...], list[list[Place]]]] = {}
+"""For the files of a folder that compute them, the tables with which its modules have last run."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -34,6 +42,8 @@ class Migration:
     before: tuple[MigrationStep, ...]
     after: tuple[MigrationStep, ...]
     is_stopped: bool = False
+    replaced: tuple[str, ...] = ()
+    """The files for which it stands, if `squash` has written it. Later files name the last as their parent."""
     warnings: tuple[str, ...] = ()
     """What the file sets without any effect."""
 
@@ -68,8 +78,20 @@ def load(folder: str | os.PathLike[str]) -> tuple[Migration, ...]:
     if not path.is_dir():
         raise SchemaError(f"there is no folder of migrations at {path}: pytikv schema make creates one")
     files = [file for file in sorted(path.glob("*.py")) if not file.name.startswith(("_", "."))]
+    found = _read_all(files)
+    replaced = {name for one in found for name in one.replaced}
     history = History({})
-    return tuple(map(history.add, _in_order(list(map(_read, files)))))
+    return tuple(map(history.add, _in_order([one for one in found if one.name not in replaced])))
+
+
+def unsquashed(migrations: Sequence[Migration]) -> tuple[Migration, ...] | None:
+    """Return a sequence with the files that its first one replaces, or None unless the folder still has them all."""
+    first, *later = migrations
+    paths = [first.path.with_name(f"{name}.py") for name in first.replaced]
+    if not all(path.is_file() for path in paths):
+        return None
+    history = History({})
+    return tuple(map(history.add, [*_in_order(_read_all(paths)), *later]))
 
 
 def replay(migrations: Iterable[Migration], start: Mapping[str, Schema] | None = None) -> dict[str, Schema]:
@@ -80,11 +102,58 @@ def replay(migrations: Iterable[Migration], start: Mapping[str, Schema] | None =
     return history.schemas
 
 
-def _read(path: Path) -> Migration:
+def log_warnings(migrations: Iterable[Migration]) -> None:
+    """Log what the files set without any effect."""
+    for migration in migrations:
+        for text in migration.warnings:
+            logger.warning("%s", text)
+
+
+def read_text(path: Path, text: str) -> Migration:
+    """Return the migration that a file would be with this text. Raises SchemaError."""
+    return _read(path, ModuleSource(str(path), text.encode()))
+
+
+def save(path: Path, text: str) -> None:
+    """Write a new file."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("x", encoding="utf-8", newline="\n") as file:
+        file.write(text)
+
+
+def _read_all(paths: Sequence[Path]) -> list[Migration]:
+    """A file runs once in a process. But all run again when one computes another prefix, as for the next tenant."""
+    sources = {path: ModuleSource(str(path), path.read_bytes()) for path in paths}
+    with loading_lock():
+        found = [_read(path, source) for path, source in sources.items()]
+        computed = [one for one in found if not has_fixed_prefixes(sources[one.path].source, one.steps)]
+        if not computed:
+            return found
+        places = [_present_places(one.path, sources[one.path]) for one in computed]
+        # A file that is new to this process has the present prefix, but the others may still have the last one.
+        key = tuple(one.path for one in computed)
+        is_same = _last_places.setdefault(key, places) == places == list(map(_places, computed))
+        if not is_same:
+            found = [_read(path, source, again=True) for path, source in sources.items()]
+            _last_places[key] = places
+        return found
+
+
+def _present_places(path: Path, source: ModuleSource) -> list[Place]:
+    # The copy gets a module of its own, because a running job may yet send the file's functions to its workers.
+    copy = source._replace(source=source.source + b"\n")
+    return _places(_read(path, copy, again=True))
+
+
+def _places(migration: Migration) -> list[Place]:
+    return [step.schema.place for step in migration.steps if isinstance(step, CreateTable)]
+
+
+def _read(path: Path, source: ModuleSource, *, again: bool = False) -> Migration:
     if not FILE_NAME.fullmatch(path.stem):
         raise SchemaError(f"{path} is not named like 0002_add_cents.py. If it is no migration, begin its name with _")
     try:
-        names = vars(load_module(path))
+        names = vars(source.load(again=again))
     except Exception as error:  # the file may raise anything
         pass_interrupt()
         lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]
@@ -98,7 +167,19 @@ def _read(path: Path) -> Migration:
     before, after = _steps(path, names, "before"), _steps(path, names, "after")
     warnings = tuple(f"{path}: {text}" for text in _without_effect(names, [*before, *after]))
     migration = migration_of(path, names["parent"], before, after)
-    return dataclasses.replace(migration, is_stopped=names.get("stopped") is True, warnings=warnings)
+    is_stopped = names.get("stopped") is True
+    return dataclasses.replace(migration, is_stopped=is_stopped, replaced=_replaced(path, names), warnings=warnings)
+
+
+def _replaced(path: Path, names: Mapping[str, Any]) -> tuple[str, ...]:
+    last = names.get("replaces")
+    if names["parent"] is not None or not isinstance(last, str) or not FILE_NAME.fullmatch(last):
+        return ()
+    listed: Any = names.get("replaced_files", [last])
+    is_list = isinstance(listed, list) and all(isinstance(name, str) and FILE_NAME.fullmatch(name) for name in listed)
+    if not is_list or listed[-1:] != [last]:
+        raise SchemaError(f"{path}: `replaced_files` must be the list of migrations that ends with {last!r}")
+    return tuple(listed)
 
 
 def _without_effect(names: Mapping[str, object], listed: Sequence[MigrationStep]) -> Iterator[str]:
@@ -134,10 +215,12 @@ def migration_of(
 def _in_order(migrations: list[Migration]) -> Iterator[Migration]:
     names = {one.name for one in migrations}
     children: dict[str | None, Migration] = {}
+    squashes = {name: one for one in migrations for name in one.replaced}
     for one in migrations:
-        if one.parent is not None and one.parent not in names:
+        parent = _present_parent(one, squashes)
+        if parent is not None and parent not in names:
             raise SchemaError(f"{one.path} has the parent {one.parent!r}, which is not in its folder")
-        if (other := children.setdefault(one.parent, one)) is not one:
+        if (other := children.setdefault(parent, one)) is not one:
             raise SchemaError(
                 f"the migrations {other.name} and {one.name} both have the parent {one.parent}. In the one that no "
                 "store has applied, set `parent` to the last migration of the other branch. If both change the same "
@@ -149,6 +232,18 @@ def _in_order(migrations: list[Migration]) -> Iterator[Migration]:
         name = child.name
     if children:
         raise SchemaError(f"the parents of {', '.join(one.name for one in children.values())} form a circle")
+
+
+def _present_parent(migration: Migration, squashes: Mapping[str, Migration]) -> str | None:
+    squash = squashes.get(migration.parent or "")
+    if squash is None:
+        return migration.parent
+    if migration.parent != squash.replaced[-1]:
+        raise SchemaError(
+            f"{migration.path} has the parent {migration.parent!r}, which {squash.name} replaces together with later "
+            "files: set `parent` to the last migration of the folder"
+        )
+    return squash.name
 
 
 def _check_pair(migration: Migration, earlier: MigrationStep, step: MigrationStep) -> None:

@@ -15,10 +15,11 @@ from pytikv.model.migrations.drafting.answers import Answers
 from pytikv.model.migrations.drafting.differences import differences
 from pytikv.model.migrations.drafting.draft import Draft
 from pytikv.model.migrations.drafting.file_text import file_text
-from pytikv.model.migrations.files import load, migration_of, replay
+from pytikv.model.migrations.files import Migration, load, log_warnings, migration_of, read_text, replay, save
 from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
+from pytikv.model.schemas.schema import Schema
 from pytikv.model.table import ReflectedTable, Table
 
 logger: Final = logging.getLogger("pytikv")
@@ -62,6 +63,13 @@ def check_migration_name(name: object) -> None:
         raise SchemaError(f"{name!r} is not a valid name for a migration: use up to 100 letters, digits, '_' and '-'")
 
 
+def _check_part_names(schema: Schema) -> None:
+    """A stored schema marks a descending part by a minus before its name."""
+    for part in (*schema.key, *(part for index in schema.indexes.values() for part in index.parts)):
+        if part.field.startswith("-") and not part.is_descending:
+            raise schema.error(f"a key or an index cannot have {part.field!r}: give the field a name without the '-'")
+
+
 class Maker:
     """Makes the next migration of a folder, which need not exist yet."""
 
@@ -71,9 +79,11 @@ class Maker:
             if not isinstance(table, Table) or isinstance(table, ReflectedTable):
                 raise WrongType(f"make needs a list of tables that are declared with their classes, not {shown(table)}")
             self._declared.append(schema_of(table))
+            _check_part_names(self._declared[-1])
         self._folder = Path(folder)
         self._migrations = load(folder) if self._folder.exists() else ()
         self._schemas = replay(self._migrations)
+        log_warnings(self._migrations)
 
     @property
     def undeclared(self) -> list[str]:
@@ -92,17 +102,31 @@ class Maker:
         draft = differences(self._schemas, self._declared, answers, history)
         before, after = ([entry.step for entry in entries] for entries in (draft.before, draft.after))
         # What `apply` or a program would refuse must not get into a file.
-        schemas = replay([migration_of(Path("the next migration"), None, before, after)], self._schemas)
-        for one in self._declared:
-            fit(one, schemas[one.name])
+        self._check_fit(migration_of(Path("the next migration"), None, before, after))
         return draft
 
     def write(self, name: str, draft: Draft) -> Path:
-        """Write a draft as the next file."""
-        number = max((int(one.name.partition("_")[0]) for one in self._migrations), default=0) + 1
-        text = file_text(self._migrations[-1].name if self._migrations else None, draft)
-        self._folder.mkdir(parents=True, exist_ok=True)
+        """Write a draft as the next file. Raises SchemaError if that could not be loaded, or would not fit."""
+        names = [file for one in self._migrations for file in (*one.replaced, one.name)]
+        number = max((int(file.partition("_")[0]) for file in names), default=0) + 1
         path = self._folder / f"{number:04}_{name}.py"
-        with path.open("x", encoding="utf-8", newline="\n") as file:
-            file.write(text)
+        text = file_text(self._parent, draft)
+        try:
+            self._check_fit(read_text(path.absolute(), text))
+        except SchemaError as error:
+            raise SchemaError(f"no file was written, because Python cannot spell these changes: {error}") from None
+        save(path, text)
         return path
+
+    @property
+    def _parent(self) -> str | None:
+        if not self._migrations:
+            return None
+        last = self._migrations[-1]
+        # With this name, the file also follows the replaced ones.
+        return last.replaced[-1] if last.replaced else last.name
+
+    def _check_fit(self, migration: Migration) -> None:
+        schemas = replay([migration], self._schemas)
+        for one in self._declared:
+            fit(one, schemas[one.name])

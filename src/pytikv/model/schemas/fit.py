@@ -22,7 +22,7 @@ from pytikv.model.schemas.type_text import type_text
 from pytikv.model.schemas.types import ANY, Type, arms_of, arms_within, inner_types, kind_of, record_name
 from pytikv.model.schemas.values import Scope
 
-_MIGRATE: Final = "run pytikv schema make and pytikv schema apply"
+MIGRATE: Final = "run pytikv schema make and pytikv schema apply"
 _DROPPED: Final = "was dropped: remove it from the class"
 
 
@@ -75,7 +75,7 @@ def fit(declared: Schema, stored: Schema) -> Fit:
     if difference := layout_difference(own, stored):
         raise stored.error(f"{difference}. Declare the table as it is stored")
     for rule in _unknown_rules(own, stored):
-        raise stored.error(f"its schema does not have {rule}. If it is new, {_MIGRATE}. If it was dropped, remove it")
+        raise stored.error(f"its schema does not have {rule}. If it is new, {MIGRATE}. If it was dropped, remove it")
     indexes = {name: rules.same_index(index, stored.indexes) for name, index in own.indexes.items()}
     return Fit(record, names, indexes)
 
@@ -206,4 +206,4 @@ def _why_unknown(name: str, record: Record) -> str:
             return f"was renamed to {field.name!r}: use that name in the class"
     if any(one.name == name for one in record.dropped):
         return _DROPPED
-    return f"is not in its schema: {_MIGRATE}"
+    return f"is not in its schema: {MIGRATE}"

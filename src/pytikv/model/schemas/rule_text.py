@@ -9,7 +9,7 @@ from typing import Final
 from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.terms import Term
 from pytikv.model.schemas.schema import Reference
-from pytikv.model.schemas.source import QUOTED, Source, call, literal, with_double_quotes
+from pytikv.model.schemas.source import QUOTED, Source, call, is_plain_name, literal, with_double_quotes
 from pytikv.model.storage.table_schema import IndexSchema, Part, index_name
 
 _MODULE: Final = r"(?<![\w.])(?:datetime\.timezone\.utc|(?:datetime|decimal|uuid)\.)"
@@ -23,7 +23,23 @@ def expression_source(expression: Expression | Term) -> str:
             return with_double_quotes(match[0])
         return "UTC" if match[0].endswith("utc") else ""
 
-    return re.sub(f"{QUOTED}|{_MODULE}", replace, repr(expression))
+    spelled = _spelled(expression) if isinstance(expression, Term) else expression.with_terms(_spelled)
+    return re.sub(f"{QUOTED}|{_MODULE}", replace, repr(spelled))
+
+
+class _TermInBrackets(Term):
+    """A term whose field cannot follow a dot."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return self._spelled(f"c[{self.field!r}]", repr)
+
+
+def _spelled(term: Term) -> Term:
+    if is_plain_name(term.field) and not term.field.startswith(("__", "_Columns__")):
+        return term
+    return _TermInBrackets(term.field, term.members, term.functions)
 
 
 def _part_source(part: Part) -> Source:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import decimal
+import keyword
 import math
+import unicodedata
 import uuid
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
@@ -32,7 +34,7 @@ Source = str | Brackets | tuple["Source", ...]
 
 def call(name: str, /, *arguments: Source, **keywords: Source) -> Brackets:
     """Return the source of a call."""
-    return Brackets(f"{name}(", (*arguments, *((f"{keyword}=", one) for keyword, one in keywords.items())), ")")
+    return Brackets(f"{name}(", (*arguments, *((f"{word}=", one) for word, one in keywords.items())), ")")
 
 
 def listed(items: Iterable[Source], name: str = "") -> Brackets:
@@ -64,6 +66,15 @@ def literal(value: Any) -> Source:
     if isinstance(value, (datetime.date, datetime.time, datetime.timedelta)):
         return repr(value).replace("datetime.timezone.utc", "UTC").replace("datetime.", "")
     return repr(value)
+
+
+def is_plain_name(name: str) -> bool:
+    """Tell whether Python reads a text as a name, and as this very name.
+
+    >>> [is_plain_name(name) for name in ("größe", "from", "unit price", "\\N{MICRO SIGN}g")]
+    [True, False, False, False]
+    """
+    return name.isidentifier() and not keyword.iskeyword(name) and unicodedata.is_normalized("NFKC", name)
 
 
 def with_double_quotes(text: str) -> str:

@@ -44,7 +44,10 @@ def _arm(arm: Type) -> Source:
     if "$ref" in arm:
         return call("Record", literal(arm["$ref"]))
     if "properties" in arm:
-        return call("Record", literal(arm["$id"]), *map(field_source, Record.of(arm).fields.values()))
+        record = Record.of(arm)
+        return call(
+            "Record", literal(record.name), *map(field_source, record.fields.values()), **dropped_option(record)
+        )
     if "prefixItems" in arm:
         return listed(inner, "tuple")
     if arm.get("x-tuple"):
@@ -63,6 +66,12 @@ def _with_members(arm: Type, inner: list[Source]) -> Source:
     return call("Flag" if "mask" in typed_limits(arm) else "IntFlag", title, literal(members))
 
 
+def dropped_option(record: Record) -> dict[str, Source]:
+    """Return the keyword argument for the fields that a record once had, if there are any."""
+    names = [tuple(filter(None, one)) for one in record.dropped]
+    return {"dropped": literal(names)} if names else {}
+
+
 def field_source(field: Field) -> Source:
     """Return a field of a table or a record."""
     options = field_options(field)
@@ -78,7 +87,7 @@ def field_options(field: Field) -> dict[str, Source]:
         options["missing"] = literal(file_value(field.type, field.missing[0]))
     if field.stored_name != field.name:
         options["stored_name"] = literal(field.stored_name)
-    for name in ("older_stored_names", "may_be_absent", "group"):
+    for name in ("older_stored_names", "retired_names", "may_be_absent", "group"):
         if value := getattr(field, name):
             options[name] = literal(value)
     return options

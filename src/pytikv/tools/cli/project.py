@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 import tomllib
 from pathlib import Path
-from typing import Annotated, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 import typer
 
+from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
+
+_KEYS: Final = ("folder", "tables")
 
 FolderOption = Annotated[
     str | None,
@@ -41,9 +45,12 @@ def setting(name: str) -> Setting | None:
     if path is None:
         return None
     try:
-        value = tomllib.loads(path.read_text("utf-8")).get("tool", {}).get("pytikv", {}).get(name)
+        settings = tomllib.loads(path.read_text("utf-8")).get("tool", {}).get("pytikv", {})
+        value = settings.get(name)
     except (ValueError, AttributeError) as error:
         raise Failure(f"{path} cannot be read: {error}", code=USAGE) from None
+    for key in sorted(settings.keys() - _KEYS):
+        _warn_once(path, key)
     if value is None:
         return None
     if name == "tables" and isinstance(value, list):
@@ -51,6 +58,11 @@ def setting(name: str) -> Setting | None:
     if not isinstance(value, str) or not value:
         raise Failure(f"{name} under [tool.pytikv] in {path} must be a text, not {value!r}", code=USAGE)
     return Setting(value, path.parent)
+
+
+@functools.cache
+def _warn_once(path: Path, key: str) -> None:
+    output.warn(f"{key!r} under [tool.pytikv] in {path} has no effect: the settings are {' and '.join(_KEYS)}")
 
 
 def folder_of(given: str | None) -> Path:

@@ -12,6 +12,7 @@ from typing import Any, Final
 from pytikv.model.records.fields import classes_of, view_of
 from pytikv.model.records.hints import arms, arms_but_none, class_of, is_a, reachable
 from pytikv.model.records.values import is_text_of_pydantic
+from pytikv.model.schemas.source import is_plain_name
 from pytikv.tools.table_types.namespace import Namespace
 
 _MAX_LISTED_VALUES: Final = 12
@@ -99,6 +100,8 @@ class Annotations:
         spelled = []
         for value in values:
             if isinstance(value, enum.Enum) and (owner := self._names.of_class(type(value))):
+                if not is_plain_name(value.name):
+                    return None
                 spelled.append(f"{owner}.{value.name}")
             elif value is None or type(value) in (str, bytes, int, bool):
                 spelled.append(repr(value))

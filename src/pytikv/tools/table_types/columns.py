@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import keyword
 import typing
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
@@ -13,6 +12,7 @@ from pytikv.model.records.fields import ClassView, Field, property_of, view_of
 from pytikv.model.records.hints import arms_but_none, choices_of
 from pytikv.model.records.paths import hint_of
 from pytikv.model.records.terms import FUNCTIONS
+from pytikv.model.schemas.source import is_plain_name
 from pytikv.tools.table_types.annotations import Annotations, element_hints, generic_parts
 from pytikv.tools.table_types.namespace import Namespace
 
@@ -25,7 +25,7 @@ _HIDDEN_BY_COLUMN: Final = frozenset(dir(Column)).difference(FUNCTIONS)
 
 def is_attribute_name(name: str) -> bool:
     """Tell whether a name can follow a dot. A field of a protobuf message can be called `from`."""
-    return name.isidentifier() and not keyword.iskeyword(name) and not name.startswith("__")
+    return is_plain_name(name) and not name.startswith("__")
 
 
 def members_of(view: ClassView) -> dict[str, Any]:
@@ -106,7 +106,7 @@ class Classes:
 
 def _class_name(record: Any) -> str:
     name: str = generic_parts(record)[0].__name__
-    return name if name.isidentifier() else "Record"
+    return name if is_plain_name(name) else "Record"
 
 
 def _nested_members(records: Iterable[Any]) -> dict[str, Any]:

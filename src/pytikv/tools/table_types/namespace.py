@@ -11,6 +11,8 @@ import sys
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from pytikv.model.schemas.source import is_plain_name
+
 
 class Namespace:
     """Gives out names that are not `reserved`. The modules of `package` are imported by their relative names."""
@@ -39,7 +41,8 @@ class Namespace:
         """Return the name of a class or a NewType. None if no import reaches it, as for one that a function defines."""
         outer, *inner = path = cls.__qualname__.split(".")
         for module in self._possible_homes(cls):
-            if functools.reduce(_member, path, sys.modules.get(module)) is cls:
+            is_spelled = all(map(is_plain_name, [*self._relative(module).lstrip(".").split("."), *path]))
+            if is_spelled and functools.reduce(_member, path, sys.modules.get(module)) is cls:
                 return ".".join([self.imported(module, outer), *inner])
         return None
 

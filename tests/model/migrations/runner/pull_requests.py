@@ -59,7 +59,7 @@ class Commit:
     def row(self, name: str, key: int) -> dict[str, Any]:
         return {"id": key, **{one.name: "v0" for one in self.tables[name].values()}}
 
-    def make(self, migrations, earlier: Commit | None = None):
+    def make(self, migrations, earlier: Commit | None = None, name: str = "next"):
         """Write the file that leads here from an earlier commit."""
         renames, drops = {}, []
         for table, old in earlier.tables.items() if earlier else ():
@@ -70,33 +70,32 @@ class Commit:
                 elif new.name != column.name:
                     renames[path] = new.name
         answers = {"renames": renames, "drops": drops, "values": dict.fromkeys(drops, "v0")}
-        return migrations.make(list(map(self.declared, TABLES)), "next", **answers)
+        return migrations.make(list(map(self.declared, TABLES)), name, **answers)
 
 
 class Team:
-    def __init__(self, seed: int, *, has_functions: bool = True) -> None:
+    def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
         self._numbers = itertools.count()
-        self._has_functions = has_functions
         self.first = Commit({table: dict(self._column(has_default=False) for _ in range(2)) for table in TABLES})
 
     def _column(self, *, has_default: bool) -> tuple[int, Column]:
         number = next(self._numbers)
         return number, Column(f"f{number}", self.rng.randint(1, 2), has_default=has_default)
 
-    def merge(self, migrations, last: Commit, table: str = "") -> Commit:
+    def merge(self, migrations, last: Commit, table: str = "", suffix: str = "next") -> Commit:
         """Draw a pull request, and write its file."""
         rng = self.rng
         commit = Commit(copy.deepcopy(last.tables), table or rng.choice(TABLES))
-        if self._has_functions and rng.random() < 0.15:
+        if rng.random() < 0.15:
             commit.kind = rng.choice(["function", "function", "empty"])
-            path = migrations.make([], commit.kind, empty=True)
+            path = migrations.make([], suffix, empty=True)
             if commit.kind == "function":
                 path.write_text(path.read_text() + FUNCTION.format(table=commit.changed))
             return commit
         while True:
             self._edit(commit.tables[commit.changed])
-            if commit.tables != last.tables and commit.make(migrations, last):
+            if commit.tables != last.tables and commit.make(migrations, last, suffix):
                 return commit
 
     def _edit(self, own: Columns) -> None:

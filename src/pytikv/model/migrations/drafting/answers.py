@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
+from pytikv.model.migrations.drafting.value_text import value_of
+from pytikv.model.schemas.types import Type
 
 
 class FieldGone(SchemaError):
@@ -36,10 +39,16 @@ class ValueNeeded(SchemaError):
         self.need = need
 
     @classmethod
-    def at(cls, path: str, need: str, other_way: str) -> ValueNeeded:
-        """Return the error with its advice."""
-        text = f"{need}. Pass values={{{path!r}: ...}} or --value {path}=JSON. Or {other_way}"
+    def at(cls, path: str, need: str, other_way: str, condition: str = "") -> ValueNeeded:
+        """Return the error with its advice. A `condition` says how the need depends on another missing answer."""
+        text = f"{condition}{need}. Pass values={{{path!r}: ...}} or --value {path}=JSON. Or {other_way}"
         return cls(text, path=path, need=need)
+
+
+class ValueText(NamedTuple):
+    """A value from the command line. What it means depends on the type of its field."""
+
+    text: str
 
 
 class Answers:
@@ -57,6 +66,21 @@ class Answers:
         self.renames = dict(renames or {})
         self.drops = dict.fromkeys([drops] if isinstance(drops, str) else drops, True)
         self.values = dict(values or {})
+        self.questions: list[FieldGone | ValueNeeded] = []
+        """The answers that were needed, and not given."""
+
+    def take_value(self, path: str, type_: Type, default: object = ...) -> object:
+        """Return the value for a field of some type, or else the default."""
+        value = self.values.pop(path, default)
+        return value_of(value.text, type_) if isinstance(value, ValueText) else value
+
+    def check_none_missing(self) -> None:
+        """Raise the first question, with a message that has them all."""
+        if len(self.questions) > 1:
+            lines = "".join(f"\n  - {one}" for one in self.questions)
+            self.questions[0].args = (f"make needs {len(self.questions)} answers:{lines}",)
+        for question in self.questions:
+            raise question
 
     def check_all_taken(self) -> None:
         """Raise SchemaError for an answer that fits no change, since it may be misspelt."""

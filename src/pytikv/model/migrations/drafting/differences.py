@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.drafting.answers import Answers
 from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.drafting.field_changes import FieldChanges
@@ -29,19 +30,31 @@ def differences(
 
     draft = Draft()
     undeclared = [one for one in stored.values() if one.name not in declared]
-    for one in _parents_first(declared):
-        if one.name not in stored:
-            draft.add(Stage.CREATE, CreateTable.of(one), _note_on_table(one, undeclared))
-            continue
-        fields = FieldChanges(
-            stored[one.name], draft, answers, [view for view in declarations if view.name == one.name]
-        )
-        fields.compare(one)
-        rules = RuleChanges(fields.schema, draft, fields.added, fields.dropped)
-        rules.compare(in_names_of(one, fields.schema), history)
+    try:
+        for one in _parents_first(declared):
+            if one.name in stored:
+                views = [view for view in declarations if view.name == one.name]
+                _change(FieldChanges(stored[one.name], draft, answers, views), one, draft, answers, history)
+            else:
+                draft.add(Stage.CREATE, CreateTable.of(one), _note_on_table(one, undeclared))
+    except SchemaError:
+        # An answer may remove the cause.
+        answers.check_none_missing()
+        raise
+    answers.check_none_missing()
     _drop({one.name: one for one in undeclared if answers.drops.pop(one.name, False)}, draft)
     answers.check_all_taken()
     return draft
+
+
+def _change(
+    fields: FieldChanges, declared: Schema, draft: Draft, answers: Answers, history: Sequence[MigrationStep]
+) -> None:
+    fields.compare(declared)
+    # Without all answers, the rules may lack their fields.
+    if not answers.questions:
+        rules = RuleChanges(fields.schema, draft, fields.added, fields.dropped)
+        rules.compare(in_names_of(declared, fields.schema), history)
 
 
 def _note_on_table(new: Schema, undeclared: Sequence[Schema]) -> str:

@@ -63,11 +63,14 @@ class FieldChanges:
         self._draft = draft
         self._answers = answers
         self._views = views
+        self._may_be_renamed: set[Path] = set()
 
     def compare(self, declared: Schema) -> None:
-        """Add the steps. Raises SchemaError for what needs an answer or several releases."""
+        """Add the steps. Raises SchemaError for what needs several releases, and collects the questions."""
         self._rename_and_drop(declared.record, ())
-        if difference := layout_difference(in_names_of(declared, self.schema), self.schema):
+        difference = layout_difference(in_names_of(declared, self.schema), self.schema)
+        # The key may only have a field whose rename is not confirmed yet.
+        if difference and not self._may_be_renamed:
             raise self.schema.error(f"{difference}. {NEW_TABLE}")
         self._add_and_alter(declared.record, ())
 
@@ -102,9 +105,13 @@ class FieldChanges:
             if field in matches.values():
                 continue
             full_name = self._full_name(*path, field.name)
+            condition = ""
             if not self._answers.drops.pop(full_name, False):
-                raise FieldGone.at(full_name, [name for name, match in matches.items() if match is None])
-            self._drop(field, (*path, field.name))
+                candidates = [name for name, match in matches.items() if match is None]
+                self._answers.questions.append(FieldGone.at(full_name, candidates))
+                self._may_be_renamed.update((*path, name) for name in candidates)
+                condition = "if you drop it, "
+            self._drop(field, (*path, field.name), condition)
 
     def _rename(self, declared: Record, path: Path, new_name: str) -> None:
         name = ".".join(path)
@@ -115,9 +122,9 @@ class FieldChanges:
             raise self.schema.error(f"cannot rename {name!r}, because a class still has it. {advice}")
         self._expand(RenameField(self.schema.name, name, new_name), "Both names work until finish.")
 
-    def _drop(self, field: Field, path: Path) -> None:
+    def _drop(self, field: Field, path: Path, condition: str) -> None:
         full_name, note = self._full_name(*path), ""
-        fill = self._answers.values.pop(full_name, ...)
+        fill = self._answers.take_value(full_name, field.type)
         if fill is ... and field.is_required and path == (self.schema.expires,):
             # Rows go on expiring until `finish`.
             fill = _NEVER
@@ -129,7 +136,9 @@ class FieldChanges:
                     f"the old release needs {full_name} ({type_text(field.type)}) in the rows that the new one adds, "
                     "and its class must accept that value"
                 )
-                raise ValueNeeded.at(full_name, need, "allow None in it now, and drop it in a later release")
+                other_way = "allow None in it now, and drop it in a later release"
+                self._answers.questions.append(ValueNeeded.at(full_name, need, other_way, condition))
+                return
         if fill is not ...:
             fill = file_value(field.type, checked_value(field, "fill", fill)[0])
             note = "Until finish, the old release reads `fill` in the rows that the new one adds."
@@ -156,12 +165,10 @@ class FieldChanges:
     def _add(self, field: Field, path: Path) -> None:
         table, name, full_name = self.schema.name, ".".join(path), self._full_name(*path)
         known = field.missing or (tag_in(field) if field.is_required else ())
-        missing = self._answers.values.pop(full_name, file_value(field.type, known[0]) if known else ...)
+        missing = self._answers.take_value(full_name, field.type, file_value(field.type, known[0]) if known else ...)
         if missing is ... and field.is_required:
-            need = f"the new field {full_name} ({type_text(field.type)}) has no constant default for the stored rows"
-            if any(view.expires == name for view in self._views):
-                need += ", which will all expire at the time that you give"
-            raise ValueNeeded.at(full_name, need, "allow None in it, backfill it, and require it in a later release")
+            self._ask_for_missing(field, path)
+            return
         type_ = field.type
         if missing is None and fault_of(type_, None):
             type_ = union([type_, NULL])
@@ -177,6 +184,15 @@ class FieldChanges:
         if self._is_in_element_without_id(path):
             note = f"{_WITHOUT_ID} {note}".strip()
         self._expand(self.added[-1], note)
+
+    def _ask_for_missing(self, field: Field, path: Path) -> None:
+        full_name = self._full_name(*path)
+        need = f"the new field {full_name} ({type_text(field.type)}) has no constant default for the stored rows"
+        if any(view.expires == ".".join(path) for view in self._views):
+            need += ", which will all expire at the time that you give"
+        other_way = "allow None in it, backfill it, and require it in a later release"
+        condition = "unless it is a renamed one, " if path in self._may_be_renamed else ""
+        self._answers.questions.append(ValueNeeded.at(full_name, need, other_way, condition))
 
     def _note_on_old_values(self, field: Field, path: Path) -> str:
         if any(one.name == path[-1] for one in self._stored(path[:-1]).dropped):

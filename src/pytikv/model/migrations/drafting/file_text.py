@@ -8,7 +8,8 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from pytikv.model import migrations
-from pytikv.model.migrations.drafting.draft import Draft, Entry
+from pytikv.model.migrations.drafting.draft import Draft, Entry, Stage
+from pytikv.model.migrations.steps.base import SchemaStep
 from pytikv.model.schemas.source import INDENT, QUOTED, WIDTH, call, laid_out, literal, one_line
 
 _STANDARD: Final = {
@@ -25,18 +26,41 @@ stopped = True
 
 def file_text(parent: str | None, draft: Draft) -> str:
     """Return a file with the steps of a draft. It imports only from the standard library and from pytikv."""
-    code = re.sub(QUOTED, "", " ".join(one_line(entry.step.source()) for entry in draft.entries))
-    used = set(re.findall(r"(?<![\w.])\w+", code))
     sections = [
-        _directives(code),
-        "".join(_import(module, names, used) for module, names in _STANDARD.items()),
-        _import(migrations.__name__, migrations.__all__, used),
+        *_head(draft.entries),
         f"parent = {one_line(literal(parent))}\n",
         _STOPPED if draft.is_stopped else "",
         _list("before", draft.before),
         _list("after", draft.after),
     ]
     return "\n".join(filter(None, sections))
+
+
+def squash_text(replaced: Sequence[str], steps: Sequence[SchemaStep], notes: Sequence[str]) -> str:
+    """Return a file that replaces others with some steps. The notes stand above its empty `after`."""
+    entries = [Entry(Stage.CREATE, step) for step in steps]
+    sections = [
+        *_head(entries),
+        "parent = None\n",
+        f"replaces = {one_line(literal(replaced[-1]))}\n",
+        laid_out(("replaced_files = ", literal(list(replaced)))) + "\n",
+        _list("before", entries),
+        "".join(f"{line}\n" for note in notes for line in _comment(note, "")) + _list("after", []),
+    ]
+    return "\n".join(filter(None, sections))
+
+
+def _head(entries: Sequence[Entry]) -> list[str]:
+    code = re.sub(QUOTED, "", " ".join(one_line(entry.step.source()) for entry in entries))
+    used = set(re.findall(r"(?<![\w.])\w+", code))
+    standard = "".join(_import(module, names, used) for module, names in _STANDARD.items())
+    return [_directives(code), standard, _import(migrations.__name__, migrations.__all__, used)]
+
+
+def _comment(text: str, indent: str) -> list[str]:
+    # A note may quote a name with any character.
+    printable = "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
+    return textwrap.wrap(printable, WIDTH, initial_indent=f"{indent}# ", subsequent_indent=f"{indent}# ")
 
 
 def _directives(code: str) -> str:
@@ -65,6 +89,6 @@ def _list(name: str, entries: Sequence[Entry]) -> str:
         return f"{name} = []  # type: list[object]\n"
     lines = [f"{name} = ["]
     for entry in entries:
-        lines += textwrap.wrap(entry.note, WIDTH, initial_indent=f"{INDENT}# ", subsequent_indent=f"{INDENT}# ")
+        lines += _comment(entry.note, INDENT)
         lines.append(laid_out((entry.step.source(), ","), INDENT))
     return "\n".join([*lines, "]\n"])

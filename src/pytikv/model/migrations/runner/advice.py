@@ -6,6 +6,7 @@ import datetime
 import itertools
 from collections.abc import Iterator, Sequence
 
+from pytikv.model.catalog.closed_tables import LET_COMPLETE
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.losses import doubted_drops, repeated_drops
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
@@ -16,6 +17,7 @@ from pytikv.model.migrations.steps.fields import AddField, DropField
 from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.rows.expiry import is_expired
+from pytikv.model.schemas.fit import MIGRATE
 
 _PASSED_ROWS = (
     "keeps what it has changed, and does not visit those rows again, even if they are written meanwhile. To redo "
@@ -137,6 +139,15 @@ def refuse_past_expiry(folder: Folder, state: State, now: datetime.datetime) -> 
                     f"`{task}` of {folder.names[task.file]} gives the expiry {time} to the rows of a release without "
                     "that field, so they would vanish at once: choose a time in the future, such as the year 9999"
                 )
+
+
+def within_step(error: str) -> str:
+    """Replace the advice that is meant for programs. The function of a step is itself a part of `apply`."""
+    own_table = (
+        "a function gets the schema of its own step, so declare its Table in the file, with only the fields that it "
+        "needs, and do not import that of the application"
+    )
+    return error.replace(MIGRATE, own_table).replace(f": {LET_COMPLETE}", ". ")
 
 
 def after_failure(state: State, task: Task) -> str:

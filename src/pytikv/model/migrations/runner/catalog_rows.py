@@ -81,7 +81,10 @@ class CatalogEdit:
             # Programs that wrote text keys without pytikv's tables have kept their indexes.
             row.indexes = dict.fromkeys(schema.indexes, READY)
         elif place in old.schemas:
-            await claim(self._txn, declaration.schema, schema.indexes.keys() - old.schemas[place].indexes.keys())
+            added = schema.indexes.keys() - old.schemas[place].indexes.keys()
+            await claim(self._txn, declaration.schema, added)
+            if place in old.empty and record.running is None:
+                row.indexes |= dict.fromkeys(sorted(added), READY)
 
         if record.adoption:
             _share_forms(row, declaration)

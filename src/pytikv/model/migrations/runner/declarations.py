@@ -33,7 +33,7 @@ from pytikv.observe.redaction import redacted_error
 
 logger: Final = logging.getLogger("pytikv")
 
-PREFIX_ADVICE: Final = "let CreateTable take its prefix from the same setting as the table, in one process per prefix"
+PREFIX_ADVICE: Final = "let CreateTable take its prefix from the same setting as the table"
 _SAMPLE_ROWS: Final = 1000
 _SAMPLE_BYTES: Final = 256 << 10
 _PAGE_ROWS: Final = 100

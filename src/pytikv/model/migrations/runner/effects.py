@@ -29,6 +29,8 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 _KEPT_VERSIONS: Final = 32
+_CATALOG_WORK: Final = (RowWork.LINK, RowWork.REMOVE, RowWork.DROP)
+"""The work that a table needs even without rows."""
 
 
 def has_work(state: State, task: Task) -> bool:
@@ -39,7 +41,21 @@ def has_work(state: State, task: Task) -> bool:
     if isinstance(step, Run) or state.is_running(task):
         return True
     # Nobody can write a table before the transaction that creates or opens it.
-    return task.place in state.existing and work_of(state, task) is not RowWork.NONE
+    if task.place not in state.existing:
+        return False
+    work = work_of(state, task)
+    if task.place in state.empty and task.file < state.folder.initial:
+        return work in _CATALOG_WORK
+    return work is not RowWork.NONE
+
+
+def is_being_created(folder: Folder, state: State) -> bool:
+    """Tell whether this is the first `apply` of a store, and a `Run` opens some of its tables early.
+
+    Other programs have no use for them yet, so no step waits for these. In case one has written all the same, the call
+    ends with one wait and a check of the rows.
+    """
+    return folder.first_run < state.folder.initial <= len(folder.names)
 
 
 def work_of(state: State, task: Task) -> RowWork:
@@ -113,13 +129,15 @@ def completed(folder: Folder, state: State, task: Task) -> State:
         case Kind.REPAIR:
             return state.with_record(task.place, failed=_without(state.records[task.place].failed, task.key))
         case Kind.PURGE:
-            return _no_longer_new(state.with_record(task.place, needs_purge=False))
+            return _no_longer_new(folder, state.with_record(task.place, needs_purge=False))
         case Kind.WITHDRAW:
             return withdrawn(state, task)
         case Kind.CANCEL_JOB:
             return without_backfill(state, task)
         case Kind.WAIT:
             return state.replace(records={at: one.replace(needs_wait=False) for at, one in state.records.items()})
+        case Kind.END_CREATION:
+            return completed(folder, state, task.with_kind(Kind.WAIT)).with_folder(initial=0)
         case Kind.ANNOUNCE:
             return announced(folder, state)
 
@@ -140,7 +158,7 @@ def _finished(folder: Folder, state: State, file: int) -> State:
         later = {key: error for key, error in record.failed.items() if file_of(key) in folder.names[file + 1 :]}
         if later != record.failed:
             state = state.with_record(place, failed=later)
-    return _no_longer_new(_advanced(folder, state, file, applied=file + 1, finished=file + 1))
+    return _no_longer_new(folder, _advanced(folder, state, file, applied=file + 1, finished=file + 1))
 
 
 def _moved(state: State, moved: Callable[[Position], Position]) -> State:
@@ -148,9 +166,9 @@ def _moved(state: State, moved: Callable[[Position], Position]) -> State:
     return state.replace(records=records).with_folder(position=moved(state.folder.position))
 
 
-def _no_longer_new(state: State) -> State:
+def _no_longer_new(folder: Folder, state: State) -> State:
     """A store counts as new until its first `apply` has done everything."""
-    is_done = state.folder.position.finished >= state.folder.initial
+    is_done = state.folder.position.finished >= state.folder.initial and not is_being_created(folder, state)
     if is_done and not any(record.needs_purge for record in state.records.values()):
         return state.with_folder(initial=0)
     return state
@@ -167,7 +185,7 @@ def _after_step(folder: Folder, state: State, task: Task) -> State:
     schema = step_for(earlier, task).apply(earlier)
     check_schema(schema)
     state = without_backfill(_recorded(state.with_schema(schema), task, "done"), task)
-    if step.deletes == "field" and task.place in state.existing:
+    if step.deletes == "field" and task.place in state.existing - state.empty:
         return state.with_record(task.place, needs_purge=True)
     return _dropped(state, task.place) if step.deletes == "table" else state
 

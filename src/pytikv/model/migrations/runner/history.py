@@ -93,8 +93,8 @@ def _check_files(folder: Folder, state: State) -> None:
 def _other_file(folder: Folder, stored: str, own: str) -> SchemaError:
     if stored in folder.names:
         return SchemaError(
-            f"the store has applied the migration {stored} without {own}, which comes first in this folder. Give the "
-            f"files the order in which production has applied them. For a store with another order, {_RESET}"
+            f"the store has applied the migration {stored} without {own}, which comes first in this folder, and their "
+            f"branches change the same table. Keep the order of production, and in a store with another order {_RESET}"
         )
     return SchemaError(
         f"the store has applied the migration {stored} where this folder has {own}. If that file was renamed or "
@@ -122,11 +122,12 @@ def _edited_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> Ite
         file = file_of(key)
         if file not in folder.names or key in keys:
             continue
-        new = [task for task in tasks if task.is_data and file_of(task.key) == file and task.key not in record.done]
-        corrected = [task for task in new if str(task) == text]
+        # A corrected `Run` may no longer name this table.
+        new = [task for task in folder.tasks if task.is_data and task.key not in record.done]
+        corrected = [task for task in new if task.is_recorded_as(key, text)]
         if not corrected:
             raise _edited(file, text)
-        yield from ((task, _edit(file, text)) for task in corrected if task.key not in record.skipped)
+        yield from ((task, _edit(file, text)) for task in corrected if task.key in keys - record.skipped.keys())
 
 
 def _edit(file: str, step: str) -> str:
@@ -174,7 +175,7 @@ def is_later_use(folder: Folder, state: State, task: Task) -> bool:
     """Tell whether a step in `after` has never run, but its function was corrected since it ran in `before`."""
     if not (task.is_data and task.is_after) or _is_behind(state, task):
         return False
-    uses = [one for one in folder.tasks if one.file == task.file and str(one) == str(task)]
+    uses = [one for one in folder.tasks if task.is_recorded_as(one.key, str(one))]
     replaced = state.finished_uses(task, task.place) - {one.key for one in uses}
     return 0 < len(replaced) <= sum(_is_behind(state, one) for one in uses)
 

@@ -7,11 +7,11 @@ import dataclasses
 import functools
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import TikvError, TransactionTooLarge, WrongType
 from pytikv.jobs.crews import check_workers
 from pytikv.jobs.errors import JobCancelled
@@ -20,8 +20,9 @@ from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.managed.ending_references import program_tables
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.adoption import check_adoption, first_repair
-from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for
+from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for, within_step
 from pytikv.model.migrations.runner.backfills import BackfillJob
+from pytikv.model.migrations.runner.catalog_rows import parent_of
 from pytikv.model.migrations.runner.declarations import stopped_by_finish, warn_of_classes
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.losses import refuse_repeated_drops
@@ -29,11 +30,12 @@ from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.status import StepStatus, steps_of
 from pytikv.model.migrations.runner.stops import refuse_without_stop
-from pytikv.model.migrations.runner.store import StateChanged, commit, read_state, write_state
+from pytikv.model.migrations.runner.store import StateChanged, commit, folder_and_state, read_state, write_state
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.runner.work import NO_ROWS, Work
 from pytikv.model.migrations.steps.data import Backfill, Run
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.dropping import drop_table
 
@@ -76,7 +78,7 @@ class Runner:
         self._db = db
         self._folder = folder
         self._options = options
-        self._lock = FolderLock(db, folder.record_key)
+        self._lock = FolderLock(for_deleting(db), folder.record_key)
         self._restored: int | None = None
         self._adoptable: set[Task] = set()
         self._repairs = Counter[Task]()
@@ -85,7 +87,8 @@ class Runner:
         """What this call has done, or would do."""
 
     async def _plan(self) -> tuple[State, list[Task]]:
-        state = self._state = await read_state(await self._db.snapshot(), self._folder)
+        self._folder, state = await folder_and_state(self._db, self._folder)
+        self._state = state
         if self._restored is None:
             self._restored = state.restored
         # The restore may be meant to undo these very steps.
@@ -148,12 +151,15 @@ class Runner:
             await self._complete_first(state, tasks)
         elif task.kind in (Kind.STEP, Kind.END_ADOPTION) and not state.is_running(task):
             await self._begin(state, task)
-        elif any(record.needs_wait for record in state.records.values()):
+        elif task.kind is Kind.END_CREATION:
+            await self._end_creation(state, task)
+        elif any(record.needs_wait for record in state.records.values()) and not self._skips_waits(state, task):
             await self._outwait(state)
         elif isinstance(task.step, Run):
             return FunctionCall(task.step.function, state, task)
         else:
-            await self._work(state, task)
+            with self._leases_for(state, task):
+                await self._work(state, task)
         return None
 
     async def _check_adoptions(self, state: State, tasks: Sequence[Task]) -> None:
@@ -166,7 +172,8 @@ class Runner:
 
     async def _commit(self, old: State, new: State) -> State:
         new = effects.with_version(self._folder, effects.announced(self._folder, new))
-        await commit(self._db, self._folder, old, new)
+        # A drop must get through when the disks are almost full, and the records are small.
+        await commit(for_deleting(self._db), self._folder, old, new)
         return new
 
     async def _complete_first(self, state: State, tasks: Sequence[Task]) -> None:
@@ -184,13 +191,54 @@ class Runner:
             logger.warning("from now on, pytikv 0.2 to 0.4 can no longer use table %r", task.place.name)
         await self._commit(state, effects.begun(self._folder, state, task, int(await self._db.current_timestamp())))
 
+    def _skips_waits(self, state: State, task: Task) -> bool:
+        """Tell whether a task leaves its waits to the end of the store's creation."""
+        if not effects.is_being_created(self._folder, state) or task.file >= state.folder.initial or not task.places:
+            return False
+        schemas = [*state.schemas.values(), *effects.completed(self._folder, state, task).schemas.values()]
+        parents = {parent_of(one, ref).name for one in schemas if one.place in task.places for ref in one.refs}
+        # Workers have leases of their own, and the table of another folder may be in use.
+        return self._options.pace.executor is None and parents <= {place.name for place in self._folder.places}
+
+    @contextlib.contextmanager
+    def _leases_for(self, state: State, task: Task) -> Iterator[None]:
+        skipped = task.places if self._skips_waits(state, task) else ()
+        own = [leases.Leases.of(backend_of(self._db), place.catalog_key) for place in skipped]
+        for one in own:
+            one.waits_for_others = False
+        try:
+            yield
+        finally:
+            for one in own:
+                one.waits_for_others = True
+
     async def _outwait(self, state: State) -> None:
-        backend = backend_of(self._db)
-        changed = [place for place, record in state.records.items() if record.needs_wait]
-        # In a cluster, the leases of all tables end within one wait.
-        for place in changed if leases.is_alone(backend) else changed[:1]:
-            await leases.Leases.of(backend, place.catalog_key).outwait(backend)
+        await self._wait_for_leases([place for place, record in state.records.items() if record.needs_wait])
         await self._commit(state, effects.completed(self._folder, state, Task(Kind.WAIT, 0)))
+
+    async def _wait_for_leases(self, places: Sequence[Place]) -> None:
+        backend = backend_of(self._db)
+        # In a cluster, the leases of all tables end within one wait.
+        for place in places if leases.is_alone(backend) else places[:1]:
+            await leases.Leases.of(backend, place.catalog_key).outwait(backend)
+
+    async def _end_creation(self, state: State, task: Task) -> None:
+        await self._wait_for_leases(list(state.records))
+        for place in state.records:
+            try:
+                await Work(self._db, state, dataclasses.replace(task, places=(place,)), self._options.pace, None).run()
+            except SchemaError as error:
+                await self._require(state)
+                raise SchemaError(
+                    f"a program has written table {place.name!r} while apply created it: {str(error).rstrip('.')}. "
+                    "Correct the rows, and run the command again"
+                ) from error
+        await self._commit(state, effects.completed(self._folder, state, task))
+
+    async def _require(self, state: State) -> None:
+        """Raise StateChanged if an error may only show that another runner has gone further."""
+        if await read_state(await self._db.snapshot(), self._folder) != state:
+            raise StateChanged
 
     async def _work(self, state: State, task: Task) -> None:
         self._count_repair(task)
@@ -231,12 +279,10 @@ class Runner:
         is_refusal, name = isinstance(error, _REFUSALS), self._folder.names[task.file]
         if not is_refusal and (not task.is_data or isinstance(error, TikvError)):
             raise error
-        # The error may only show that another runner has gone further.
-        if await read_state(await self._db.snapshot(), self._folder) != state:
-            raise StateChanged
+        await self._require(state)
         if not task.key:
             raise error
-        cause = str(error) if is_refusal else f"{type(error).__name__}: {error}"
+        cause = within_step(str(error)) if is_refusal else f"{type(error).__name__}: {error}"
         reason = " ".join([f"{cause.rstrip('.')}.", *getattr(error, "__notes__", ())[:1]])
         failed = await self._withdraw(state, task, reason[:_ERROR_LENGTH])
         if self._options.command != "finish" and is_cancelled(self._folder, failed, task, len(self._folder.names)):

@@ -143,11 +143,25 @@ def _skipped_releases(folder: Folder, state: State, drop: Task) -> Iterator[tupl
         name = folder.names[task.file]
         text = f"The release with {name} may still run, and read these values in place of the result of `{task}`"
         yield from ((one, text) for one in _second_releases(folder, state, task) if one.file < drop.file)
+    text = f"The release with a conversion that {folder.names[0]} replaces may still run, and read these values"
+    yield from ((one, text) for one in _after_squash(folder, state) if one.file < drop.file)
 
 
-def awaited_releases(folder: Folder, state: State, function: Task) -> list[int]:
-    """Return the unfinished files that hold up a drop in the tables of a function."""
-    return [one.file for one in _second_releases(folder, state, function) if one.is_likely]
+def awaited_releases(folder: Folder, state: State, passed: Sequence[Task]) -> set[int]:
+    """Return the unfinished files that hold up a drop, because of the functions among some steps."""
+    releases = [one for task in passed for one in _second_releases(folder, state, task)]
+    return {one.file for one in (*releases, *_after_squash(folder, state)) if one.is_likely}
+
+
+def _after_squash(folder: Folder, state: State) -> list[_Release]:
+    """An empty file behind no function may belong to one that was squashed."""
+    if not folder.migrations[0].replaced:
+        return []
+    functions = [task.file for task in folder.tasks if task.file and task.is_data and task.is_after]
+    unfinished = range(
+        max(state.folder.position.finished, state.folder.initial), min(functions, default=len(folder.names))
+    )
+    return [_Release(file, is_likely=True) for file in unfinished if folder.migrations[file].is_empty]
 
 
 def _second_releases(folder: Folder, state: State, function: Task) -> list[_Release]:

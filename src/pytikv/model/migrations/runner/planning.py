@@ -11,7 +11,7 @@ from typing import Literal
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.dependence import blockers, with_checks_dropped_early
-from pytikv.model.migrations.runner.effects import announced
+from pytikv.model.migrations.runner.effects import announced, is_being_created
 from pytikv.model.migrations.runner.history import check_history, is_ahead, is_later_use, is_superseded
 from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, with_losses_last
 from pytikv.model.migrations.runner.records import file_of
@@ -43,7 +43,10 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
     if announced(folder, state) != state:
         tasks.insert(0, Task(Kind.ANNOUNCE, applies - 1))
     tasks = [*_withdrawals(folder, state, pending, tasks), *tasks]
-    return [*tasks, *upkeep_tasks(folder, state, purges=finishes > 0)]
+    tasks += upkeep_tasks(folder, state, purges=finishes > 0)
+    if is_being_created(folder, state) and finishes >= state.folder.initial:
+        return [*(task for task in tasks if task.kind is not Kind.WAIT), Task(Kind.END_CREATION, applies - 1)]
+    return tasks
 
 
 def _keys_to_skip(folder: Folder, state: State, command: Command, skip: Collection[str]) -> set[str]:

@@ -22,6 +22,9 @@ class State:
         restored: The timestamp of the last restore of any table. It may have brought back equal records.
         existing: The tables that programs could write when the state was read, managed or not.
         incomplete: The managed tables whose catalog does not have exactly the schema's indexes and references ready.
+        empty: The tables without rows that a `Run` has opened, while the store `is_being_created`.
+        reordered: The tables whose stored record has another order of files; see `positions`.
+        replaced: The stored files for which the folder has its first one.
     """
 
     folder: FolderRecord
@@ -30,6 +33,9 @@ class State:
     restored: int = 0
     existing: frozenset[Place] = frozenset()
     incomplete: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
+    empty: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
+    reordered: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
+    replaced: tuple[str, ...] = dataclasses.field(default=(), compare=False)
 
     def history_of(self, place: Place) -> TableRecord | None:
         """Return the record of a table, also if a step has dropped the table."""
@@ -46,7 +52,7 @@ class State:
     def finished_uses(self, task: Task, place: Place) -> set[str]:
         """Return the keys with which the function of a step has run on a table, also before it was corrected."""
         done = self.records[place].done if place in self.records else {}
-        return {key for key, text in done.items() if file_of(key) == file_of(task.key) and text == str(task)}
+        return {key for key, text in done.items() if task.is_recorded_as(key, text)}
 
     def has_run(self, task: Task, place: Place) -> bool:
         """Tell whether a step is done on a table, or was skipped because an earlier form of its function is."""

@@ -101,7 +101,7 @@ def status_of(folder: Folder, state: State) -> list[MigrationStatus]:
     check_history(folder, state)
     passed = [task for task in folder.tasks if not state.is_pending(task)]
     tasks = [*passed, *pending_tasks(folder, state, len(folder.names)), *upkeep_tasks(folder, state, purges=True)]
-    awaited = {file for task in passed for file in awaited_releases(folder, state, task)}
+    awaited = awaited_releases(folder, state, passed)
     found = []
     for number, name in enumerate(folder.names):
         steps = steps_of(folder, state, (task for task in tasks if task.file == number))

@@ -73,11 +73,12 @@ class _ReadableRows:
         self._constraints = Constraints(schema.replace(checks={}), [field])
         self._stored = shared_rows(schema).stored
         self._expires = schema.expires
+        self._field = field
         self._now = now
 
     def __call__(self, row: StoredRow) -> None:
         try:
             self._constraints.check_stored(row.values)
-        except RowError:
+        except RowError as error:
             if self._expires is None or not is_expired(self._stored.field(row, self._expires), self._now):
-                raise
+                raise RowError(f"it has no value of the new type in {self._field!r}") from error

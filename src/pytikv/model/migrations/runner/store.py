@@ -17,8 +17,10 @@ from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
-from pytikv.model.migrations.runner import records
+from pytikv.model.migrations.files import unsquashed
+from pytikv.model.migrations.runner import positions, records
 from pytikv.model.migrations.runner.catalog_rows import CatalogEdit, is_complete
+from pytikv.model.migrations.runner.effects import is_being_created
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder
@@ -50,8 +52,45 @@ async def read_state(reader: Reader, folder: Folder) -> State:
     existing = [place for place in folder.places if await _exists(reader, place, rows.get(place))]
     incomplete = [place for place in found if not is_complete(schemas[place], found[place], rows)]
 
-    own = _folder_record(folder, values.get(folder.record_key), found, has_tables=bool(existing or found))
-    return State(own, found, schemas, restored, frozenset(existing), frozenset(incomplete))
+    value = values.get(folder.record_key)
+    stored = None if value is None else records.decode(value, FolderRecord.from_json, folder.name)
+    state = _state_of_records(folder, stored, found, has_tables=bool(existing or found))
+    opened = found.keys() & existing if is_being_created(folder, state) else set[Place]()
+    empty = [place for place in opened if await is_empty(reader, [prefix_range(place.rows_head)])]
+    state = state.replace(
+        schemas=schemas,
+        restored=restored,
+        existing=frozenset(existing),
+        incomplete=frozenset(incomplete),
+        empty=frozenset(empty),
+    )
+    positions.refuse_behind_squash(folder, state)
+    return positions.in_folder_order(folder, state)
+
+
+async def folder_and_state(db: AsyncTransactionClient, folder: Folder) -> tuple[Folder, State]:
+    """Like `read_state`, but go back to the files that were squashed if the store needs them."""
+    while True:
+        try:
+            return folder, await read_state(await db.snapshot(), folder)
+        except positions.BehindSquash:
+            earlier = unsquashed(folder.migrations)
+            if earlier is None:
+                raise
+            folder = Folder(earlier)
+
+
+def _state_of_records(
+    folder: Folder, stored: FolderRecord | None, found: Mapping[Place, TableRecord], *, has_tables: bool
+) -> State:
+    tables = {place: positions.squashed_table(folder, record) for place, record in found.items()}
+    squashed = stored and positions.squashed_folder(folder, stored)
+    own = _folder_record(folder, squashed, tables, has_tables=has_tables)
+    reached = [record.position for record in found.values()]
+    if stored is not None and own is squashed:
+        reached.insert(0, stored.position)
+    replaced = next(filter(None, (positions.replaced_in(folder, position) for position in reached)), ())
+    return State(own, tables, {}, replaced=replaced)
 
 
 async def _exists(reader: Reader, place: Place, row: CatalogRow | None) -> bool:
@@ -77,10 +116,9 @@ def _table_record(place: Place, row: CatalogRow, values: Mapping[bytes, bytes]) 
 
 
 def _folder_record(
-    folder: Folder, value: bytes | None, found: Mapping[Place, TableRecord], *, has_tables: bool
+    folder: Folder, own: FolderRecord | None, found: Mapping[Place, TableRecord], *, has_tables: bool
 ) -> FolderRecord:
-    if value is not None:
-        own = records.decode(value, FolderRecord.from_json, folder.name)
+    if own is not None:
         # A store is new again when all its tables were dropped by hand, and not by steps.
         expected = (own.created.keys() - own.dropped.keys()) & {place.name for place in folder.places}
         if (has_tables or not expected) and not _is_outdated(folder, own, found):
@@ -139,12 +177,14 @@ async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: St
     if present != old:
         raise StateChanged
     # Every change writes this key, so two of them conflict.
-    await txn.put(folder.record_key, records.encode(new.folder))
+    await txn.put(folder.record_key, records.encode(positions.stored_folder(folder, new.folder, present.replaced)))
     catalogs = CatalogEdit(txn)
     for place, record in new.records.items():
-        if record != old.records.get(place) or new.schemas[place] != old.schemas[place]:
+        if record != old.records.get(place) or new.schemas[place] != old.schemas[place] or place in present.reordered:
             await refuse_followed(txn, place.name, place.catalog_key)
-            await txn.put(place.migrations_key, records.encode(record))
+            await txn.put(
+                place.migrations_key, records.encode(positions.stored_table(folder, record, present.replaced))
+            )
             await catalogs.update(old, new, place)
     await catalogs.write()
     for place in set(folder.places) - new.records.keys():

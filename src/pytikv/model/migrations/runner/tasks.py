@@ -9,9 +9,9 @@ from collections.abc import Iterator, Sequence
 
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.migrations.files import Migration
-from pytikv.model.migrations.runner.records import END_OF_ADOPTION, folder_key
+from pytikv.model.migrations.runner.records import END_OF_ADOPTION, file_of, folder_key
 from pytikv.model.migrations.steps.base import MigrationStep
-from pytikv.model.migrations.steps.data import Backfill, DataStep
+from pytikv.model.migrations.steps.data import Backfill, DataStep, Run
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.rules import AddIndex, DropIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
@@ -33,6 +33,7 @@ class Kind(enum.Enum):
     MARK_APPLIED = "mark the file as applied"
     MARK_FINISHED = "mark the file as finished"
     WAIT = "wait until all programs have the new schemas"
+    END_CREATION = "wait for all programs, and check the rows of the new store"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -65,6 +66,10 @@ class Task:
         """Whether it deletes a field or a table."""
         return self.kind is Kind.STEP and self.step is not None and self.step.is_drop
 
+    def is_recorded_as(self, key: str, text: str) -> bool:
+        """Tell whether an entry of a record stands for this step, or for an earlier form of its function."""
+        return self.step is not None and file_of(key) == file_of(self.key) and self.step.is_recorded_as(text)
+
     def with_kind(self, kind: Kind) -> Task:
         """Return a task that does something else with the same step."""
         return dataclasses.replace(self, kind=kind)
@@ -81,6 +86,8 @@ class Folder:
         self.names = tuple(one.name for one in migrations)
         self.tasks = list(_tasks_of(migrations))
         self.places = list(dict.fromkeys(place for task in self.tasks for place in task.places))
+        self.first_run = next((task.file for task in self.tasks if isinstance(task.step, Run)), len(migrations))
+        """The number of the first file with a `Run`, or else the number of files."""
         self.version = checksum(" ".join([*self.names, *(task.key for task in self.tasks)]).encode())
         """Identifies all steps of all files."""
 

@@ -16,6 +16,7 @@ from pytikv.jobs.stored import forget_job, forget_jobs
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.adoption import EarlierRows, read_past
@@ -33,6 +34,7 @@ from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.place import Place
+from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.builds import Build
 from pytikv.model.upkeep.maintenance import Maintenance
@@ -70,10 +72,12 @@ class Work:
         match self._task.kind:
             case Kind.END_ADOPTION:
                 return await self._end_adoption()
+            case Kind.END_CREATION:
+                await self._end_creation()
             case Kind.REPAIR:
                 return await self._repair()
             case Kind.PURGE:
-                return await Purge(self._db, self._schema, self._pace, self._on_progress).run()
+                return await Purge(for_deleting(self._db), self._schema, self._pace, self._on_progress).run()
             case Kind.WITHDRAW:
                 await self.withdraw()
             case Kind.CANCEL_JOB:
@@ -113,7 +117,7 @@ class Work:
         if self._before != self._schema:
             await self._keep_only(self._before)
         for label in (scan_label(self._schema.place), link_label(self._schema.place)):
-            await forget_job(self._db, label.name)
+            await forget_job(for_deleting(self._db), label.name)
 
     async def _repair(self) -> Progress:
         progress = await self._build(self._schema.indexes)
@@ -128,17 +132,30 @@ class Work:
         test = functools.partial(EarlierRows, self._schema, past, "rules")
         await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
         # Earlier versions computed entries with their own defaults and code.
-        check = NamedCheck(self._db, self.rows, self._pace, self._on_progress, repair=True)
-        report = await check.run_named("adoption")
+        progress = await self._correct_entries("adoption")
+        await self._repair()
+        # No call can continue a `migrate` any more.
+        table = table_label(self._schema.place)
+        await forget_jobs(self._db, lambda label: label.table == table and label.kind in ("migrate", "upgrade"))
+        return progress
+
+    async def _end_creation(self) -> None:
+        rows = [prefix_range(self._schema.place.rows_head)]
+        if await is_empty(await self._db.snapshot(), rows):
+            return
+        test = functools.partial(_constraints_of, self._schema)
+        if faults := await Scan(self._db, self._schema, test, self._pace, None).faults_in(rows):
+            raise SchemaError(faults)
+        await self._correct_entries("creation")
+
+    async def _correct_entries(self, job: str) -> Progress:
+        """Repair all indexes. Raises SchemaError for what only the user can correct, such as a duplicate."""
+        report = await NamedCheck(self._db, self.rows, self._pace, self._on_progress, repair=True).run_named(job)
         if not report.is_sound:
             left = (one for one in report.problems if one.kind not in ("missing", "wrong", "dangling"))
             first = next(left, report.problems[0])
             reason = first.reason or f"the entry {escape(first.key)} of index {first.index!r} is a {first.kind}"
             raise SchemaError(f"{reason}. table.check(db) lists all such rows")
-        await self._repair()
-        # No call can continue a `migrate` any more.
-        table = table_label(self._schema.place)
-        await forget_jobs(self._db, lambda label: label.table == table and label.kind in ("migrate", "upgrade"))
         return Progress(report.rows, report.repaired, None)
 
     async def _catalog_row(self, place: Place) -> CatalogRow:
@@ -168,7 +185,7 @@ class Work:
         row, progress = await self._catalog_row(schema.place), NO_ROWS
         kept = [link_of(schema, ref) for ref in schema.refs]
         if not all(link.among(kept) for link in row.links_of(schema.place)):
-            await Linking(self.rows.catalog.declaration, backend_of(self._db)).keep_only(kept)
+            await Linking(self.rows.catalog.declaration, backend_of(for_deleting(self._db))).keep_only(kept)
         maintenance = Maintenance(for_deleting(self._db), self.rows, self._pace, self._on_progress)
         # After an interruption, an index may have entries although the catalog no longer lists it.
         for name in sorted({*row.index_states, *self._schema.indexes} - schema.indexes.keys()):

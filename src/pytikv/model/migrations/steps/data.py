@@ -88,6 +88,10 @@ class Run(DataStep):
     def work(self, schema: Schema) -> RowWork:
         return RowWork.CALL
 
+    def is_recorded_as(self, text: str) -> bool:
+        # A correction may name other tables.
+        return text.startswith(f"run {self.function.__name__} on ")
+
     def __str__(self) -> str:
         return f"run {self.function.__name__} on {', '.join(self.tables)}"
 

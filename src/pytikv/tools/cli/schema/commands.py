@@ -5,9 +5,10 @@ from __future__ import annotations
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.schema.making import make
 from pytikv.tools.cli.schema.running import apply, finish, status
+from pytikv.tools.cli.schema.squashing import squash
 
 
-@command(panels={"Migrations": [make, apply, finish, status]}, needs_subcommand=True)
+@command(panels={"Migrations": [make, apply, finish, status, squash]}, needs_subcommand=True)
 def schema() -> None:
     """Change tables by migration files: make one, apply it before a deployment, and finish it afterwards.
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -91,10 +90,10 @@ def _tables(given: list[str] | None) -> list[Table[Any]]:
 
 
 def _draft(maker: Maker, flags: AnswerFlags, *, asks: bool) -> Draft:
-    from pytikv.model.migrations.drafting.answers import Answers, FieldGone, ValueNeeded
+    from pytikv.model.migrations.drafting.answers import Answers, FieldGone, ValueNeeded, ValueText
 
     renames, drops = _assignments("--rename", flags.rename or ()), list(flags.drop or ())
-    values = {path: _value(text) for path, text in _assignments("--value", flags.value or ()).items()}
+    values = {path: ValueText(text) for path, text in _assignments("--value", flags.value or ()).items()}
     while asks:
         try:
             return maker.draft(Answers(renames, drops, values))
@@ -106,7 +105,7 @@ def _draft(maker: Maker, flags: AnswerFlags, *, asks: bool) -> Draft:
                 drops.append(question.path)
         except ValueNeeded as question:
             output.note(question.need)
-            values[question.path] = _value(typer.prompt("Value for these rows, as JSON", err=True))
+            values[question.path] = ValueText(typer.prompt("Value for these rows", err=True))
     return maker.draft(Answers(renames, drops, values))
 
 
@@ -125,14 +124,6 @@ def _assignments(option: str, texts: Iterable[str]) -> dict[str, str]:
             raise Failure(f"{option} needs TABLE.FIELD=..., once for each field, not {text!r}", code=USAGE)
         found[path] = value
     return found
-
-
-def _value(text: str) -> object:
-    try:
-        return json.loads(text)
-    except ValueError:
-        # The shell removes the quotes of a text or a date.
-        return text
 
 
 def _report(draft: Draft, path: Path | None, *, as_json: bool) -> None:

@@ -9,13 +9,12 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any
 
-from pytikv import AsyncTransactionClient, TransactionClient
+from pytikv import TransactionClient
 from pytikv.model import Table
 from pytikv.model.migrations.files import load, replay
 from pytikv.model.migrations.runner.declarations import PREFIX_ADVICE, misfit, other_prefixes, stopped_by_finish
 from pytikv.model.migrations.runner.planning import plan
-from pytikv.model.migrations.runner.state import State
-from pytikv.model.migrations.runner.store import read_state
+from pytikv.model.migrations.runner.store import folder_and_state
 from pytikv.model.migrations.runner.tasks import Folder
 from pytikv.model.storage.dispatch import in_client
 from pytikv.tools.cli import output
@@ -52,11 +51,7 @@ def refuse_stopping(db: TransactionClient, path: Path, tables: Sequence[Table[An
     outdated = [table for table in tables if table.schema.place in folder.places and misfit(table, last)]
     if not outdated:
         return
-    state: State = in_client(db, _state, folder)
+    folder, state = in_client(db, folder_and_state, folder)
     for text in stopped_by_finish(folder, state, plan(folder, state, "finish", skip), outdated):
         advice = "nothing was changed. If that release was rolled back, undo its steps with schema make and apply first"
         raise Failure(text, advice=advice)
-
-
-async def _state(db: AsyncTransactionClient, folder: Folder) -> State:
-    return await read_state(await db.snapshot(), folder)

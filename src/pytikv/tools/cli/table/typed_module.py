@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import ast
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from types import ModuleType
 from typing import Annotated
@@ -34,6 +35,7 @@ def types(
     old = _present_text(out)
     homes = _homes(modules_of(tables))
     new = module_text(homes, _shared_package(homes.values(), out))
+    _refuse_other_code(homes, new)
     if is_same_code(old, new):
         state, text = "current", f"{out} is up to date"
     elif check:
@@ -46,6 +48,20 @@ def types(
     output.result({"file": str(out), "state": state, "tables": list(homes)}, text, as_json=as_json)
     if check and state != "current":
         raise typer.Exit(FAILED)
+
+
+def _refuse_other_code(homes: Mapping[str, ModuleType], text: str) -> None:
+    """Raise Failure unless the text is Python, in which the names of the tables and their modules are only names."""
+    from pytikv.model.schemas.source import is_plain_name
+
+    for variable, home in homes.items():
+        if not all(map(is_plain_name, [variable, home.__name__.rpartition(".")[2]])):
+            advice = "give the variable and its module names that an import statement can have"
+            raise Failure(f"{variable!r} in {home.__name__!r} cannot be imported by name", advice=advice, code=USAGE)
+    try:
+        ast.parse(text)
+    except (SyntaxError, ValueError) as error:
+        raise Failure(f"no file was written, because Python cannot spell a name of these tables: {error}") from None
 
 
 def _present_text(out: Path) -> str:

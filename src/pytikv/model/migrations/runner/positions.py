@@ -1,0 +1,188 @@
+"""Translate the files that a store has recorded into those of a folder, after a merge or a squash. No I/O.
+
+Steps are recorded by their keys, and not by their place. So only the positions need another form, and the rest of the
+runner sees one sequence of files.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Mapping, Sequence
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord, file_of
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder
+from pytikv.model.migrations.steps.tables import CreateTable
+
+# --- merged branches --------------------------------------------------------------------------------------------------
+
+
+def in_folder_order(folder: Folder, state: State) -> State:
+    """Return the state with the folder's order of files, if only files on different tables have another order.
+
+    The folder goes back to the first file that the store lacks. A table keeps the later files that it already has.
+    """
+    positions = [state.folder.position, *(record.position for record in state.records.values())]
+    if all(_agrees(folder, position) for position in positions):
+        return state
+    tables = _tables_of_files(folder, state)
+    for place, record in state.records.items():
+        own = [file for file, names in tables.items() if place.name in names]
+        position = _reordered(folder, record.position, tables, own)
+        if position != record.position:
+            state = state.with_record(place, position=position).replace(reordered=state.reordered | {place})
+    return state.with_folder(position=_reordered(folder, state.folder.position, tables, ()))
+
+
+def _agrees(folder: Folder, position: Position) -> bool:
+    return all(stored == own for stored, own in zip(position.files, folder.names, strict=False))
+
+
+def _tables_of_files(folder: Folder, state: State) -> dict[str, set[str]]:
+    """Only the records know the files of the other branch, if this folder is from before the merge."""
+    tables: dict[str, set[str]] = {}
+    for task in folder.tasks:
+        tables.setdefault(folder.names[task.file], set()).update(place.name for place in task.places)
+    for record in (*state.records.values(), *state.folder.dropped.values()):
+        for key in (*record.done, *record.skipped, *record.waiting):
+            tables.setdefault(file_of(key), set()).add(record.table)
+    return tables
+
+
+def _reordered(folder: Folder, position: Position, tables: Mapping[str, set[str]], own: Collection[str]) -> Position:
+    """Return a position as it is if the order matters. `own` has the files with steps on its table."""
+    stored, applied = position.files, position.files[: position.applied]
+    unknown = tuple(file for file in stored if file not in folder.names)
+    order = folder.names + unknown
+    # A store with unknown files must be ahead of the folder.
+    if _agrees(folder, position) or (unknown and not set(folder.names) <= set(applied)):
+        return position
+    places = {file: at for at, file in enumerate(stored)}
+    for first, second in itertools.combinations(order, 2):
+        is_swapped = places.get(second, len(stored)) < places.get(first, len(stored))
+        if is_swapped and not tables.get(first, set()).isdisjoint(tables.get(second, ())):
+            return position
+    count = _reached(order, applied, own)
+    return Position(order if unknown else order[:count], count, _reached(order, stored[: position.finished], own))
+
+
+def _reached(order: Sequence[str], passed: Collection[str], own: Collection[str]) -> int:
+    common = len(list(itertools.takewhile(passed.__contains__, order)))
+    return max([common, *(order.index(file) + 1 for file in passed if file in own)])
+
+
+# --- squashed files ---------------------------------------------------------------------------------------------------
+#
+# A store that has run the replaced files keeps their names and steps, because a rollback brings these files back.
+
+
+class BehindSquash(SchemaError):
+    """The store needs files that the first one of the folder replaces."""
+
+
+def replaced_in(folder: Folder, position: Position) -> tuple[str, ...]:
+    """Return a position's files for which the folder has a single one, if it has finished them all."""
+    replaced, finished = folder.migrations[0].replaced, position.files[: position.finished]
+    # The first may itself stand for files that this store has run.
+    needed = set(replaced[1:] or replaced)
+    if not needed or not needed.issubset(finished):
+        return ()
+    last = max(map(finished.index, needed))
+    return tuple(file for file in finished[: last + 1] if file not in folder.names)
+
+
+def squashed_table(folder: Folder, record: TableRecord) -> TableRecord:
+    """Return a stored record as if the table had been created by the folder's first file."""
+    replaced = replaced_in(folder, record.position)
+    if not replaced:
+        return record
+    done = {**record.done, **_first_steps(folder, record.table)}
+    withdrawn = folder.names[0] if record.withdrawn in replaced else record.withdrawn
+    return record.replace(position=_shortened(folder, record.position, replaced), done=done, withdrawn=withdrawn)
+
+
+def squashed_folder(folder: Folder, record: FolderRecord) -> FolderRecord:
+    """Like `squashed_table`, for the folder's own record."""
+    replaced = replaced_in(folder, record.position)
+    if not replaced:
+        return record
+    dropped = {name: _squashed_drop(folder, one) for name, one in record.dropped.items()}
+    initial = record.initial and max(record.initial - len(replaced) + 1, 1)
+    return record.replace(position=_shortened(folder, record.position, replaced), dropped=dropped, initial=initial)
+
+
+def _shortened(folder: Folder, position: Position, replaced: Sequence[str]) -> Position:
+    files = (folder.names[0], *(file for file in position.files if file not in replaced))
+    fewer = len(replaced) - 1
+    return Position(files, position.applied - fewer, position.finished - fewer)
+
+
+def _first_steps(folder: Folder, table: str) -> dict[str, str]:
+    first = itertools.takewhile(lambda task: task.file == 0, folder.tasks)
+    return {task.key: str(task) for task in first if task.step and table in task.step.tables}
+
+
+def _squashed_drop(folder: Folder, record: TableRecord) -> TableRecord:
+    """A table has the steps of the first file up to its drop. Any further ones create another table of its name."""
+    done, earlier = dict(record.done), dict[str, str]()
+    for task in folder.tasks:
+        if task.step is None or record.table not in task.step.tables:
+            continue
+        if task.file == 0:
+            earlier[task.key] = str(task)
+        if task.step.deletes == "table" and (task.file == 0 or task.key in record.done):
+            done |= earlier
+    return record.replace(done=done)
+
+
+def stored_table(folder: Folder, record: TableRecord, replaced: tuple[str, ...]) -> TableRecord:
+    """The reverse of `squashed_table`, in a store that has run the `replaced` files."""
+    # A table that the first file has just created again keeps that file until it is finished.
+    if not replaced or not record.position.finished:
+        return record
+    withdrawn = replaced[-1] if record.withdrawn == folder.names[0] else record.withdrawn
+    return _without_first(folder, record).replace(position=_expanded(record.position, replaced), withdrawn=withdrawn)
+
+
+def stored_folder(folder: Folder, record: FolderRecord, replaced: tuple[str, ...]) -> FolderRecord:
+    """The reverse of `squashed_folder`."""
+    if not replaced or not record.position.finished:
+        return record
+    dropped = {name: _without_first(folder, one) for name, one in record.dropped.items()}
+    initial = record.initial and record.initial + len(replaced) - 1
+    return record.replace(position=_expanded(record.position, replaced), dropped=dropped, initial=initial)
+
+
+def _expanded(position: Position, replaced: tuple[str, ...]) -> Position:
+    more = len(replaced) - 1
+    return Position(replaced + position.files[1:], position.applied + more, position.finished + more)
+
+
+def _without_first(folder: Folder, record: TableRecord) -> TableRecord:
+    return record.replace(done={key: text for key, text in record.done.items() if file_of(key) != folder.names[0]})
+
+
+def refuse_behind_squash(folder: Folder, state: State) -> None:
+    """Raise BehindSquash if the store, or one of its tables, has yet to finish the files that the first replaces."""
+    first = folder.migrations[0]
+    if not first.replaced:
+        return
+    if state.folder.position.files[:1] not in ((), (first.name,)):
+        raise _behind(folder, "the store")
+    for place, record in state.records.items():
+        if record.folder == folder.name and record.position.files[:1] != (first.name,):
+            raise _behind(folder, f"table {place.name!r}, which may have been restored,")
+    for task in folder.tasks:
+        # An adoption would pass over the functions of the replaced files.
+        is_created = task.file == 0 and isinstance(task.step, CreateTable)
+        if is_created and state.is_unmanaged(task.place) and state.is_pending(task):
+            raise _behind(folder, f"table {task.place.name!r}, which was written without migrations,")
+
+
+def _behind(folder: Folder, subject: str) -> BehindSquash:
+    first = folder.migrations[0]
+    return BehindSquash(
+        f"{subject} has not finished the files up to {first.replaced[-1]}, which {first.name} replaces. First deploy "
+        "a release that still has these files, with its apply and finish. Or put them back into this folder"
+    )

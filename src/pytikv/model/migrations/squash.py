@@ -1,0 +1,114 @@
+"""Write one file that stands for the first files of a folder. It needs no store."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from pytikv.errors import WrongType
+from pytikv.model.errors import SchemaError, shown
+from pytikv.model.migrations.drafting.file_text import squash_text
+from pytikv.model.migrations.files import Migration, load, read_text, replay, save
+from pytikv.model.migrations.prefixes import has_fixed_prefixes
+from pytikv.model.migrations.runner import effects
+from pytikv.model.migrations.runner.planning import plan
+from pytikv.model.migrations.runner.records import FolderRecord
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.tasks import Folder
+from pytikv.model.migrations.steps.base import SchemaStep
+from pytikv.model.migrations.steps.data import Run
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.schemas.schema import Schema
+
+
+class Squashed(NamedTuple):
+    """The new file, the files that it replaces, and a warning for each `Run` among their steps."""
+
+    path: Path
+    replaced: list[Path]
+    warnings: list[str]
+
+
+def squash(folder: str | os.PathLike[str], name: str) -> Squashed:
+    """Write the file; see `Migrations.squash`."""
+    migrations = load(folder)
+    count = _count_up_to(migrations, name)
+    old, later = Folder(migrations[:count]), migrations[count:]
+    for one in old.migrations:
+        _refuse_computed_prefix(one)
+    schemas, runs = _of_new_store(old)
+
+    path = old.migrations[-1].path.with_name(f"{old.names[-1]}_squashed.py")
+    warnings = [_left_out(path, run) for run in runs]
+    text = squash_text(old.names, _steps(old, schemas), warnings)
+    try:
+        _check(read_text(path, text), schemas, later)
+    except SchemaError as error:
+        raise SchemaError(f"the files up to {old.names[-1]} cannot be squashed: {error}") from None
+    save(path, text)
+    return Squashed(path, [one.path for one in old.migrations], warnings)
+
+
+def _count_up_to(migrations: Sequence[Migration], name: object) -> int:
+    if not isinstance(name, (str, os.PathLike)):
+        raise WrongType(f"squash needs the name of a migration, such as '0040_orders', not {shown(name)}")
+    names, stem = [one.name for one in migrations], Path(name).name.removesuffix(".py")
+    if migrations and stem in migrations[0].replaced:
+        raise SchemaError(f"{names[0]} already replaces {stem}: name a later file")
+    if stem not in names:
+        raise SchemaError(f"the folder has no migration {stem!r}: name one such as {''.join(names[-1:]) or '0040_x'}")
+    count = names.index(stem) + 1
+    if count == 1 or not any(one.steps for one in migrations[:count]):
+        raise SchemaError(f"there is nothing to squash up to {stem}: name a later file")
+    return count
+
+
+def _refuse_computed_prefix(migration: Migration) -> None:
+    if not has_fixed_prefixes(migration.path.read_bytes(), migration.steps):
+        raise SchemaError(
+            f"{migration.name} may compute the name or the prefix of a table, and the new file would fix the present "
+            "value. Give each CreateTable literal ones while you squash. Then undo that edit, and let the new file "
+            "compute them in the same way"
+        )
+
+
+def _of_new_store(folder: Folder) -> tuple[dict[str, Schema], list[Run]]:
+    """Return the schemas that a new store gets, and the `Run` steps on its way. It skips what later files undo."""
+    state = State(FolderRecord(initial=len(folder.names)), {}, {})
+    tasks = plan(folder, state, "apply")
+    for task in tasks:
+        state = effects.completed(folder, state, task)
+    runs = [task.step for task in tasks if task.is_data and isinstance(task.step, Run)]
+    return {schema.name: schema for schema in state.schemas.values()}, runs
+
+
+def _left_out(path: Path, run: Run) -> str:
+    return (
+        f"New stores no longer {run} ({run.migration}). If it adds rows that they need, give {path.stem} a Run "
+        "step that does so. The stores that have finished the replaced files leave that step out."
+    )
+
+
+def _steps(folder: Folder, schemas: Mapping[str, Schema]) -> list[SchemaStep]:
+    """The first table stays the first, even if it is gone, because stores know the folder by it."""
+    first = folder.places[0]
+    steps: list[SchemaStep] = [CreateTable.of(one) for one in sorted(schemas.values(), key=lambda s: s.place != first)]
+    if any(schema.place == first for schema in schemas.values()):
+        return steps
+    old = next(task.step.schema for task in folder.tasks if isinstance(task.step, CreateTable))
+    key = {name: old.fields[name] for name in old.key_fields}
+    bare = Schema(name=old.name, prefix=old.prefix, keys=old.keys, key=old.key, fields=key)
+    return [CreateTable.of(bare), DropTable(old.name), *steps]
+
+
+def _check(new: Migration, schemas: Mapping[str, Schema], later: Sequence[Migration]) -> None:
+    written = replay([new])
+    for name, schema in schemas.items():
+        if written.get(name) != schema:
+            raise SchemaError(f"one step cannot give table {name!r} the same schema")
+    try:
+        replay(later, written)
+    except SchemaError as error:
+        raise SchemaError(f"{error}. Squash up to that file, or up to one before the step that it undoes") from None

@@ -1,0 +1,113 @@
+"""A new store does not pay for each step behind a `Run`, and one script can create the stores of several tenants."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import pytikv
+from pytikv.model import ReferenceViolation, SchemaError, UniqueViolation
+from pytikv.model.catalog import leases
+from pytikv.model.migrations.runner import loop
+from pytikv.testing.server import ServerProcess
+from tests.model.migrations.runner.shop import ORDER, USER, Order, User, orders, users
+from tests.support.table_parts import key_ranges_of
+
+SEED = "from tests.model.migrations.runner.shop import fill\ndef seed(db): fill(db, %d)"
+
+
+def with_runs(folder, seeded, count):
+    """Write two `Run` steps among files that each add a field and its index."""
+    folder.write(1, f"{USER % ''}, {ORDER % ''}")
+    for number in range(2, count):
+        if number in (2, count // 2):
+            folder.write(number, "", 'Run(seed, "user")', SEED % seeded)
+        else:
+            folder.write(number, f'AddField("user", "f{number}", int, missing=0), AddIndex("user", "f{number}")')
+    last = 'AddIndex("user", "email", unique=True), AddReference("order", "user", "user")'
+    return folder.write(count, last, 'AddCheck("user", "some", c.credit >= 0), DropIndex("user", "f3")')
+
+
+def test_a_table_without_rows_needs_no_job(folder, strict_db, monkeypatch):
+    commits, commit = [], loop.commit
+    monkeypatch.setattr(loop, "commit", lambda *arguments: commits.append(1) or commit(*arguments))
+    with_runs(folder, 0, 20).apply(strict_db)
+    assert (len(commits) < 15, folder.deploy(strict_db)) == (True, [])
+    users().put(strict_db, User(1, "a"))
+    assert users(unique=["email"]).by(strict_db, email="a").id == 1
+
+
+@pytest.mark.long
+@pytest.mark.own_server("it counts the waits")
+@pytest.mark.parametrize("seeded", [0, 3])
+def test_a_server_needs_one_wait(folder, monkeypatch, seeded):
+    waits, outwait = [], leases.Leases.outwait
+
+    async def counting(self, *arguments):
+        waits.append(self.waits_for_others)
+        await outwait(self, *arguments)
+
+    monkeypatch.setattr(leases.Leases, "outwait", counting)
+    with ServerProcess() as server, pytikv.connect(server.url) as db:
+        with_runs(folder, seeded, 10).apply(db)
+        assert (waits.count(True), waits[-1], folder.deploy(db)) == (1, True, [])
+        users().put(db, User(9, "9@shop"))
+        orders().put(db, Order(1, 9))
+        with pytest.raises(UniqueViolation):
+            users().put(db, User(10, "9@shop"))
+        with pytest.raises(ReferenceViolation):
+            users().delete(db, 9)
+        report = users().check(db)
+        assert (report.rows, report.problems) == (seeded + 1, [])
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("credit", [1, -1])
+def test_a_row_from_a_program_with_an_older_schema_is_indexed_or_refused(folder, db, new_place, credit):
+    folder.write(1, USER % "")
+    with new_place().connect() as other:
+        folder.apply(other)
+        users().put(other, User(1, "a", credit))
+        (row,) = other.snapshot().scan(*key_ranges_of(users())[0])
+
+    def write_late(step, progress):
+        if step.description.startswith("add the check"):
+            pool.submit(db.run, lambda txn: txn.put(*row)).result()
+
+    folder.write(2, 'Run(seed, "user")', code=SEED % 0)
+    folder.write(3, 'AddIndex("user", "email")', 'AddCheck("user", "some", c.credit >= 0)')
+    with ThreadPoolExecutor(1) as pool:
+        if credit < 0:
+            with pytest.raises(SchemaError, match=r"written table 'user' while apply created it.*Correct the rows"):
+                folder.apply(db, on_progress=write_late)
+            users().update(db, 1, credit=1)
+        folder.apply(db, on_progress=write_late)
+    assert users(index=["email"]).select(email="a").all(db) == [User(1, "a", 1)]
+
+
+TENANT = """
+import dataclasses, os
+from pytikv.model import Table
+PREFIX = os.environ["TENANT"].encode()
+Row = dataclasses.make_dataclass("Row", [("id", int), ("email", str)])
+def seed(db):
+    Table("user", Row, key="id", prefix=PREFIX).put(db, Row(1, PREFIX.decode()))
+"""
+
+
+def test_one_loop_migrates_several_tenants(folder, db, monkeypatch):
+    folder.write(1, USER % ", prefix=PREFIX", code=TENANT).write(2, 'Run(seed, "user")', code=TENANT)
+    for tenant in ("north/", "south/"):
+        monkeypatch.setenv("TENANT", tenant)
+        assert folder.states(db) == ["pending"] * 2
+        folder.apply(db)
+    folder.write(3, 'AddIndex("user", "email")')
+    for tenant in ("north/", "south/"):
+        monkeypatch.setenv("TENANT", tenant)
+        assert folder.deploy(db) == ["build the index email of user"]
+        assert users(prefix=tenant.encode(), index=["email"]).select(email=tenant).count(db) == 1
+
+
+def test_a_file_runs_once_while_its_prefix_stays(folder, db, monkeypatch, capsys):
+    monkeypatch.setenv("TENANT", "north/")
+    folder.write(1, USER % ", prefix=PREFIX", code=TENANT).write(2, code="print('loaded')").deploy(db)
+    assert capsys.readouterr().out == "loaded\n"
