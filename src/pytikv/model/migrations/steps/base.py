@@ -96,7 +96,7 @@ class MigrationStep(abc.ABC):
 
     @property
     def touches(self) -> frozenset[Subject]:
-        """What it changes or depends on. No later step on one of these may run before it."""
+        """What it changes or depends on."""
         return frozenset()
 
     @property
