@@ -63,11 +63,14 @@ class FieldChanges:
         self._draft = draft
         self._answers = answers
         self._views = views
+        self._may_be_renamed: set[Path] = set()
 
     def compare(self, declared: Schema) -> None:
-        """Add the steps. Raises SchemaError for what needs an answer or several releases."""
+        """Add the steps. Raises SchemaError for what needs several releases, and collects the questions."""
         self._rename_and_drop(declared.record, ())
-        if difference := layout_difference(in_names_of(declared, self.schema), self.schema):
+        difference = layout_difference(in_names_of(declared, self.schema), self.schema)
+        # The key may only have a field whose rename is not confirmed yet.
+        if difference and not self._may_be_renamed:
             raise self.schema.error(f"{difference}. {NEW_TABLE}")
         self._add_and_alter(declared.record, ())
 
@@ -80,6 +83,10 @@ class FieldChanges:
     def _expand(self, step: SchemaStep, note: str = "") -> None:
         self.schema = step.apply(self.schema)
         self._draft.add(Stage.EXPAND, step, note)
+
+    def _narrow(self, step: AlterField, note: str) -> None:
+        self._draft.add(Stage.TIGHTEN, step, note)
+        self._draft.is_stopped = True
 
     # --- fields that the classes no longer have -----------------------------------------------------------------------
 
@@ -98,9 +105,13 @@ class FieldChanges:
             if field in matches.values():
                 continue
             full_name = self._full_name(*path, field.name)
+            condition = ""
             if not self._answers.drops.pop(full_name, False):
-                raise FieldGone.at(full_name, [name for name, match in matches.items() if match is None])
-            self._drop(field, (*path, field.name))
+                candidates = [name for name, match in matches.items() if match is None]
+                self._answers.questions.append(FieldGone.at(full_name, candidates))
+                self._may_be_renamed.update((*path, name) for name in candidates)
+                condition = "if you drop it, "
+            self._drop(field, (*path, field.name), condition)
 
     def _rename(self, declared: Record, path: Path, new_name: str) -> None:
         name = ".".join(path)
@@ -111,9 +122,9 @@ class FieldChanges:
             raise self.schema.error(f"cannot rename {name!r}, because a class still has it. {advice}")
         self._expand(RenameField(self.schema.name, name, new_name), "Both names work until finish.")
 
-    def _drop(self, field: Field, path: Path) -> None:
+    def _drop(self, field: Field, path: Path, condition: str) -> None:
         full_name, note = self._full_name(*path), ""
-        fill = self._answers.values.pop(full_name, ...)
+        fill = self._answers.take_value(full_name, field.type)
         if fill is ... and field.is_required and path == (self.schema.expires,):
             # Rows go on expiring until `finish`.
             fill = _NEVER
@@ -125,7 +136,9 @@ class FieldChanges:
                     f"the old release needs {full_name} ({type_text(field.type)}) in the rows that the new one adds, "
                     "and its class must accept that value"
                 )
-                raise ValueNeeded.at(full_name, need, "allow None in it now, and drop it in a later release")
+                other_way = "allow None in it now, and drop it in a later release"
+                self._answers.questions.append(ValueNeeded.at(full_name, need, other_way, condition))
+                return
         if fill is not ...:
             fill = file_value(field.type, checked_value(field, "fill", fill)[0])
             note = "Until finish, the old release reads `fill` in the rows that the new one adds."
@@ -152,17 +165,15 @@ class FieldChanges:
     def _add(self, field: Field, path: Path) -> None:
         table, name, full_name = self.schema.name, ".".join(path), self._full_name(*path)
         known = field.missing or (tag_in(field) if field.is_required else ())
-        missing = self._answers.values.pop(full_name, file_value(field.type, known[0]) if known else ...)
+        missing = self._answers.take_value(full_name, field.type, file_value(field.type, known[0]) if known else ...)
         if missing is ... and field.is_required:
-            need = f"the new field {full_name} ({type_text(field.type)}) has no constant default for the stored rows"
-            if any(view.expires == name for view in self._views):
-                need += ", which will all expire at the time that you give"
-            raise ValueNeeded.at(full_name, need, "allow None in it, backfill it, and require it in a later release")
+            self._ask_for_missing(field, path)
+            return
         type_ = field.type
         if missing is None and fault_of(type_, None):
             type_ = union([type_, NULL])
             note = "Put a Backfill before this step, and apply with --stopped: the new release cannot read None."
-            self._draft.add(Stage.TIGHTEN, AlterField(table, name, outline(field.type)), note)
+            self._narrow(AlterField(table, name, outline(field.type)), note)
         options: dict[str, Any] = {
             "group": field.group,
             "may_be_absent": field.may_be_absent,
@@ -173,6 +184,15 @@ class FieldChanges:
         if self._is_in_element_without_id(path):
             note = f"{_WITHOUT_ID} {note}".strip()
         self._expand(self.added[-1], note)
+
+    def _ask_for_missing(self, field: Field, path: Path) -> None:
+        full_name = self._full_name(*path)
+        need = f"the new field {full_name} ({type_text(field.type)}) has no constant default for the stored rows"
+        if any(view.expires == ".".join(path) for view in self._views):
+            need += ", which will all expire at the time that you give"
+        other_way = "allow None in it, backfill it, and require it in a later release"
+        condition = "unless it is a renamed one, " if path in self._may_be_renamed else ""
+        self._answers.questions.append(ValueNeeded.at(full_name, need, other_way, condition))
 
     def _note_on_old_values(self, field: Field, path: Path) -> str:
         if any(one.name == path[-1] for one in self._stored(path[:-1]).dropped):
@@ -261,7 +281,7 @@ class FieldChanges:
             new = outline(new)
         if narrows:
             note = f"Was {type_text(old)}. {_NARROWED}"
-            self._draft.add(Stage.TIGHTEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
+            self._narrow(AlterField(table, name, new, may_be_absent=may_be_absent), note)
         elif not widens and not is_same(old, new):
             note = f"Was {type_text(old)}. {_RENAMED_MEMBERS}"
             self._draft.add(Stage.LOOSEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)

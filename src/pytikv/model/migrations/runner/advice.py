@@ -6,8 +6,9 @@ import datetime
 import itertools
 from collections.abc import Iterator, Sequence
 
+from pytikv.model.catalog.closed_tables import LET_COMPLETE
 from pytikv.model.errors import SchemaError
-from pytikv.model.migrations.runner.losses import repeated_drops
+from pytikv.model.migrations.runner.losses import doubted_drops, repeated_drops
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
@@ -16,6 +17,7 @@ from pytikv.model.migrations.steps.fields import AddField, DropField
 from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.rows.expiry import is_expired
+from pytikv.model.schemas.fit import MIGRATE
 
 _PASSED_ROWS = (
     "keeps what it has changed, and does not visit those rows again, even if they are written meanwhile. To redo "
@@ -35,7 +37,9 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         yield text
     if command == "apply":
         yield from _left_for_finish(folder, state, tasks)
-        yield from _functions_behind_drops(folder, state)
+        pending = pending_tasks(folder, state, len(folder.names))
+        yield from doubted_drops(folder, state, pending)
+        yield from _functions_behind_drops(folder, state, pending)
         yield from _functions_after_restore(folder, state, tasks)
     for task in repeated_drops(state, tasks):
         yield f"`{task}` of {folder.names[task.file]} runs again, and deletes what a restore has brought back"
@@ -68,9 +72,8 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
             yield f"{text}, so the new release must not rely on it before"
 
 
-def _functions_behind_drops(folder: Folder, state: State) -> Iterator[str]:
-    pending = pending_tasks(folder, state, len(folder.names))
-    drops = [task for task in pending if task.kind is Kind.STEP and isinstance(task.step, DropField)]
+def _functions_behind_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
+    drops = [task for task in pending if task.is_drop and task.loss]
     functions = [task for task in pending if task.is_data and task.file >= state.folder.position.applied]
     for drop, function in itertools.product(drops, functions):
         if drop.file < function.file and drop.place in state.existing.intersection(function.places):
@@ -136,6 +139,15 @@ def refuse_past_expiry(folder: Folder, state: State, now: datetime.datetime) -> 
                     f"`{task}` of {folder.names[task.file]} gives the expiry {time} to the rows of a release without "
                     "that field, so they would vanish at once: choose a time in the future, such as the year 9999"
                 )
+
+
+def within_step(error: str) -> str:
+    """Replace the advice that is meant for programs. The function of a step is itself a part of `apply`."""
+    own_table = (
+        "a function gets the schema of its own step, so declare its Table in the file, with only the fields that it "
+        "needs, and do not import that of the application"
+    )
+    return error.replace(MIGRATE, own_table).replace(f": {LET_COMPLETE}", ". ")
 
 
 def after_failure(state: State, task: Task) -> str:

@@ -7,17 +7,18 @@ conversion in fewer than three releases.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, needs_rule_gone
 from pytikv.model.migrations.steps.base import Subject
-from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
+from pytikv.model.migrations.steps.fields import DropField, FieldStep
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropIndex
-from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
+from pytikv.model.migrations.steps.tables import AlterTable, DropTable
 
 _STOPPED: Final = "Or stop all programs that use the tables, and run apply with --stopped (stopped=True)"
 
@@ -72,15 +73,14 @@ def refuse_losses(folder: Folder, state: State, due: Sequence[Task]) -> None:
     _, applied, finished = state.folder.position
     functions = [(at, task) for at, task in enumerate(due) if task.is_data and task.file >= applied]
     for at, task in enumerate(due):
-        is_drop = isinstance(task.step, (DropField, DropTable))
-        if not (is_drop or task.loss) or task.file < finished or task.place not in state.existing:
+        if not (task.is_drop or task.loss) or task.file < finished or task.place not in state.existing:
             continue
         for position, function in functions:
-            if task.place in function.places and position < at and is_drop:
+            if task.place in function.places and position < at and task.is_drop:
                 raise _drop_behind_function(folder, function, task)
             if task.place in function.places and position > at and _needs_own_release(folder, task, function):
                 raise _function_behind_loss(folder, state, task, function)
-        if is_drop and task.file >= applied:
+        if task.is_drop and task.file >= applied:
             _refuse_skipped_release(folder, state, task)
 
 
@@ -88,7 +88,7 @@ def _needs_own_release(folder: Folder, earlier: Task, function: Task) -> bool:
     """Tell whether a loss cannot wait for a function, or drops a field while the function gets a new one to fill."""
     if not earlier.is_after:
         return bool(earlier.loss)
-    added = [task for task in folder.tasks if isinstance(task.step, (AddField, CreateTable))]
+    added = [task for task in folder.tasks if task.step and task.step.adds_storage]
     has_target = any(earlier.file <= task.file <= function.file and task.place in function.places for task in added)
     return isinstance(earlier.step, DropField) and has_target
 
@@ -110,28 +110,83 @@ def _function_behind_loss(folder: Folder, state: State, loss: Task, function: Ta
     )
 
 
+class _Release(NamedTuple):
+    """A file that may stand for the release which begins to read the result of a function."""
+
+    file: int
+    is_likely: bool
+
+
 def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
+    for release, text in _skipped_releases(folder, state, drop):
+        if release.is_likely:
+            raise SchemaError(
+                f"{folder.names[drop.file]} cannot be applied, because it would {drop}. {text}. "
+                + _ways_past(folder, state, release.file)
+            )
+
+
+def doubted_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
+    """Describe the new drops that may come too early for a conversion, although that has probably ended long ago."""
+    for drop in pending:
+        if drop.is_drop and drop.file >= state.folder.position.applied and drop.place in state.existing:
+            for release, text in itertools.islice(_skipped_releases(folder, state, drop), 1):
+                name = folder.names[release.file]
+                yield f"finish will {drop}. {text}. If so, first deploy and finish the release with {name}"
+
+
+def _skipped_releases(folder: Folder, state: State, drop: Task) -> Iterator[tuple[_Release, str]]:
     """The release that converts a field still reads it, so it must not run beside one that no longer writes it."""
     for task in reversed(folder.tasks):
-        has_run = task.is_data and state.has_run(task, drop.place)
-        for skipped in awaited_releases(folder, state, task) if has_run else ():
-            if skipped < drop.file:
-                raise _skipped_release(folder, state, task, skipped, drop)
+        if not (task.is_data and state.has_run(task, drop.place)):
+            continue
+        name = folder.names[task.file]
+        text = f"The release with {name} may still run, and read these values in place of the result of `{task}`"
+        yield from ((one, text) for one in _second_releases(folder, state, task) if one.file < drop.file)
+    text = f"The release with a conversion that {folder.names[0]} replaces may still run, and read these values"
+    yield from ((one, text) for one in _after_squash(folder, state) if one.file < drop.file)
 
 
-def awaited_releases(folder: Folder, state: State, function: Task) -> list[int]:
-    """Return the unfinished files that may stand for the release which begins to read the result of a function.
+def awaited_releases(folder: Folder, state: State, passed: Sequence[Task]) -> set[int]:
+    """Return the unfinished files that hold up a drop, because of the functions among some steps."""
+    releases = [one for task in passed for one in _second_releases(folder, state, task)]
+    return {one.file for one in (*releases, *_after_squash(folder, state)) if one.is_likely}
+
+
+def _after_squash(folder: Folder, state: State) -> list[_Release]:
+    """An empty file behind no function may belong to one that was squashed."""
+    if not folder.migrations[0].replaced:
+        return []
+    functions = [task.file for task in folder.tasks if task.file and task.is_data and task.is_after]
+    unfinished = range(
+        max(state.folder.position.finished, state.folder.initial), min(functions, default=len(folder.names))
+    )
+    return [_Release(file, is_likely=True) for file in unfinished if folder.migrations[file].is_empty]
+
+
+def _second_releases(folder: Folder, state: State, function: Task) -> list[_Release]:
+    """Return the unfinished files that may stand for the second release of a conversion.
 
     These are the empty ones. If another file is the first to change the field or table that was added for the
-    function, that one counts too.
+    function, that is a guess. It is likely only until the store has finished a later file than the function's.
     """
     if not (function.is_data and function.is_after):
         return []
-    later = range(function.file + 1, len(folder.names))
-    empty = [file for file in later if not folder.migrations[file].steps]
-    first = sorted([*empty, *_files_on_targets(folder, function)])[:1]
     finished = max(state.folder.position.finished, state.folder.initial)
-    return [file for file in sorted({*empty, *first}) if file >= finished]
+    found = _empty_files(folder, function.file)
+    guess = next(_files_on_targets(folder, function), None)
+    if guess is not None and all(guess < one.file for one in found):
+        found.insert(0, _Release(guess, is_likely=finished <= function.file + 1))
+    return [one for one in found if one.file >= finished]
+
+
+def _empty_files(folder: Folder, file: int) -> list[_Release]:
+    """Return the empty files behind a function. Once it has had one, those behind another function are for that."""
+    empty = [later for later in range(file + 1, len(folder.names)) if folder.migrations[later].is_empty]
+    if not empty:
+        return []
+    others = [task.file for task in folder.tasks if task.is_data and task.is_after and task.file > empty[0]]
+    return [_Release(later, is_likely=not others or later < others[0]) for later in empty]
 
 
 def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
@@ -141,26 +196,16 @@ def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
             continue
         if task.file > function.file:
             tables = {Subject(name, "table", name) for name in task.step.tables}
-            is_drop = isinstance(task.step, (DropField, DropTable))
-            if not is_drop and not targets.isdisjoint(task.step.touches | tables):
+            if not task.is_drop and not targets.isdisjoint(task.step.touches | tables):
                 yield task.file
         # A function may have a file of its own, behind the one that `make` has written.
-        elif task.file >= max(function.file - 1, 1) and isinstance(task.step, (AddField, CreateTable)):
+        elif task.file >= max(function.file - 1, 1) and task.step.adds_storage:
             targets |= task.step.touches
-
-
-def _skipped_release(folder: Folder, state: State, function: Task, skipped: int, drop: Task) -> SchemaError:
-    return SchemaError(
-        f"{folder.names[drop.file]} cannot be applied, because it would {drop}. The release with "
-        f"{folder.names[function.file]} may still run, and read these values in place of the result of `{function}`. "
-        + _ways_past(folder, state, skipped)
-    )
 
 
 def repeated_drops(state: State, tasks: Sequence[Task]) -> list[Task]:
     """Return the planned drops that the store has done before, on tables that a restore has taken back."""
-    drops = [task for task in tasks if task.kind is Kind.STEP and isinstance(task.step, (DropField, DropTable))]
-    return [task for task in drops if task.place in state.existing and _was_done(state, task)]
+    return [task for task in tasks if task.is_drop and task.place in state.existing and _was_done(state, task)]
 
 
 def _was_done(state: State, task: Task) -> bool:

@@ -16,24 +16,25 @@ from pytikv.jobs.stored import forget_job, forget_jobs
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.adoption import EarlierRows, read_past
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import link_of, parent_of
-from pytikv.model.migrations.runner.effects import schema_before
+from pytikv.model.migrations.runner.effects import schema_before, step_for
 from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label
 from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
+from pytikv.model.migrations.steps.base import RowWork
 from pytikv.model.migrations.steps.data import Backfill
-from pytikv.model.migrations.steps.fields import AddField, DropField
 from pytikv.model.migrations.steps.references import AddReference
 from pytikv.model.migrations.steps.rules import AddIndex
-from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.place import Place
+from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.builds import Build
 from pytikv.model.upkeep.maintenance import Maintenance
@@ -71,10 +72,12 @@ class Work:
         match self._task.kind:
             case Kind.END_ADOPTION:
                 return await self._end_adoption()
+            case Kind.END_CREATION:
+                await self._end_creation()
             case Kind.REPAIR:
                 return await self._repair()
             case Kind.PURGE:
-                return await Purge(self._db, self._schema, self._pace, self._on_progress).run()
+                return await Purge(for_deleting(self._db), self._schema, self._pace, self._on_progress).run()
             case Kind.WITHDRAW:
                 await self.withdraw()
             case Kind.CANCEL_JOB:
@@ -84,32 +87,37 @@ class Work:
         return NO_ROWS
 
     async def _step(self) -> Progress:
-        step = self._task.step
-        assert step is not None
-        if isinstance(step, Backfill):
-            job = BackfillJob(self._db, self._task)
-            return await job.run(self._schema, step.function, step.keep_updated, self._pace, self._on_progress)
-        if isinstance(step, DropField):
-            # It has only waited for the leases. The purge deletes the values.
-            return NO_ROWS
-        if isinstance(step, AlterTable):
-            return await Sweep(self._db, self.rows, Pace(self._pace.batch), self._on_progress).run(full=True)
-        if step.scans or isinstance(step, AddField):
-            test = functools.partial(_constraints_of, self._schema)
-            return await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
-        if isinstance(step, AddIndex):
-            return await self._build([step.index.name])
-        # A reference stays in force until the one that replaces it is ready.
-        linked = await self._link([step.reference]) if isinstance(step, AddReference) else None
-        removed = await self._keep_only(step.apply(self._schema))
-        return linked or removed
+        step = step_for(self._before, self._task)
+        match step.work(self._before):
+            case RowWork.BACKFILL:
+                assert isinstance(step, Backfill)
+                job = BackfillJob(self._db, self._task)
+                return await job.run(self._schema, step.function, step.keep_updated, self._pace, self._on_progress)
+            case RowWork.SWEEP:
+                return await Sweep(self._db, self.rows, Pace(self._pace.batch), self._on_progress).run(full=True)
+            case RowWork.SCAN:
+                test = functools.partial(_constraints_of, self._schema)
+                return await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
+            case RowWork.BUILD:
+                assert isinstance(step, AddIndex)
+                return await self._build([step.index.name])
+            case RowWork.LINK:
+                assert isinstance(step, AddReference)
+                # A reference stays in force until the one that replaces it is ready.
+                linked = await self._link([step.reference])
+                await self._keep_only(step.apply(self._schema))
+                return linked
+            case RowWork.REMOVE:
+                return await self._keep_only(step.apply(self._schema))
+            case _:
+                return NO_ROWS
 
     async def withdraw(self) -> None:
         """Remove the indexes, links and jobs that the running step has added."""
         if self._before != self._schema:
             await self._keep_only(self._before)
         for label in (scan_label(self._schema.place), link_label(self._schema.place)):
-            await forget_job(self._db, label.name)
+            await forget_job(for_deleting(self._db), label.name)
 
     async def _repair(self) -> Progress:
         progress = await self._build(self._schema.indexes)
@@ -124,17 +132,30 @@ class Work:
         test = functools.partial(EarlierRows, self._schema, past, "rules")
         await Scan(self._db, self._schema, test, self._pace, self._on_progress).run(self._since)
         # Earlier versions computed entries with their own defaults and code.
-        check = NamedCheck(self._db, self.rows, self._pace, self._on_progress, repair=True)
-        report = await check.run_named("adoption")
+        progress = await self._correct_entries("adoption")
+        await self._repair()
+        # No call can continue a `migrate` any more.
+        table = table_label(self._schema.place)
+        await forget_jobs(self._db, lambda label: label.table == table and label.kind in ("migrate", "upgrade"))
+        return progress
+
+    async def _end_creation(self) -> None:
+        rows = [prefix_range(self._schema.place.rows_head)]
+        if await is_empty(await self._db.snapshot(), rows):
+            return
+        test = functools.partial(_constraints_of, self._schema)
+        if faults := await Scan(self._db, self._schema, test, self._pace, None).faults_in(rows):
+            raise SchemaError(faults)
+        await self._correct_entries("creation")
+
+    async def _correct_entries(self, job: str) -> Progress:
+        """Repair all indexes. Raises SchemaError for what only the user can correct, such as a duplicate."""
+        report = await NamedCheck(self._db, self.rows, self._pace, self._on_progress, repair=True).run_named(job)
         if not report.is_sound:
             left = (one for one in report.problems if one.kind not in ("missing", "wrong", "dangling"))
             first = next(left, report.problems[0])
             reason = first.reason or f"the entry {escape(first.key)} of index {first.index!r} is a {first.kind}"
             raise SchemaError(f"{reason}. table.check(db) lists all such rows")
-        await self._repair()
-        # No call can continue a `migrate` any more.
-        table = table_label(self._schema.place)
-        await forget_jobs(self._db, lambda label: label.table == table and label.kind in ("migrate", "upgrade"))
         return Progress(report.rows, report.repaired, None)
 
     async def _catalog_row(self, place: Place) -> CatalogRow:
@@ -164,7 +185,7 @@ class Work:
         row, progress = await self._catalog_row(schema.place), NO_ROWS
         kept = [link_of(schema, ref) for ref in schema.refs]
         if not all(link.among(kept) for link in row.links_of(schema.place)):
-            await Linking(self.rows.catalog.declaration, backend_of(self._db)).keep_only(kept)
+            await Linking(self.rows.catalog.declaration, backend_of(for_deleting(self._db))).keep_only(kept)
         maintenance = Maintenance(for_deleting(self._db), self.rows, self._pace, self._on_progress)
         # After an interruption, an index may have entries although the catalog no longer lists it.
         for name in sorted({*row.index_states, *self._schema.indexes} - schema.indexes.keys()):
