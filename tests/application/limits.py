@@ -33,14 +33,13 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     "client.txn.retries": {
         "_FETCHED_AHEAD_BYTES": _BYTES,
         "_LOST_WRITES": (0, 1),
-        **dict.fromkeys(["MAX_TURNS", "MAX_RANGES", "MAX_LOCKS", "COHORT", "MAX_WARM", "_QUICK_RETRIES"], _COUNT),
-        **dict.fromkeys(["_LARGE_CROWD", "MAX_TICKETS", "MAX_ROW_QUEUES", "MAX_RANGE_QUEUES"], _COUNT),
-        **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG", "_KEY_PARTS", "_COUNTED_ROWS"], _COUNT),
+        **dict.fromkeys(["MAX_TURNS", "MAX_QUEUED", "MAX_MOVES"], _COUNT),
+        **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG", "_KEY_PARTS"], _COUNT),
     },
     "client.txn.serializable": {
         "KEPT_BYTES": (0, 100, 200, 1000),
         "WAVE_BYTES": _BYTES,
-        **dict.fromkeys(["_JOINED_PAIRS", "_OWN_CHUNK", "_QUICK_RANGES", "_QUICK_KEYS"], _COUNT),
+        **dict.fromkeys(["_JOINED_PAIRS", "_OWN_CHUNK", "_QUICK_RANGES", "_QUICK_KEYS", "_KEPT_BYTES"], _COUNT),
         "_SHARED_CONNECTION_REQUESTS": _COUNT,
     },
     "client.txn.state": dict.fromkeys(
@@ -48,7 +47,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     ),
     "client.txn.writes": {
         **dict.fromkeys(["PREWRITE_BYTES", "BULK_PREWRITE_BYTES", "HEARTBEAT_BYTES", "BASE_TTL_BYTES"], (500, 2000)),
-        **dict.fromkeys(["_RESOLVE_CONCURRENCY", "_MOST_POSTED", "SPLIT_KEYS_MAX"], _COUNT),
+        **dict.fromkeys(["_RESOLVE_CONCURRENCY", "_MOST_POSTED", "SPLIT_KEYS_MAX", "MAX_STORE_MOVES"], _COUNT),
         "PRESPLIT_BYTES": (8000,),
     },
     "jobs": dict.fromkeys(["_ATTACHMENTS_IN_PAGE", "MAX_PARTS", "ENOUGH_PARTS"], _COUNT) | {"_FINE_PARTS": (32,)},
@@ -141,8 +140,7 @@ FIXED: dict[str, dict[str, str]] = {
     "it follows from the size of the keys that a store takes": {"model.storage": "_LOCKABLE_BYTES"},
     "it measures time or patience, which the faults vary": {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
-        "client.txn.retries": "_SPREAD _MORE_EVIDENCE BUSY_PATIENCE _HEAD_START _LAST_LOOK _PAUSE_FACTOR _POLLS",
-        "client.txn.retries.turns.losses": "_QUICKER",
+        "client.txn.retries": "_SPREAD _PAUSE_FACTOR _POLLS",
         "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
         "model": "*_S _ATTEMPTS _LOST_COMMITS _LOOP_TURNS _SHORT_SHARE",
         "model.migrations.runner": "_REPAIRS",

@@ -341,7 +341,7 @@ def test_run_and_attempts_try_again(db: pytikv.TransactionClient) -> None:
 def test_a_hot_key_is_tried_for_as_long_as_there_is_time(target: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Not only for ten attempts."""
     # The rival runs inside the attempt, so it can win only after the attempt's lock on the row has expired.
-    monkeypatch.setattr("pytikv.client.txn.retries.turns.store_locks.TTL_MS", 1)
+    monkeypatch.setattr("pytikv.client.txn.writes.retry_locks.TTL_MS", 1)
     monkeypatch.setattr("pytikv.client.txn.retries.policy.CAP_S", 0.004)
     with pytikv.TransactionClient.connect(target) as db:
         tries = []

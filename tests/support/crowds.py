@@ -12,7 +12,7 @@ from collections import Counter
 import pytest
 
 from pytikv import AsyncTransactionClient
-from pytikv.client.txn.retries.turns.place import Turns
+from pytikv.client.txn.retries.turns import Turns
 from pytikv.server.config import ServeConfig
 from pytikv.server.engine.interface import CF_LOCK
 from pytikv.server.serve import Server
@@ -93,14 +93,25 @@ class Simulation:
         # Locks are released in the background.
         await self.rt.sleep(20 * TRIP_S)
         assert [len(tickets_of(db)) for db in self._clients] == [0] * len(self._clients)
+        assert not any(map(lines_of, self._clients))
         assert self.locks() == 0
 
 
-def tickets_of(db):
-    """Return a live view of the places that the calls of a client have in its queues for turns."""
+def _turns_of(db):
     backend = getattr(db, "_core", db)._connection.backend
-    turns = None if backend is None else backend.shared.get(Turns)
-    return [] if turns is None else turns.queues.tickets.keys()
+    return None if backend is None else backend.shared.get(Turns)
+
+
+def tickets_of(db):
+    """Return a live view of the calls of a client that wait for a turn or have got one."""
+    turns = _turns_of(db)
+    return [] if turns is None else turns.queued
+
+
+def lines_of(db):
+    """Return the keys at which a call of a client has the turn."""
+    turns = _turns_of(db)
+    return [] if turns is None else list(turns.lines.by_key)
 
 
 @pytest.fixture

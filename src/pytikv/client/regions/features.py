@@ -39,6 +39,7 @@ class Feature(enum.Enum):
 
     RC_CHECK_TS = "6.0.0", 'isolation="RCCheckTS"'
     ONLY_IF_EXISTS = "6.3.0", "only_if_exists"
+    CONSTRAINT_CHECK = "6.3.0", "a pessimistic prewrite of keys without locks"
     # TiKV has the mode since 6.5, but only 7.1 checks `for_update_ts_constraints`, which reveal a lost lock.
     # 7.1 still panics on such a lock if a late request takes it after the commit (fixed by tikv commit a24d9d6838).
     FORCE_LOCK = "7.2.0", "fair_locking"

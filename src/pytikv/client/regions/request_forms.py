@@ -54,13 +54,20 @@ def _prewrites_shared_lock(request: kvrpcpb.PrewriteRequest) -> bool:
     return request.for_update_ts != 0 and any(mutation.op == kvrpcpb.SharedLock for mutation in request.mutations)
 
 
+def _checks_constraint(request: kvrpcpb.PrewriteRequest) -> bool:
+    return request.for_update_ts != 0 and kvrpcpb.PrewriteRequest.DO_CONSTRAINT_CHECK in request.pessimistic_actions
+
+
 FORMS: Final[dict[str, Sequence[Form]]] = {
     rpcs.KV_PESSIMISTIC_LOCK.name: (
         Form(Feature.SHARED_LOCKS, _takes_shared_lock),
         Form(Feature.FORCE_LOCK, _forces_lock, optional_field="wake_up_mode"),
         Form(Feature.ONLY_IF_EXISTS, _locks_only_if_exists, optional_field="lock_only_if_exists"),
     ),
-    rpcs.KV_PREWRITE.name: (Form(Feature.SHARED_LOCKS, _prewrites_shared_lock),),
+    rpcs.KV_PREWRITE.name: (
+        Form(Feature.SHARED_LOCKS, _prewrites_shared_lock),
+        Form(Feature.CONSTRAINT_CHECK, _checks_constraint),
+    ),
     # Before 7.6, the scheduler panics: "write lock is expected" in src/storage/txn/scheduler.rs.
     rpcs.KV_PESSIMISTIC_ROLLBACK.name: (Form(Feature.REGION_ROLLBACK, _has_no_keys, is_fatal=True),),
     rpcs.KV_FLUSH.name: (Form(Feature.PIPELINED, _always),),

@@ -26,6 +26,7 @@ from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, shows
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.blocks import BlockLoop
 from pytikv.client.txn.retries.loop import run_retried
+from pytikv.client.txn.retries.turns import Turns
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, WrongType
@@ -89,6 +90,8 @@ class AsyncTransactionClient(AsyncAdministration):
             await backend.rt.gather(*(feed.close(ClientClosed("the client was closed")) for feed in feeds))
         if (stop := backend.shared.get(STOP_SAFE_TIMESTAMP)) is not None:
             stop()
+        if (turns := backend.shared.get(Turns)) is not None:
+            turns.close()
         engine.Heartbeats.of(backend).close()
         await engine.Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
 

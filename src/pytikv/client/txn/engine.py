@@ -17,9 +17,11 @@ _HOMES: Final = {
     "Ending": "pytikv.client.txn.writes.ending",
     "Found": "pytikv.client.txn.writes.lock_requests",
     "Heartbeats": "pytikv.client.txn.writes.heartbeat",
+    "HeldKeys": "pytikv.client.txn.writes.retry_locks",
     "LockWish": "pytikv.client.txn.writes.lock_requests",
     "PessimisticLocks": "pytikv.client.txn.writes.pessimistic",
     "Pipeline": "pytikv.client.txn.writes.pipelined",
+    "RetryLocks": "pytikv.client.txn.writes.retry_locks",
     "SnapshotReader": "pytikv.client.txn.reads.snapshot_reader",
     "SnapshotScan": "pytikv.client.txn.reads.scan",
     "Visibility": "pytikv.client.txn.gc.visibility",
@@ -54,6 +56,8 @@ if TYPE_CHECKING:
     from pytikv.client.txn.writes.lock_requests import LockWish as LockWish
     from pytikv.client.txn.writes.pessimistic import PessimisticLocks as PessimisticLocks
     from pytikv.client.txn.writes.pipelined import Pipeline as Pipeline
+    from pytikv.client.txn.writes.retry_locks import HeldKeys as HeldKeys
+    from pytikv.client.txn.writes.retry_locks import RetryLocks as RetryLocks
 else:
     # A transaction on a backend that `connect` did not open, as in a simulation, loads the parts at their first use.
     def __getattr__(name: str) -> object:

@@ -45,7 +45,7 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.operations.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.operations.reads import TransactionReads
 from pytikv.client.txn.operations.scan import TransactionScan
-from pytikv.client.txn.operations.writes import TransactionWrites
+from pytikv.client.txn.operations.writes import Retry, TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.state.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, WriteBuffer
@@ -142,9 +142,9 @@ class AsyncTransaction(AsyncScans):
         """Fetch start_ts. Raises InvalidArgument if the transaction has already begun."""
         if self._life.state is not NEW:
             raise InvalidArgument("the transaction has already begun")
+        backend, options, writes = self._backend, self._options, self._writes
         self._life.enter()
         try:
-            backend, options, writes = self._backend, self._options, self._writes
             self._begun_s = now = backend.rt.now()
             ts = await backend.timestamp(end_of_call(now, backend.config))
             if options.start_ts is None:
@@ -155,6 +155,8 @@ class AsyncTransaction(AsyncScans):
                 writes.locks = engine.PessimisticLocks(backend, options, ts, self._begun_s, self._buffer)
             if options.pipelined:
                 writes.pipeline = engine.Pipeline(backend, options, ts, self._begun_s, self._buffer)
+            if writes.retry is not None and writes.retry.locks_first:
+                await self._lock_first(writes.retry, ts)
             self._drop_guard = DropGuard(ts, writes)
             if current_block():
                 self._begin_inside(surrounding_transactions())
@@ -163,9 +165,22 @@ class AsyncTransaction(AsyncScans):
             if writes.retry is not None and writes.retry.likely_keys:
                 await self._reads().fetch_ahead(writes.retry.likely_keys)
             self._life.state = OPEN
+        except BaseException:
+            # Nobody ends a transaction that has not begun, and a retry may have locks already.
+            if writes.retry is not None and writes.retry.locks_first:
+                await self._release(waits=False)
+            raise
         finally:
             self._life.leave()
         return self
+
+    async def _lock_first(self, retry: Retry, now_ts: Timestamp) -> None:
+        """Let a retry lock the keys at which it has lost, and read after that."""
+        writes = self._writes
+        self._start_ts = await retry.lock_first(writes, now_ts)
+        self._begun_s = self._backend.rt.now()
+        if writes.locks is None:
+            self._id = self._start_ts if writes.held is None else writes.held.id
 
     async def _begin_at(self, given: Timestamp, newest: Timestamp) -> Timestamp:
         """Begin at a given timestamp, and return the transaction's id.
@@ -191,7 +206,7 @@ class AsyncTransaction(AsyncScans):
     def start_ts(self) -> Timestamp:
         """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
 
-        It is also the id in its locks, unless it was given as an option.
+        It is also the id in its locks, unless it was given as an option, or a retry has locked keys before its reads.
         """
         if self._start_ts is None:
             raise InvalidArgument(f"the transaction {NEW.value}")
@@ -558,7 +573,9 @@ class AsyncTransaction(AsyncScans):
         own_id, read_ts = self._id, self._start_ts
         assert own_id is not None
         assert read_ts is not None
-        ending = engine.Ending(self._options, self._writes, read_ts, own_id, self._begun_s)
+        holder = self._writes.locks or self._writes.held
+        begun_s = self._begun_s if holder is None else holder.begun_s
+        ending = engine.Ending(self._options, self._writes, read_ts, own_id, begun_s)
         try:
             await ending.commit(self._conditions.values() if self._conditions else ())
         except WriteConflict as error:
@@ -621,3 +638,5 @@ class AsyncTransaction(AsyncScans):
             self._drop_guard.__class__ = Disarmed
         if self._writes.locks is not None:
             self._writes.locks.end_beat()
+        if self._writes.held is not None:
+            self._writes.held.release()

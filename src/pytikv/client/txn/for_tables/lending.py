@@ -101,7 +101,7 @@ class Lender(AsyncTransaction):
         return [key for key, flags in self._buffer.flagged() if flags & MUST_NOT_EXIST]
 
     def discard(self) -> None:
-        """End the transaction if it is open. It has no locks, so nothing is sent."""
+        """End the transaction if it is open. The locks of a retry are released in the background."""
         self._end_unsent()
 
 
@@ -124,7 +124,6 @@ class SharedTransaction(AsyncTransaction):
         self._buffer = self._writes.buffer = lender._buffer
         self._writes.log, self._writes.retry = lender._writes.log, lender._writes.retry
         self._made_reads = lender._reads().shared_with(self._writes)
-        self._life.on_operation = lender._life.on_operation
         self._life.state = OPEN
         self._enter_block(runner_of(self._backend.rt))
         borrower.recall_inner(self)

@@ -9,13 +9,14 @@ The caller has checked the arguments, and holds the transaction's token (`state.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Container, Mapping, Sequence
-from typing import Protocol
+from collections.abc import Container, Mapping, Sequence
+from typing import Final, Protocol
 
 from pytikv.calls.current import end_of_call
 from pytikv.calls.iterators import UsedIterators
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.serializable.anchors import Anchors
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state.buffer import LOCKED, MUST_NOT_EXIST, WriteBuffer
@@ -23,6 +24,9 @@ from pytikv.client.txn.state.nesting import Nest
 from pytikv.client.txn.state.savepoint import AllOrNone, Savepoint, Savepoints
 from pytikv.client.txn.state.sharing.tracker import Tracker
 from pytikv.errors import InvalidArgument, KeyExists, LockTimeout, format_key
+from pytikv.types import Timestamp
+
+_NO_ANCHORS: Final[Anchors] = {}
 
 
 class Retry(Protocol):
@@ -32,9 +36,14 @@ class Retry(Protocol):
     likely_keys: Sequence[bytes]
     replaceable_keys: Container[bytes]
     has_free_moves: bool
+    locks_first: bool
 
-    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
-        """Raise WriteConflict if the attempt should wait for its turn. Return what its commit must await first."""
+    async def lock_first(self, writes: TransactionWrites, now_ts: Timestamp) -> Timestamp:
+        """Lock the keys of the attempt's turn, and return its read timestamp. Call this only if `locks_first`."""
+        ...
+
+    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
+        """Raise WriteConflict if the attempt should wait for its turn."""
 
     def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
         """Tell whether a retry without a locked key is better than a wait for that key."""
@@ -48,13 +57,29 @@ class Retry(Protocol):
 class TransactionWrites:
     """Every write and lock of one transaction goes through this object."""
 
-    __slots__ = ("backend", "buffer", "locks", "log", "nest", "pipeline", "retry", "savepoints", "tracker")
+    __slots__ = (
+        "anchors",
+        "backend",
+        "buffer",
+        "held",
+        "locks",
+        "log",
+        "nest",
+        "pipeline",
+        "retry",
+        "savepoints",
+        "tracker",
+    )
 
     def __init__(self, backend: TxnBackend, buffer: WriteBuffer, tracker: Tracker | None) -> None:
         self.backend = backend
         self.buffer = buffer
         self.tracker = tracker
         self.locks: engine.PessimisticLocks | None = None
+        self.held: engine.HeldKeys | None = None
+        """The locks that an optimistic retry has taken before its reads."""
+        self.anchors = _NO_ANCHORS
+        """The anchors that the commit checks, with their ranges."""
         self.pipeline: engine.Pipeline | None = None
         self.savepoints: Savepoints | None = None
         self.log: ReadLog | None = None
@@ -225,14 +250,15 @@ class TransactionWrites:
                 pairs[key] = entry.found
         return pairs
 
-    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
-        """Raise an error if a commit that has read these ranges must not go on. Return what it must await first."""
+    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> None:
+        """Raise an error if a commit that has read these ranges must not go on."""
         if self.nest is not None:
             if self.locks is None:
                 self.nest.refuse_commit(self.backend, self.buffer.sorted_keys())
             self.nest.refuse_repetition(self.backend, self.buffer)
             self.nest.warn_of_repetition()
-        return None if self.retry is None else self.retry.admit(self, stretches, start_ts)
+        if self.retry is not None:
+            self.retry.admit(self, stretches, start_ts)
 
     def can_avoid(self, key: bytes) -> bool:
         """Tell whether a retry without a locked key is better than a wait for that key."""

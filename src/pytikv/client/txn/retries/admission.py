@@ -24,7 +24,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
-from pytikv.client.txn.retries.turns.place import Turns
+from pytikv.client.txn.retries.turns import Turns
 from pytikv.client.txn.state.lifecycle import COMMITTED, Lifecycle
 from pytikv.rt.interface import Future
 from pytikv.rt.timers import LazyTimer
@@ -83,7 +83,7 @@ class Admission:
 
     def __init__(self, backend: TxnBackend) -> None:
         self._rt = backend.rt
-        self._tickets = shared_service(backend, Turns, Turns).queues.tickets
+        self._queued = shared_service(backend, Turns, Turns).queued
         self._running: set[Arrival] = set()
         """The first attempts that have begun lately. Those that wait for something slow are dropped."""
         self._last_start = 0.0
@@ -130,7 +130,7 @@ class Admission:
     def leave(self, arrival: Arrival, must_queue: bool = False) -> None:
         """Note the end of a first attempt, and whether its call now queues for a turn."""
         self._running.discard(arrival)
-        if must_queue and len(self._tickets) >= LONG_QUEUE:
+        if must_queue and len(self._queued) >= LONG_QUEUE:
             arrival.was_wasted = True
             name, arguments = arrival.traits()
             self._crowds[name] = self._crowds.get(name, arguments) & arguments
@@ -152,7 +152,7 @@ class Admission:
         return len(latest) == CROWD_BATCH and arrival.at - latest[0] < _ARRIVING_S
 
     def _resembles_crowd(self, arrival: Arrival) -> bool:
-        if len(self._tickets) < LONG_QUEUE:
+        if len(self._queued) < LONG_QUEUE:
             self._crowds.clear()
             self._mixed.clear()
             return False

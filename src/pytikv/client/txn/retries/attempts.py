@@ -15,7 +15,7 @@ their transactions: the inner transactions that they committed (`state.nesting`)
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Container, Sequence
+from collections.abc import Callable, Container, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -25,12 +25,12 @@ from pytikv.calls.iterators import UsedIterators
 from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
+from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries import wording
 from pytikv.client.txn.retries.admission import Admission, Arrival
 from pytikv.client.txn.retries.policy import Policy, early_start, has_time_to_queue, last_start
-from pytikv.client.txn.retries.turns.commits import Commit
-from pytikv.client.txn.retries.turns.place import Place, Turns
-from pytikv.client.txn.retries.turns.waiting import Limits
+from pytikv.client.txn.retries.turns import Place, anchors_of
+from pytikv.client.txn.serializable.conflicts import must_wait
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -38,6 +38,7 @@ from pytikv.errors import DeadlineExceeded, KeyLocked, ReadConflict, Transaction
 from pytikv.observe.redaction import Quoting, containing, quote_error
 from pytikv.observe.telemetry import gave_up
 from pytikv.settings.strictness import Hazard, report
+from pytikv.types import Timestamp
 
 _FETCHED_AHEAD_BYTES: Final = 256 << 10
 
@@ -59,6 +60,10 @@ class Attempts:
     """The keys of the running attempt for which a retry would lock others."""
     has_free_moves = False
     """Whether a retry with other keys does not count toward the limit of attempts."""
+    locks_first = False
+    """Whether the running attempt locks keys before its reads."""
+    _options: TxnOptions
+    """Those of the attempt that has failed."""
     _began = 0.0
     _attempt_began = 0.0
     _attempt_s = 0.0
@@ -66,7 +71,6 @@ class Attempts:
     _arrival: Arrival | None = None
     _place: Place | None = None
     _iterators: UsedIterators | None = None
-    _commit: Commit | None = None
     _conflicts: tuple[int, float, Quoting] | None = None
     """How many attempts ended with a conflict, and when and how the last of them did."""
     _advice = ""
@@ -119,8 +123,16 @@ class Attempts:
         self.made += 1
         txn._writes.retry = self
         if self._place is not None:
-            self._place.begin(txn._life, txn.is_pessimistic)
+            self.locks_first = bool(self._place.to_lock)
         self.recall_inner(txn)
+
+    async def lock_first(self, writes: TransactionWrites, now_ts: Timestamp) -> Timestamp:
+        """Lock the keys of the attempt's turn, and return its read timestamp. Call this only if `locks_first`."""
+        assert self._place is not None
+        read_ts = await self._place.lock(writes, now_ts)
+        # The wait for others does not make the attempt a slow one.
+        self._attempt_began = self._backend.rt.now()
+        return read_ts
 
     def recall_inner(self, txn: AsyncTransaction) -> None:
         """Tell an attempt what the inner transactions of the earlier ones have applied."""
@@ -133,11 +145,9 @@ class Attempts:
         """Note that no attempt follows. May be called again."""
         if self._arrival is not None:
             # The first commit of a crowd finds no queue, but one forms behind it.
-            if self._commit is not None and self._commit.tickets:
+            if self._place is not None and self._place.has_met_others:
                 self._arrival.has_met_queue = True
             self._backend.shared[Admission].leave(self._arrival)
-        if self._commit is not None:
-            self._backend.shared[Turns].commits.end(self._commit)
         if self._place is not None:
             self._place.end()
 
@@ -157,29 +167,25 @@ class Attempts:
 
     # --- before the commit --------------------------------------------------------------------------------------------
 
-    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> Awaitable[None] | None:
-        """Raise WriteConflict if the attempt should wait for its turn. Return what its commit must await first."""
-        turns = self._backend.shared.get(Turns) or shared_service(self._backend, Turns, Turns)
-        self._commit = commit = Commit(writes.buffer.sorted_keys(), writes.locks is None)
-        turns.commits.begin(commit, stretches)
-        if turns.queues.tickets or turns.rivals.until or self._place is not None:
-            self._stop_if_busy(writes, stretches, commit, start_ts)
-        return None if self._place is None else self._place.open_fences()
+    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
+        """Raise WriteConflict if the attempt should wait for its turn. Otherwise hold the turn during its commit."""
+        place = self._place = self._place or Place(self._backend)
+        anchors = anchors_of(writes, stretches) if stretches else writes.anchors
+        busy = place.hold(writes, anchors, insists=place.has_turn)
+        if busy is not None and not place.has_turn:
+            # A call without the time to queue takes its chance, unless a commit that is under way leaves it none.
+            if self._may_queue(writes) and (self._has_time_to_queue() or place.is_hopeless_at(busy)):
+                start, end = anchors.get(busy, (busy, None))
+                raise must_wait(start, end, start_ts)
+            place.hold(writes, anchors, insists=True)
+        # An anchor stops a commit for the turn of another client. A pessimistic prewrite cannot check one.
+        if not anchors or writes.locks is not None:
+            return
+        if writes.held is not None or (self._may_queue(writes) and self._has_time_to_queue()):
+            writes.anchors = anchors
 
-    def _stop_if_busy(
-        self, writes: TransactionWrites, stretches: Sequence[Stretch], commit: Commit, start_ts: int
-    ) -> None:
-        self._place = place = self._place or Place(self._backend)
-        turn = place.admit(writes, stretches, commit)
-        if turn is not None and self._arrival is not None:
-            self._arrival.has_met_queue = True
-        if turn is None or self.made == self._limit or not self._takes_turns(writes):
-            return
-        # A call without the time to queue takes its chance, unless a commit that is under way leaves it none.
-        if not commit.has_rival and not self._has_time_to_queue():
-            return
-        if self._may_stop(writes):
-            raise place.stop_at(turn, start_ts)
+    def _may_queue(self, writes: TransactionWrites) -> bool:
+        return self.made != self._limit and self._takes_turns(writes) and self._may_stop(writes)
 
     def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
         """Tell whether a retry without a locked key is better than a wait for that key."""
@@ -214,8 +220,6 @@ class Attempts:
 
         Raises InvalidArgument if the retry would get an iterator that is used up.
         """
-        if self._commit is not None:
-            self._backend.shared[Turns].commits.end(self._commit)
         now = self._backend.rt.now()
         self._attempt_s = now - self._attempt_began
         has_moved = isinstance(error, KeyLocked) and error.key is not None and error.key in self.replaceable_keys
@@ -233,6 +237,7 @@ class Attempts:
 
         if isinstance(error, WriteConflict):
             self.lost_writes = 0 if isinstance(error, ReadConflict) else self.lost_writes + 1
+        self._options = txn._options
         must_pause = self._choose_turns(error, txn._writes)
         if self._arrival is not None:
             self._backend.shared[Admission].leave(self._arrival, must_queue=not must_pause)
@@ -267,7 +272,9 @@ class Attempts:
         """Decide which turns the next attempt waits for. Return whether it must pause."""
         if isinstance(error, WriteConflict) and self._takes_turns(writes):
             self._place = self._place or Place(self._backend)
-            return self._place.note_conflict(error, writes, self._attempt_s)
+            # A given timestamp is older than any lock, and an inner transaction would wait for the locks in vain.
+            may_lock = self._options.start_ts is None and not self._inner_conflicts.keys
+            return self._place.note_conflict(error, writes, self._attempt_s, may_lock)
         if self._place is not None:
             self._place.give_up_turn()
         return True
@@ -301,17 +308,18 @@ class Attempts:
         began = now()
         until = min(policy.until, end_of_call(began, self._backend.config))
         is_cut_short = until == deadline
-        patient_until = math.inf
         if is_cut_short:
-            patient_until = early_start(until, began, self._attempt_s)
-            until = last_start(until, began, self._attempt_s)
-        limits = Limits(until, patient_until, self._attempt_s, is_last=self.made + 1 == self._limit)
-        if await place.wait(limits, partial(policy.pause_s, self.made, began)):
+            # A call with time for an attempt, but not for a queue, soon goes on without a turn.
+            early = early_start(until, began, self._attempt_s)
+            is_cut_short = early == math.inf
+            until = last_start(until, began, self._attempt_s) if is_cut_short else early
+        if await place.wait(until, self._options, is_last=self.made + 1 == self._limit):
             return True
+        name = str(place)
         place.give_up_turn()
         if not is_cut_short and policy.allows_another(self.made, now()):
             return True
-        self._give_up(error, wording.turn_advice(str(place), now() - began))
+        self._give_up(error, wording.turn_advice(name, now() - began))
         return False
 
 

@@ -1,7 +1,7 @@
 """Transactions that the library runs by itself, and that become pessimistic if that is the only way to commit.
 
 The first attempt is optimistic, which needs fewer round trips. Some work cannot win that way against steady writers,
-such as the delete of a row that keeps getting children, or a write of more busy rows than turns and fences can cover.
+such as the delete of a row that keeps getting children, or a write of more busy rows than turns can cover.
 """
 
 from __future__ import annotations

@@ -156,6 +156,17 @@ class Stretch(NamedTuple):
         changed = (key for key in sorted(old.keys() | new.keys()) if not self._is_alike(old.get(key), new.get(key)))
         return next(changed, None)
 
+    def is_changed_by(self, key: bytes, new: bytes | None) -> bool:
+        """Tell whether a write (None: a deletion) of a key in the range changes what a scan like this one finds."""
+        if isinstance(self.pairs, Digest):
+            return True
+        at = bisect_left(self.pairs, key, key=_key_of)
+        old = self.pairs[at][1] if at < len(self.pairs) and self.pairs[at][0] == key else None
+        # A count does not depend on values.
+        if self.kind.keys_only and self.kind.part is None:
+            return (old is None) != (new is None)
+        return not self._is_alike(old, new)
+
     def _is_alike(self, old: bytes | None, new: bytes | None) -> bool:
         if old is None or new is None or self.kind.part is None:
             return old == new

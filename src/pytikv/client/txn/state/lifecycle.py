@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import collections
 import enum
-from collections.abc import Callable
 from types import TracebackType
 from typing import Any, Final, Protocol
 
@@ -67,15 +66,13 @@ class Lifecycle:
     as `with` in a third of the time, for `put`.
     """
 
-    __slots__ = ("_waiting", "keeper", "on_operation", "state", "token")
+    __slots__ = ("_waiting", "keeper", "state", "token")
 
     def __init__(self, state: State = NEW) -> None:
         self.token: list[None] = [None]
         """Empty while an operation runs or waits."""
         self._waiting: collections.deque[Waiter] | None = None
         self.keeper: Keeper | None = None
-        self.on_operation: Callable[[], None] | None = None
-        """Set while other transactions may wait for this one, and want to know whether it makes progress."""
         self.state = state
 
     def join(self, waiter: Waiter) -> None:
@@ -126,8 +123,6 @@ class Lifecycle:
         """Start an operation of an open transaction. Raises InvalidArgument in other states, and like `enter`."""
         if self.state is not OPEN:
             raise InvalidArgument(f"the transaction {self.state.value}")
-        if self.on_operation is not None:
-            self.on_operation()
         # The code of `enter` is repeated here to save a call in each operation.
         try:
             self.token.pop()

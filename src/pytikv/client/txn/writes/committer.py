@@ -212,7 +212,7 @@ class Committer:
             self._let_stores_commit()
         if len(self.plan.mutations) >= options.presplit_keys:
             await presplit(backend, self.plan, options, call)
-        if terms.for_update_ts or self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large):
+        if terms.is_pessimistic or self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large):
             if terms.is_one_pc:
                 # A single request commits at once, or leaves locks that readers can pass.
                 self.prewrite.on_divided = self._keep_locks_alive
@@ -377,7 +377,7 @@ class Committer:
         leaves_locks = self.prewrite.sent > 0 and not terms.is_one_pc
         if keys and leaves_locks:
             await self._submit(lambda: roll_back_keys(backend, keys, terms.start_ts, self.context), "rollback")
-        elif keys and terms.for_update_ts:
+        elif keys and terms.is_pessimistic:
             await self._submit(lambda: release_locks(backend, keys, terms.start_ts, self.context), "rollback")
 
     async def _finish_committed(self) -> None:

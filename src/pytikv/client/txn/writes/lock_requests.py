@@ -128,13 +128,15 @@ class Taking:
 class LockRequests:
     """The base of `PessimisticLocks` that gets locks from the stores. It does not know the transaction's writes."""
 
+    has_heartbeat = True
+
     def __init__(self, backend: TxnBackend, options: TxnOptions, start_ts: int, begun_s: float) -> None:
         self._backend = backend
         self._places = LockPlaces.of(backend)
         self._options = options
         self._context = options.write_context()
         self._start_ts = start_ts
-        self._begun_s = begun_s
+        self.begun_s = begun_s
         self._needs_new_ts = False
         self.primary: bytes | None = None
         self.for_update_ts = start_ts
@@ -160,9 +162,10 @@ class LockRequests:
         issued_ts = await self._backend.low_resolution_timestamp(math.inf, call.backoffer.deadline)
         if issued_ts < self.for_update_ts:
             issued_ts = await self._backend.timestamp(call.backoffer.deadline)
-        self._advance_to(issued_ts)
+        self.advance_to(issued_ts)
 
-    def _advance_to(self, issued_ts: int) -> None:
+    def advance_to(self, issued_ts: int) -> None:
+        """Take further locks at a timestamp from PD, unless the for_update_ts is newer."""
         self._issued_ts = issued_ts
         self.for_update_ts = max(self.for_update_ts, issued_ts)
 
@@ -172,7 +175,7 @@ class LockRequests:
         while True:
             if self._needs_new_ts:
                 now_ts = await self._backend.timestamp(taking.call.backoffer.deadline)
-                self._advance_to(now_ts)
+                self.advance_to(now_ts)
                 self._needs_new_ts = False
             try:
                 await self._take_missing(taking)
@@ -189,7 +192,8 @@ class LockRequests:
             assert self.primary is not None
             await self._take_keys([self.primary], taking)
             self.beat = Beat(self.primary, self._start_ts)
-            Heartbeats.of(self._backend).begin(self.beat)
+            if self.has_heartbeat:
+                Heartbeats.of(self._backend).begin(self.beat)
         if self._fair_keys:
             for key in [key for key in taking.missing if key in self._fair_keys]:
                 await self._take_keys([key], taking)
@@ -312,7 +316,7 @@ class LockRequests:
     def _request(self, batch: Sequence[bytes], taking: Taking, may_queue: bool) -> kvrpcpb.PessimisticLockRequest:
         wish, now = taking.wish, self._backend.rt.now()
         is_fair = len(batch) == 1 and batch[0] in self._fair_keys and not wish.is_shared
-        elapsed_ms = int((now - self._begun_s) * 1000)
+        elapsed_ms = int((now - self.begun_s) * 1000)
         waits = wish.wait_s != 0 and not self._must_poll()
         request = kvrpcpb.PessimisticLockRequest(
             primary_lock=self.primary or b"",

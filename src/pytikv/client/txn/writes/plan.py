@@ -14,6 +14,9 @@ UNCHANGED counts as UNWRITTEN. CheckNotExists is prewritten but leaves no lock a
 transaction a locked key is prewritten with DO_PESSIMISTIC_CHECK: its lock must still exist. A key without a lock gets
 DO_CONSTRAINT_CHECK, so that it conflicts as in an optimistic transaction instead of replacing a newer version.
 
+An optimistic commit also checks its anchors (`serializable.anchors`) with CheckNotExists. A retry that has locked keys
+in advance (`retry_locks`) sends its optimistic mutations in a pessimistic prewrite; see `taking_over`.
+
 *The primary* is the key that was locked first. Without locks, the primary is the first key that will get an exclusive
 lock.
 
@@ -33,8 +36,8 @@ import dataclasses
 import functools
 import math
 import operator
-from bisect import bisect_left
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from bisect import bisect_left, insort
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from pytikv.client.txn.backend.sizes import BATCH_BYTES, batches
@@ -165,6 +168,27 @@ def _assertion(flags: int) -> int:
     return kvrpcpb.Exist if flags & ASSERT_EXIST else kvrpcpb.NotExist if flags & ASSERT_NOT_EXIST else _NO_ASSERTION
 
 
+def add_missing(mutations: list[Mutation], keys: Iterable[bytes], op: int) -> list[bytes]:
+    """Give the wire keys that have no mutation one with `op`, and return them. A key twice would crash TiKV."""
+    missing = [key for key in keys if not has_key(mutations, key)]
+    for key in missing:
+        insort(mutations, (key, b"", len(key), Intent(op)), key=mutation_key)
+    return missing
+
+
+def taking_over(mutations: Iterable[Mutation], held: Mapping[bytes, int]) -> list[Mutation]:
+    """Return optimistic mutations for a prewrite that takes over locks. `held`: their expected for_update_ts, or 0.
+
+    A store then does not check whether a held key exists. It also refuses CheckNotExists, which becomes Lock.
+    """
+    found = []
+    for key, value, size, intent in mutations:
+        op = kvrpcpb.Lock if intent.op == _CHECK_NOT_EXISTS else intent.op
+        action = _CHECK_LOCK if key in held else _CHECK_CONSTRAINT
+        found.append((key, value, size, Intent(op, intent.assertion, action, held.get(key, 0))))
+    return found
+
+
 def broken_assertion(items: Iterable[Item]) -> tuple[bytes, int] | None:
     """Return the first key whose assertion is known to be false since the key was locked, with the assertion."""
     for key, _, flags in items:
@@ -180,13 +204,15 @@ class Plan:
 
     `keys`: those that get a lock, which must be committed. `size`: bytes of all keys and values. `can_avoid` tells
     by a user key whether the commit should fail at a pessimistic lock there, because its retry will not need the key.
+    `anchors`: the wire keys that are checked only for locks and newer records, and may exist.
     """
 
-    __slots__ = ("can_avoid", "has_shared_locks", "keys", "mutations", "size")
+    __slots__ = ("anchors", "can_avoid", "has_shared_locks", "keys", "mutations", "size")
 
     def __init__(self, mutations: Sequence[Mutation]) -> None:
         self.mutations = mutations
         self.can_avoid: Callable[[bytes], bool] | None = None
+        self.anchors: Collection[bytes] = ()
         self.has_shared_locks = False
         keys, total = [], 0
         for key, _, size, intent in mutations:
@@ -265,7 +291,7 @@ class Terms:
     start_ts: int
     lock_ttl_ms: int
     for_update_ts: int = 0
-    """0 in optimistic transactions."""
+    """0 in optimistic transactions, unless they take over locks."""
     min_commit_ts: int = 0
     max_commit_ts: int = 0
     assertion_level: int = 0
@@ -276,13 +302,20 @@ class Terms:
     """Whether readers cannot push the commit timestamp, because each new one would need another check of the reads."""
     has_quick_beat: bool = False
     """Whether the locks promise a quick heartbeat; see `locks.quick_beat`."""
+    takes_over_locks: bool = False
+    """Whether the transaction is optimistic, and has a for_update_ts only for the locks of its retry."""
+
+    @property
+    def is_pessimistic(self) -> bool:
+        """Whether the transaction has locks with a long TTL and a heartbeat."""
+        return self.for_update_ts > 0 and not self.takes_over_locks
 
 
 def needs_quick_beat(terms: Terms, options: TxnOptions) -> bool:
     """Return whether a commit whose locks have a long TTL could hold up readers until they expire."""
     if options.lock_ttl_ms is not None:
         return False
-    return options.isolation == "serializable" or (terms.is_async_commit and terms.for_update_ts > 0)
+    return options.isolation == "serializable" or (terms.is_async_commit and terms.is_pessimistic)
 
 
 def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> kvrpcpb.PrewriteRequest:

@@ -3,7 +3,8 @@
 Each batch is sent until it gets a response. If its region changes, its keys are grouped again. If a batch meets a lock,
 the lock is resolved or waited for. An optimistic transaction that meets the lock of a younger transaction gives up at
 once, because it would conflict anyway. It does not wait for a pessimistic lock while other batches may hold locks
-(`withdrawal`), or if a retry can do without the key. The first failure cancels the other batches.
+(`withdrawal`), or if a retry can do without the key. A prewrite that takes over the locks of a retry never waits. The
+first failure cancels the other batches.
 
 *Fallback.* A store that cannot commit before `max_commit_ts` returns the timestamp 0. Then the whole transaction
 changes to 2PC, and later requests no longer ask for async commit or 1PC.
@@ -38,7 +39,7 @@ from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.backend.sizes import batches
-from pytikv.client.txn.locks.decisions import group_locks, longest_pause_s
+from pytikv.client.txn.locks.decisions import group_locks, longest_pause_s, pause_at_pessimistic_lock_s
 from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.writes.plan import (
@@ -54,7 +55,7 @@ from pytikv.client.txn.writes.plan import (
     sizes,
     write_size,
 )
-from pytikv.errors import InvalidArgument, KeyLocked, Outcome, TikvError, WriteConflict, format_key
+from pytikv.errors import InvalidArgument, KeyLocked, Outcome, TikvError, TransactionAborted, WriteConflict, format_key
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
@@ -173,7 +174,13 @@ class Prewrite:
                 if not response.errors:
                     self._take(request, response, batch)
                     return
-                await self._on_errors(response.errors, call)
+                if (anchor := self._existing_anchor(response.errors)) is None:
+                    await self._on_errors(response.errors, call)
+                    continue
+                # The program has a key of its own there, so the commit does without this anchor.
+                batch = part.mutations = [mutation for mutation in batch if mutation_key(mutation) != anchor]
+                if not batch:
+                    return
         except RegionStale:
             part.is_again = True
             self.one_pc_in_doubt |= self.terms.is_one_pc and part.was_lost
@@ -203,13 +210,19 @@ class Prewrite:
         if self.on_primary is not None and has_key(batch, terms.primary):
             self.on_primary()
 
+    def _existing_anchor(self, errors: Sequence[kvrpcpb.KeyError]) -> bytes | None:
+        existing = (error.already_exist.key for error in errors if error.HasField("already_exist"))
+        return next((key for key in existing if key in self.plan.anchors), None)
+
     async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], call: Call) -> None:
         """Resolve the locks that were met, or wait for them. Raises all other errors."""
         terms = self.terms
         if any(error.HasField("commit_ts_too_large") for error in errors):
             terms.is_one_pc = terms.is_async_commit = False
             return
-        is_pessimistic = terms.for_update_ts > 0
+        if terms.takes_over_locks:
+            raise _refused_takeover(self.backend, errors[0], terms)
+        is_pessimistic = terms.is_pessimistic
         may_withdraw = self.is_divided and not is_pessimistic
         await settle_locks(
             self.backend,
@@ -220,6 +233,21 @@ class Prewrite:
             may_withdraw=may_withdraw,
             can_avoid=self.plan.can_avoid,
         )
+
+
+def _refused_takeover(backend: TxnBackend, error: kvrpcpb.KeyError, terms: Terms) -> TikvError:
+    """Return the error that an optimistic transaction would know, for a prewrite that takes over locks."""
+    start_ts, found = terms.start_ts, key_error(error, backend.codec, terms.start_ts)
+    # The store gives such a prewrite a TTL of 0 for each lock, so resolving one would end a live transaction.
+    if isinstance(found, KeyLocked):
+        text = f"{found}, and transaction {start_ts} does not wait while it has locks: retry the transaction"
+        return WriteConflict(text, key=found.key, start_ts=start_ts, conflict_start_ts=found.lock_ts)
+    # The store does not say in a field which lock is gone.
+    if isinstance(found, TransactionAborted):
+        key = backend.codec.decode_key(terms.primary)
+        text = f"transaction {start_ts} has lost the locks of its turn at key {format_key(key)}: retry the transaction"
+        return WriteConflict(text, key=key, start_ts=start_ts)
+    return found
 
 
 def settle_locks(
@@ -281,7 +309,7 @@ async def _settle(
     can_avoid: Callable[[bytes], bool] | None,
     kind: backoff.BackoffKind,
 ) -> None:
-    resolver = LockResolver.of(backend)
+    resolver, began = LockResolver.of(backend), backend.rt.now()
     wait_ms = await resolver.resolve_for_write(locks, start_ts, call, resolve_pessimistic_region=True)
     if wait_ms > 0:
         key = format_key(backend.codec.decode_key(locks[0].key))
@@ -291,5 +319,12 @@ async def _settle(
             _refuse_avoidable_wait(backend, locks, can_avoid)
         if may_withdraw and any(group.is_pessimistic for group in group_locks(locks)):
             raise MustWithdraw(cause, start_ts=start_ts)
-        most_s = longest_pause_s(locks[0], wait_ms / 1000, call.backoffer.uses(kind))
-        await call.backoffer.backoff(kind, cause, at_most_s=most_s)
+        backoffer, now = call.backoffer, backend.rt.now()
+        most_s = longest_pause_s(locks[0], wait_ms / 1000, backoffer.uses(kind))
+        if locks[0].lock_type == kvrpcpb.PessimisticLock:
+            left_s = backoffer.deadline - now
+            look_s = pause_at_pessimistic_lock_s(backoffer.total_slept_s, left_s, trip_s=now - began)
+            if look_s is None:
+                raise backoffer.exhausted(cause)
+            most_s = min(most_s, look_s)
+        await backoffer.backoff(kind, cause, at_most_s=most_s)

@@ -9,10 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.retries.escalation import ask_for_locks, run_escalating
-from pytikv.client.txn.retries.turns import queues
-from pytikv.client.txn.retries.turns.store_locks import TURN_PREFIX
 from pytikv.model import Ref, Table, apply
-from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.crowds import Counted, add_one, in_simulation, take_seat
 from tests.support.rivals import as_rival
 
@@ -111,7 +108,7 @@ async def test_a_slow_transaction_gets_past_quick_writers_of_another_client(sim,
 
 
 @in_simulation
-async def test_a_call_that_turns_pessimistic_does_not_wait_for_its_own_fence(sim):
+async def test_a_call_that_turns_pessimistic_does_not_wait_for_its_own_locks(sim):
     db, other = await sim.connect(), await sim.connect()
 
     async def overtaken(txn):
@@ -174,8 +171,7 @@ async def test_a_holder_that_is_busy_reading_keeps_its_turn_for_some_seconds(sim
 
 
 @in_simulation
-async def test_ranges_that_nobody_else_wants_take_no_place_in_the_queues(sim, monkeypatch):
-    monkeypatch.setattr(queues, "MAX_RANGE_QUEUES", 2)
+async def test_ranges_that_nobody_else_wants_hold_up_nobody(sim):
     db = await sim.connect()
 
     async def book_once(txn, guest):
@@ -186,21 +182,3 @@ async def test_ranges_that_nobody_else_wants_take_no_place_in_the_queues(sim, mo
     counted = Counted(book_once)
     assert await sim.seconds_of(*(db.run(counted, guest) for guest in range(12))) < 0.15
     assert counted.attempts <= 2 * 12
-
-
-@in_simulation
-async def test_an_unavailable_region_with_the_locks_of_turns_delays_one_retry_by_a_second(sim):
-    async def lose_turn_locks(rpc, proceed):
-        if rpc.name == "KvPessimisticLock" and TURN_PREFIX in rpc.request:
-            # The client then finds the region again and again, as it does while the region has no leader.
-            return kvrpcpb.PessimisticLockResponse(region_error={"not_leader": {}}).SerializeToString()
-        return await proceed(rpc)
-
-    db, rival = await sim.connect(interceptors=(lose_turn_locks,)), await sim.connect()
-
-    async def book(txn, guest):
-        await take_seat(txn, guest)
-        await sim.rt.sleep(0.02)
-
-    assert 0.5 < await sim.seconds_of(db.run(book, 1), rival.run(take_seat, 2)) < 1.2
-    assert await sim.seconds_of(db.run(book, 3), rival.run(take_seat, 4)) < 0.1

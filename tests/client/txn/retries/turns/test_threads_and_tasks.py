@@ -106,7 +106,7 @@ def test_tasks(new_place, recorder, kind, clients, is_range, is_loop):
 
 def test_a_cancelled_asyncio_task_leaves_its_queue(new_place, monkeypatch):
     # On a busy machine, the holder must not lose its turn.
-    monkeypatch.setattr("pytikv.client.txn.retries.turns.place.PATIENCE_S", 60.0)
+    monkeypatch.setattr("pytikv.client.txn.retries.turns.PATIENCE_S", 60.0)
 
     async def main(url):
         has_read, may_go_on = asyncio.Queue(), asyncio.Queue()

@@ -6,9 +6,9 @@ import pytest
 
 import pytikv
 from pytikv import ClientClosed, Outcome, WriteConflict
-from pytikv.client.txn.retries.turns import queues
-from pytikv.client.txn.retries.turns.place import PATIENCE_S
-from pytikv.client.txn.retries.turns.store_locks import TTL_MS
+from pytikv.client.txn.retries import turns
+from pytikv.client.txn.retries.turns import PATIENCE_S
+from pytikv.client.txn.writes.retry_locks import TTL_MS
 from tests.client.txn.retries.turns.holders import ROW_AND_RANGE, Call, hold_turn
 from tests.support.crowds import TRIP_S, Counted, add_one, in_simulation, tickets_of
 from tests.support.waiting import until_async
@@ -297,15 +297,13 @@ async def test_an_abandoned_loop_costs_the_others_about_a_second(sim, work):
 # --- limits -----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("limit", ["MAX_TICKETS", "MAX_ROW_QUEUES"])
 @in_simulation
-async def test_calls_beyond_the_limits_of_the_queues_commit_without_a_turn(sim, limit, monkeypatch):
-    monkeypatch.setattr(queues, limit, 2)
+async def test_calls_beyond_the_limit_of_the_lines_commit_without_a_turn(sim, monkeypatch):
+    monkeypatch.setattr(turns, "MAX_QUEUED", 2)
     db, sizes = await sim.connect(), []
 
     async def measured(txn, key):
-        tickets = tickets_of(db)
-        sizes.append(len(tickets if limit == "MAX_TICKETS" else {ticket.needs for ticket in tickets}))
+        sizes.append(len(tickets_of(db)))
         return await add_one(txn, key)
 
     keys = [b"a", b"b", b"c", b"d"]

@@ -1,0 +1,283 @@
+"""Turns: calls that conflict over a row or a range wait for each other before they begin again.
+
+1. A commit holds the line of each key that it writes (`lines`). An anchor stands for a range that it has read and
+   changes (`serializable.anchors`). If one of them is busy, the commit stops before it sends anything.
+2. After a conflict, a call needs the keys that its last two attempts both wrote, and those that it only reads and has
+   lost at twice. It waits until all of them are free in its client.
+3. A call that loses in its turn has a rival elsewhere. Its next attempt locks its keys at the stores
+   (`writes.retry_locks`), and so do the later holders of that line.
+
+Turns change only the order of attempts, so a lost turn costs a conflict and nothing else. `docs/decisions/0020` has the
+reasons.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from pytikv._interrupts import ignore_timeout
+from pytikv.calls.current import end_of_call
+from pytikv.client.txn import engine
+from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service
+from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS
+from pytikv.client.txn.operations.writes import TransactionWrites
+from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.retries.lines import Lines, Ticket
+from pytikv.client.txn.serializable.anchors import Anchors, anchor_for, anchor_of, changed_ranges
+from pytikv.client.txn.serializable.conflicts import shown_range
+from pytikv.client.txn.serializable.stretches import Stretch
+from pytikv.errors import LockTimeout, ReadConflict, WriteConflict, format_key
+from pytikv.observe.key_owners import Owner, owner_of, shown_owner
+from pytikv.observe.telemetry import as_step
+from pytikv.rt.shared import SharedFuture
+from pytikv.types import Timestamp
+
+MAX_TURNS: Final = 64
+"""A larger transaction takes turns only at its first keys and ranges."""
+MAX_QUEUED: Final = 100_000
+"""Further calls retry after pauses."""
+MAX_MOVES: Final = 64
+"""A call that has found another of its keys busy so often stops waiting for them, and locks them."""
+PATIENCE_S: Final = 1.0
+"""A holder loses its turn after this time and two of its attempts."""
+LONGEST_LOCKING_S: Final = 1.0
+"""A slower attempt takes no locks, because all writers of its keys would wait for it."""
+
+
+class Turns:
+    """What the calls of one client share."""
+
+    def __init__(self, backend: TxnBackend) -> None:
+        self.lines = Lines()
+        self.queued: set[Place] = set()
+        """The calls that wait for a turn or have got one."""
+        self.is_closed = False
+
+    def close(self) -> None:
+        """Release the locks of all retries, because the client closes."""
+        self.is_closed = True
+        for place in self.queued.copy():
+            place.release_locks()
+
+
+def anchors_of(writes: TransactionWrites, stretches: Sequence[Stretch]) -> Anchors:
+    """Return the anchors of an attempt that has read these stretches."""
+    ranges = itertools.islice(changed_ranges(stretches, writes.buffer), MAX_TURNS)
+    return {anchor_of(*bounds): bounds for bounds in ranges}
+
+
+def _key_of(error: WriteConflict) -> bytes | None:
+    if error.key is None and isinstance(error, ReadConflict) and error.key_range is not None:
+        return error.key_range[0]
+    return error.key
+
+
+class Place(Ticket):
+    """What one call does about turns. Belongs to one task or thread, which must call `end`."""
+
+    has_turn = False
+    has_queued = False
+    """Whether others wait for the next attempt, or it has waited for them."""
+    to_lock: Sequence[bytes] = ()
+    """The keys that the next attempt locks at the stores, the busiest first."""
+    locks: engine.RetryLocks | None = None
+    _first: bytes | None = None
+    """The key in whose line the next attempt waits first."""
+    _may_lock = False
+    _must_lock = False
+    _anchors: Anchors = {}  # noqa: RUF012 (it is replaced, never changed)
+    _written: frozenset[bytes] = frozenset()
+    """The keys and anchors of the last attempt that has failed."""
+    _used: Collection[bytes] = ()
+    _read_losses: Sequence[bytes] = ()
+    """The keys that the call only reads, once for each of its latest losses there."""
+
+    def __init__(self, backend: TxnBackend) -> None:
+        self._backend = backend
+        self._turns = backend.shared.get(Turns) or shared_service(backend, Turns, Turns)
+
+    # --- before the commit --------------------------------------------------------------------------------------------
+
+    def hold(self, writes: TransactionWrites, anchors: Anchors, *, insists: bool) -> bytes | None:
+        """Hold the lines of a commit. Return a key that is busy; then none is held, unless the call `insists`."""
+        # A pessimistic commit has its rows already.
+        keys = writes.buffer.sorted_keys()[:MAX_TURNS] if writes.locks is None else []
+        if anchors:
+            keys = [*anchors, *keys]
+        if self.has_turn:
+            self._used = {*anchors, *writes.buffer.sorted_keys(), *self._read_losses}
+        self.is_committing = True
+        return self._turns.lines.take(self, keys, self._backend.rt.now(), insists=insists)
+
+    def is_hopeless_at(self, key: bytes) -> bool:
+        """Tell whether a commit of a busy key would certainly lose."""
+        return self._turns.lines.is_committing_at(key)
+
+    # --- after a conflict ---------------------------------------------------------------------------------------------
+
+    def note_conflict(self, error: WriteConflict, writes: TransactionWrites, attempt_s: float, may_lock: bool) -> bool:
+        """Choose the keys of the next attempt. Return whether it must pause first, because turns will not help it."""
+        had_locks, lost_in_turn = bool(self.to_lock), self.has_turn
+        lost_at, is_starving_reader = self._choose_needs(_key_of(error), writes)
+        self.attempt_s = attempt_s
+        self._may_lock = may_lock and attempt_s < LONGEST_LOCKING_S
+        self._must_lock = is_starving_reader or (lost_in_turn and bool(self.needs))
+        self._first = lost_at if lost_at in self.needs else min(self.needs, default=None)
+        if len(self._turns.queued) >= MAX_QUEUED and self not in self._turns.queued:
+            self._first = None
+
+        will_lock = self._must_lock and self._may_lock
+        if will_lock and self._first is not None:
+            self._turns.lines.note_loss(self._first)
+        is_hopeless = self._first is None or (self._must_lock and (had_locks or not will_lock))
+        # A call that has waited its time keeps its turn for the attempt with locks.
+        self._leave(keeps=self._first if will_lock and not is_hopeless else None)
+        return is_hopeless
+
+    def _choose_needs(self, key: bytes | None, writes: TransactionWrites) -> tuple[bytes | None, bool]:
+        """Set `needs` after a loss at a key. Return the key or its anchor, and whether the call is a starving reader."""
+        reads, stretches = ([], []) if writes.log is None else writes.log.used()
+        self._anchors = anchors_of(writes, stretches)
+        written = {*writes.buffer.sorted_keys()[:MAX_TURNS], *self._anchors}
+        if key is not None and key in writes.buffer:
+            written.add(key)
+        # The next attempt may write other keys, as with a new id or a random shard.
+        steady = written.intersection(self._written or written)
+        self._written = frozenset(written)
+        if key is not None and key not in self._anchors:
+            key = anchor_for(key, self._anchors)
+
+        read = dict(reads)
+        if key is not None and key not in written and key in read:
+            self._read_losses = [key, *self._read_losses][: 2 * MAX_TURNS]
+        busy_reads = {one for one in self._read_losses if one in read and self._read_losses.count(one) > 1}
+        is_helped = key in written or key in busy_reads
+        self.needs = sorted(steady | busy_reads) if is_helped else ()
+        return key, key in busy_reads
+
+    def give_up_turn(self) -> None:
+        """Leave the lines, and wait for no turn before the retry."""
+        self._first = None
+        self._leave()
+
+    # --- between attempts ---------------------------------------------------------------------------------------------
+
+    def __str__(self) -> str:
+        key = self._first or b""
+        name = shown_range(*self._anchors[key]) if key in self._anchors else f"key {format_key(key)}"
+        return f"{name}{shown_owner(self._owner())}"
+
+    def _owner(self) -> Owner | None:
+        key = self._first or b""
+        return owner_of(self._anchors[key][0] if key in self._anchors else key)
+
+    async def wait(self, until: float, options: TxnOptions, *, is_last: bool) -> bool:
+        """Wait for the turn of an attempt with these options. Return False if the time is over first."""
+        self.has_queued = False
+        if self._first is None:
+            return True
+        # A last attempt fails for good if it is let go in vain.
+        self.may_go_free &= not is_last
+        self._turns.queued.add(self)
+        return await recorded_work(self._backend, "txn_turn", self._recorded_wait(self._first, until, options))
+
+    async def _recorded_wait(self, first: bytes, until: float, options: TxnOptions) -> bool:
+        now = self._backend.rt.now
+        await as_step(now, "turn", str(self), self._wait(first, until, options), "", self._owner())
+        return self.has_turn or now() < until
+
+    async def _wait(self, first: bytes, until: float, options: TxnOptions) -> None:
+        await self._wait_in_lines(first, until)
+        # A pessimistic transaction locks the key itself, when it begins.
+        if not self.to_lock or options.pessimistic:
+            return
+        self.has_queued = True
+        self.locks = engine.RetryLocks(self._backend, options, self.to_lock, until)
+        if self._turns.is_closed or not await self.locks.queue(self.to_lock[0]):
+            self.locks = None
+            self.has_turn = self._backend.rt.now() < until
+
+    async def _wait_in_lines(self, first: bytes, until: float) -> None:
+        """Set `has_turn` and `to_lock`, unless the call is dismissed or its time is over."""
+        lines, now = self._turns.lines, self._backend.rt.now
+        busy: bytes | None = first
+        for move in range(MAX_MOVES + 1):
+            assert busy is not None
+            if not await self._wait_at(busy, until):
+                self.may_go_free = False
+                self._leave()
+                return
+            busy = lines.take(self, self.needs, now(), insists=move == MAX_MOVES)
+            if busy is None or move == MAX_MOVES:
+                break
+            lines.leave(self, now())
+        self.has_turn = True
+        contested = lines.contested(self.needs)
+        if self._may_lock and (self._must_lock or contested or busy is not None):
+            self.to_lock = sorted(self.needs, key=lambda key: (key not in contested, key != first))
+
+    async def _wait_at(self, key: bytes, until: float) -> bool:
+        """Wait in one line. Return whether the call holds its key."""
+        lines, rt = self._turns.lines, self._backend.rt
+        began = rt.now()
+        lines.join(self, key, began)
+        self.has_queued |= self.waits_at is not None
+        while rt.now() < until:
+            self.alarm = alarm = SharedFuture[None]()
+            with lines.mutex:
+                look_at = self._watch_holder(key, began, until)
+                if self.waits_at is None or lines.holds(self, key):
+                    break
+            with ignore_timeout():
+                await rt.wait(alarm, look_at)
+        return lines.holds(self, key)
+
+    def _watch_holder(self, key: bytes, began: float, until: float) -> float:
+        """Take the turn from a holder that is stuck, if this call is next. Return when to look again."""
+        lines, now = self._turns.lines, self._backend.rt.now()
+        line = lines.by_key.get(key)
+        if line is None or line.waiting[:1] != [self]:
+            return until
+        # A quick call waits for a much slower one only for some seconds, and never for all its time.
+        attempt_s = min(line.holder.attempt_s, self.attempt_s + 2 * PATIENCE_S)
+        patient_until = max(line.since, began) + min(PATIENCE_S + 2 * attempt_s, 0.9 * (until - began))
+        if now >= patient_until:
+            lines.pass_on(key, now)
+        return min(patient_until, until)
+
+    async def lock(self, writes: TransactionWrites, now_ts: Timestamp) -> Timestamp:
+        """Give a beginning attempt the locks in `to_lock`, as far as that is possible. Return its read timestamp."""
+        backend = self._backend
+        if writes.locks is None:
+            if self.locks is not None:
+                writes.held, now_ts = await self.locks.complete(now_ts)
+            return now_ts
+        # The call may have turned pessimistic since its wait.
+        self.release_locks()
+        # A pessimistic transaction locks its further keys in its own order.
+        with contextlib.suppress(LockTimeout):
+            await writes.locks.lock(self.to_lock[:1], engine.LockWish(BASE_TTL_MS / 1000), backend.call())
+        read_ts = await backend.timestamp(end_of_call(backend.rt.now(), backend.config))
+        writes.locks.advance_to(read_ts)
+        return read_ts
+
+    # --- the end of a turn --------------------------------------------------------------------------------------------
+
+    def release_locks(self) -> None:
+        """Release the locks at the stores in the background."""
+        if (locks := self.locks) is not None:
+            locks.release()
+
+    def _leave(self, keeps: bytes | None = None, used: Collection[bytes] | None = None) -> None:
+        self.release_locks()
+        self._turns.lines.leave(self, self._backend.rt.now(), keeps=keeps, used=used)
+        self._turns.queued.discard(self)
+        self.has_turn = self.is_committing = False
+        self.locks, self.to_lock, self._used = None, (), ()
+
+    def end(self) -> None:
+        """Pass the turn on, because no attempt follows. May be called again."""
+        self._leave(used=self._used if self.has_turn else None)

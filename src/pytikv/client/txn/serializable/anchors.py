@@ -1,0 +1,76 @@
+"""Anchors: keys that stand for ranges, because a store can lock only keys. No I/O.
+
+A transaction that changes a range which it has read, as with a count and an insert, conflicts with all others that do
+so. They derive the same anchor from the range. A retry locks it, and the other commits check it (`retries.turns`).
+
+An anchor lies at the start of its range, so it is usually in a region that the commit uses anyway. It never gets a
+value. Clients agree on it only by this code, so a change here ends the turns between two releases.
+"""
+
+from __future__ import annotations
+
+import zlib
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from pytikv.client.txn.serializable.stretches import Range, Stretch
+from pytikv.client.txn.state.buffer import WriteBuffer
+
+SUFFIX: Final = b"\0pytikv/turn"
+_KEPT_BYTES: Final = 256
+"""The rest of a longer key is replaced by its checksum, so that an anchor stays far below a store's limit for keys."""
+
+Anchors = Mapping[bytes, Range]
+
+
+def anchor_of(start: bytes, end: bytes) -> bytes:
+    """Return the anchor of a range. Ranges share it if they have the same start, or end with the same prefix."""
+    name = start
+    # The last keys of a prefix, such as those of the past hour, have another start in each transaction.
+    if end[-1:] > b"\0":
+        prefix = end[:-1] + bytes([end[-1] - 1])
+        if start.startswith(prefix):
+            name = prefix
+    if len(name) > _KEPT_BYTES:
+        name = name[:_KEPT_BYTES] + zlib.crc32(name).to_bytes(4)
+    return name + SUFFIX
+
+
+def changed_ranges(stretches: Sequence[Stretch], buffer: WriteBuffer) -> Iterator[Range]:
+    """Yield the ranges that a transaction has read, and that others would read differently after its commit."""
+    whole: Range | None = None
+    is_changed = False
+    for stretch in sorted(stretches, key=lambda one: one.start):
+        # A long range was read in pieces, whose borders differ between transactions.
+        if whole is not None and (not whole[1] or stretch.start <= whole[1]):
+            whole = whole[0], _later_end(whole[1], stretch.end)
+        else:
+            if whole is not None and is_changed:
+                yield whole
+            whole, is_changed = (stretch.start, stretch.end), False
+        is_changed = is_changed or _is_changed(stretch, buffer)
+    if whole is not None and is_changed:
+        yield whole
+
+
+def _later_end(one: bytes, other: bytes) -> bytes:
+    return max(one, other) if one and other else b""
+
+
+def _is_changed(stretch: Stretch, buffer: WriteBuffer) -> bool:
+    keys = buffer.sorted_keys()
+    end = bisect_left(keys, stretch.end) if stretch.end else len(keys)
+    for at in range(bisect_left(keys, stretch.start), end):
+        entry = buffer.written(keys[at])
+        if entry is not None and stretch.is_changed_by(keys[at], entry.found):
+            return True
+    return False
+
+
+def anchor_for(key: bytes, anchors: Anchors) -> bytes:
+    """Return the anchor of the range that contains a key, or else the key itself."""
+    for anchor, (start, end) in anchors.items():
+        if start <= key and (not end or key < end):
+            return anchor
+    return key

@@ -1,0 +1,201 @@
+"""The pessimistic locks that an optimistic retry takes before it reads, and that its commit takes over.
+
+    queue for the first key -> read timestamp from PD -> lock the others without waiting -> attempt -> prewrite
+
+The locks have the attempt's own id, so no rival gets in between them and the commit. The read timestamp is newer than
+all of them, so the attempt reads what it has locked. A lock that is lost only costs a conflict, because the prewrite
+notices every write since the id (`plan.taking_over`).
+
+A retry waits at a store only while it holds nothing, so it causes no deadlock. If a further key is busy, it *moves*: it
+releases its locks, and queues for that key. It needs a new id for that, because an id must never have two primaries.
+TiKV before 6.5.3 can otherwise roll back a part of a committed transaction.
+
+The locks have no heartbeat, so those of a dead or stuck client expire after `TTL_MS`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+import logging
+from collections.abc import Collection, Sequence
+from functools import partial
+from typing import Final
+
+from pytikv._interrupts import ignore_timeout
+from pytikv.calls.current import end_of_call
+from pytikv.client.regions.features import Feature
+from pytikv.client.requests.call import RegionStale
+from pytikv.client.txn.backend.background import Background
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS
+from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.state.buffer import WriteBuffer
+from pytikv.client.txn.writes.cleanup import release_locks
+from pytikv.client.txn.writes.lock_requests import LockWish
+from pytikv.client.txn.writes.pessimistic import PessimisticLocks
+from pytikv.errors import ClientClosed, KeyLocked, LockTimeout, TikvError, TransactionAborted
+from pytikv.rt.shared import SharedFuture
+from pytikv.types import Timestamp
+
+TTL_MS: Final = BASE_TTL_MS
+MAX_STORE_MOVES: Final = 8
+"""Two calls could chase each other for long. After so many moves, a call holds its smallest key and polls."""
+_POLLING_S: Final = 0.1
+
+logger: Final = logging.getLogger("pytikv")
+
+
+class RetryLocks:
+    """The locks for one attempt. One task uses the object, and any thread may `release` it."""
+
+    def __init__(self, backend: TxnBackend, options: TxnOptions, keys: Sequence[bytes], until: float) -> None:
+        """`keys`: the busiest comes first. `until`: when all waits for them end."""
+        self._backend = backend
+        self._options = dataclasses.replace(options, pessimistic=True, fair_locking=True, lock_ttl_ms=TTL_MS)
+        self._keys = keys
+        self._until = until
+        self._locks: HeldKeys | None = None
+        self._is_released = False
+
+    async def queue(self, first: bytes) -> bool:
+        """Take a new id, and wait for the lock on one key. Return whether it was granted. Raises no TikvError."""
+        backend = self._backend
+        # An older store cannot check the keys of the commit that have no lock.
+        if not backend.supports(Feature.CONSTRAINT_CHECK):
+            return False
+        try:
+            begun_s = backend.rt.now()
+            own_id = await backend.timestamp(self._until)
+            self._locks = locks = HeldKeys(backend, self._options, own_id, begun_s)
+            if not self._is_released:
+                await self._wait_for(locks, first)
+                return True
+        except TikvError as error:
+            logger.debug("a retry goes on without its locks: %s", error.code)
+        self.release()
+        return False
+
+    async def _wait_for(self, locks: HeldKeys, key: bytes) -> None:
+        """Wait for a key while its queue moves."""
+        owner = 0
+        while True:
+            try:
+                await locks.take([key], TTL_MS / 2000, self._until)
+                return
+            except LockTimeout as error:
+                # No retry keeps a lock for two such waits. The commit knows best whether to wait for that owner.
+                if error.lock_ts == owner:
+                    raise
+                owner = error.lock_ts
+
+    async def complete(self, now_ts: Timestamp) -> tuple[HeldKeys | None, Timestamp]:
+        """Lock the other keys, after `queue` and a new timestamp. Return the locks, if any, and the read timestamp."""
+        for move in itertools.count(1):
+            assert self._locks is not None
+            try:
+                return self._locks, await self._lock_others(self._locks, now_ts, polls=move > MAX_STORE_MOVES)
+            except TikvError as error:
+                busy = error.key if isinstance(error, KeyLocked) and move <= MAX_STORE_MOVES else None
+            self._locks.release()
+            # Calls that hold their smallest keys do not wait for each other in a circle.
+            is_granted = busy is not None and await self.queue(busy if move < MAX_STORE_MOVES else min(self._keys))
+            now_ts = await self._timestamp()
+            if not is_granted:
+                break
+        return None, now_ts
+
+    async def _lock_others(self, locks: HeldKeys, read_ts: Timestamp, *, polls: bool) -> Timestamp:
+        locks.advance_to(read_ts)
+        if others := [key for key in self._keys if key not in locks.asked]:
+            await locks.take(others, None if polls else 0, end_of_call(self._backend.rt.now(), self._backend.config))
+        # A lock has found a newer version. Its timestamp will not do, because another transaction may have the same.
+        if locks.for_update_ts > read_ts:
+            read_ts = await self._timestamp()
+            locks.advance_to(read_ts)
+        if locks.for_update_ts > read_ts:
+            raise TransactionAborted("a key has a version that is ahead of PD's clock")
+        return read_ts
+
+    async def _timestamp(self) -> Timestamp:
+        return await self._backend.timestamp(end_of_call(self._backend.rt.now(), self._backend.config))
+
+    def release(self) -> None:
+        """Release the locks in the background, and take no more. May be called again."""
+        self._is_released = True
+        if self._locks is not None:
+            self._locks.release()
+
+
+class HeldKeys(PessimisticLocks):
+    """The locks of one id. They are not in the transaction's buffer, because the program has not asked for them."""
+
+    has_heartbeat = False
+
+    def __init__(self, backend: TxnBackend, options: TxnOptions, start_ts: Timestamp, begun_s: float) -> None:
+        super().__init__(backend, options, start_ts, begun_s, WriteBuffer(options.max_entry_bytes, None))
+        self.id = start_ts
+        self.gives_way_after_s = _POLLING_S
+        self.asked: frozenset[bytes] = frozenset()
+        """The user keys that are locked or may be."""
+        self.existing: set[bytes] = set()
+        """Those that have a value."""
+        self._committed: Collection[bytes] = ()
+        self._taking: SharedFuture[None] | None = None
+        self._is_released = False
+
+    async def take(self, keys: Sequence[bytes], wait_s: float | None, until: float) -> None:
+        """Lock keys. Raises like `lock`."""
+        self.asked = self.asked.union(keys)
+        self._taking = taking = SharedFuture[None]()
+        try:
+            if self._has_ended:
+                raise ClientClosed("the client was closed")
+            found = await self.lock(keys, LockWish(wait_s, checks_existence=True), self._backend.call(until))
+            self.existing.update(key for key in keys if found[key].exists)
+        finally:
+            self._taking = None
+            taking.set_result(None)
+
+    def wire_locks(self) -> dict[bytes, int]:
+        """Return each wire key with the for_update_ts that its prewrite must expect, or 0."""
+        return {self._backend.codec.encode_key(key): self.expected.get(key, 0) for key in self.asked}
+
+    def note_commit(self, wire_keys: Collection[bytes]) -> None:
+        """Note that a successful commit has taken over the locks among these keys."""
+        self._committed = wire_keys
+
+    def release(self) -> None:
+        """Release in the background what no commit has taken over. May be called again."""
+        if self._is_released:
+            return
+        self.refuse()
+        if keys := sorted(set(self.wire_locks()).difference(self._committed)):
+            background = Background.of(self._backend)
+            # If the client is closed or has too many jobs, the locks expire.
+            with contextlib.suppress(ClientClosed):
+                background.start(background.job(partial(self._release_asked, keys), "release of a retry's locks"))
+        # This comes last, so that a call after Ctrl-C still does the work.
+        self._is_released = True
+
+    async def _release_asked(self, keys: Sequence[bytes]) -> None:
+        taking = self._taking
+        await release_locks(self._backend, keys, self.id, self._context)
+        # A request that is still in a store's queue may get its lock later.
+        if taking is not None or self._in_doubt:
+            await self._wait_for_answers(taking)
+            await release_locks(self._backend, keys, self.id, self._context)
+
+    async def _wait_for_answers(self, taking: SharedFuture[None] | None) -> None:
+        rt = self._backend.rt
+        until = rt.now() + TTL_MS / 1000
+        if taking is not None:
+            with ignore_timeout():
+                await rt.wait(taking, until)
+        for _, response in self._abandoned:
+            with contextlib.suppress(TikvError, RegionStale), ignore_timeout():
+                await rt.wait(response, until)
+        # Nobody reads the response to a request that Ctrl-C has interrupted.
+        if taking is None and not self._abandoned:
+            await rt.sleep(max(0.0, self._queued_until - rt.now()))
