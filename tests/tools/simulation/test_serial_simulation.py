@@ -10,7 +10,13 @@ from pytikv.client.txn.serializable import decisions, logged_scan, stretches
 from pytikv.client.txn.writes import ending, guarded_reads
 from pytikv.errors import Outcome
 from pytikv.tools.simulation.serial_history import Get, Played, Scan, Undone, Write, replay
-from pytikv.tools.simulation.serial_simulation import HOLDER_DEATH, run_cluster_serial, run_serial
+from pytikv.tools.simulation.serial_simulation import (
+    HOLDER_DEATH,
+    LOST_LOCK,
+    LOST_RESPONSE,
+    run_cluster_serial,
+    run_serial,
+)
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 
 SERIALIZABLE = {"isolation": "serializable", "pessimistic": False}
@@ -44,7 +50,8 @@ def test_histories_pass_while_crowds_take_turns_and_their_holders_die(run, seeds
     outcomes = [run(seed, TxnRunOptions.draw(seed, **fixed)) for seed in range(seeds)]
     assert [outcome.describe() for outcome in outcomes if not outcome.ok] == []
     assert sum(outcome.counts()["locks of turns"] for outcome in outcomes) >= 3 * seeds
-    assert sum(outcome.faults.get(HOLDER_DEATH, 0) for outcome in outcomes) >= seeds / 2
+    for fault in HOLDER_DEATH, LOST_LOCK, LOST_RESPONSE:
+        assert sum(outcome.faults.get(fault, 0) for outcome in outcomes) >= seeds / 2, fault
     assert sum(outcome.counts()["serializable commits"] for outcome in outcomes) >= operations * seeds
 
 

@@ -91,12 +91,14 @@ REGION_NOT_INITIALIZED: Final = BackoffKind(
     "regionNotInitialized", 2, 1000, "none", RegionUnavailable, "the region is not initialised"
 )
 TXN_LOCK: Final = BackoffKind("txnLock", 100, 3000, "equal", KeyLocked, "a lock could not be resolved")
+TXN_LOCK_BRIEF: Final = TXN_LOCK._replace(base_ms=1, cap_ms=500, jitter="none")
+"""For a write at a pessimistic lock, which is usually a retry's. These waits do not lengthen those of TXN_LOCK."""
 TXN_LOCK_FAST: Final = BackoffKind("txnLockFast", 10, 3000, "equal", KeyLocked, "a lock could not be resolved")
 TXN_NOT_FOUND: Final = BackoffKind("txnNotFound", 2, 500, "none", KeyLocked, "a lock's transaction was not found")
 COMMIT_TS_LAG: Final = BackoffKind("commitTSLag", 2, 500, "none", ServerError, "PD's time is behind")
 
 
-_NOT_RETRIES: Final = frozenset((TXN_LOCK, TXN_LOCK_FAST, TXN_NOT_FOUND, COMMIT_TS_LAG))
+_NOT_RETRIES: Final = frozenset((TXN_LOCK, TXN_LOCK_BRIEF, TXN_LOCK_FAST, TXN_NOT_FOUND, COMMIT_TS_LAG))
 
 
 class RetryRules:

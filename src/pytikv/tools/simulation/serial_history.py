@@ -72,6 +72,8 @@ class Played:
     outcome: Outcome = Outcome.NOT_APPLIED
     commit_ts: int | None = None
     error: str = ""
+    own_id: int | None = None
+    """The start_ts in its records, if that may differ from the read timestamp."""
 
     @property
     def is_serializable(self) -> bool:

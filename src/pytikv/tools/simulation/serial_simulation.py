@@ -3,8 +3,9 @@
 The faults, the garbage collection and the checks of the store are those of `txn_simulation` and `cluster_simulation`.
 The workload is `serial_workload`, and its history must pass the replay of `serial_history`.
 
-There is one further fault: a client dies while it has the lock of a turn. In the end, the keys of these locks are
-locked and read like all others, so they must neither stay locked nor have data.
+There are further faults for a retry that has locked its keys: its client dies, a store loses the locks, or the response
+to its prewrite is lost. In the end, the keys of these locks are locked and read like all others, so an anchor must
+neither stay locked nor have data.
 """
 
 from __future__ import annotations
@@ -18,6 +19,12 @@ from functools import partial
 from typing import Final
 
 from pytikv import errors
+from pytikv.calls.interceptors import Proceed, RpcInfo
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.writes.cleanup import release_locks
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
 from pytikv.tools.simulation.late_requests import LateRequests
@@ -28,11 +35,15 @@ from pytikv.tools.simulation.store_records import commit_records
 from pytikv.tools.simulation.turn_holders import TurnLocks
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnRun
+from pytikv.wire.errors import ConnectionLost
 
 HOLDER_DEATH: Final = "death of a turn's holder"
+LOST_LOCK: Final = "loss of a retry's lock"
+LOST_RESPONSE: Final = "loss of the response to a prewrite of locked keys"
 _MOST_HOLDER_DEATHS: Final = 2
 _HOLDER_DEATH_CHANCE: Final = 0.3
 _TRIPS_OF_A_TURN: Final = 6
+_LOSS_CHANCE: Final = 0.2
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -42,7 +53,7 @@ class SerialOutcome(Outcome):
     history: list[Played]
     findings: list[str]
     turn_locks: int = 0
-    """How often a client got the lock of a turn."""
+    """How often a retry got locks."""
 
     def counts(self) -> dict[str, int]:
         checked = [txn for txn in self.history if txn.is_serializable]
@@ -68,6 +79,7 @@ class SerialRun(TxnRun):
         self.last: dict[bytes, bytes] = {}
         self.turn_locks = 0
         self._watchers: list[TurnLocks] = []
+        self._clients: dict[int, AsyncTransactionClient] = {}
         self._holder_deaths = min(options.client_deaths, _MOST_HOLDER_DEATHS)
         # So these keys are split, and locked and read at the end.
         self.workload.names += KEYS
@@ -77,19 +89,42 @@ class SerialRun(TxnRun):
         # Without interceptors, requests take a shorter path.
         interceptors = [late.intercept] if self.options.late_share else []
         if self.options.crowd_share:
-            self._watchers.append(TurnLocks(partial(self._on_turn_lock, rt.name, number)))
-            interceptors.insert(0, self._watchers[-1].intercept)
-        client = await self.connect(rt, interceptors=tuple(interceptors))
+            self._watchers.append(TurnLocks(partial(self._on_turn_lock, rt, number)))
+            interceptors[:0] = self._watchers[-1].intercept, self._lose_response
+        client = self._clients[number] = await self.connect(rt, interceptors=tuple(interceptors))
         await SerialProcess(client, rt, self.played, self.options, rng).run()
         await attempt(client.close())
 
-    def _on_turn_lock(self, name: str, number: int, locks: TurnLocks) -> None:
-        """Count a lock, and perhaps choose a moment of this turn for the death of its client."""
+    def _on_turn_lock(
+        self, rt: SimRuntime, number: int, locks: TurnLocks, request: kvrpcpb.PessimisticLockRequest
+    ) -> None:
+        """Count a lock, and perhaps choose a moment of this turn at which its client dies or the lock is lost."""
         self.turn_locks += 1
         here, rng = self.world.process("main"), self.nemesis.rng
+        delay_s = rng.uniform(0, _TRIPS_OF_A_TURN * self.options.max_delay_seconds)
         if self._holder_deaths and rng.random() < _HOLDER_DEATH_CHANCE:
-            delay_s = rng.uniform(0, _TRIPS_OF_A_TURN * self.options.max_delay_seconds)
-            here.call_at(here.now() + delay_s, partial(self._kill_holder, name, number, locks))
+            here.call_at(here.now() + delay_s, partial(self._kill_holder, rt.name, number, locks))
+        elif rng.random() < _LOSS_CHANCE:
+            rt.spawn(attempt(self._lose_lock(self._clients[number], request, delay_s / 2)), name="loss of a lock")
+
+    async def _lose_lock(
+        self, client: AsyncTransactionClient, request: kvrpcpb.PessimisticLockRequest, delay_s: float
+    ) -> None:
+        """Remove a lock without a trace, as a leader does that kept it in memory."""
+        backend = backend_of(client)
+        await backend.rt.sleep(delay_s)
+        self.nemesis.count(LOST_LOCK)
+        await release_locks(backend, [request.mutations[0].key], request.start_version, TxnOptions().write_context())
+
+    async def _lose_response(self, rpc: RpcInfo, proceed: Proceed) -> bytes:
+        """Sometimes lose the response to a prewrite that takes over locks, as that of a retry does."""
+        response = await proceed(rpc)
+        if rpc.name != "KvPrewrite" or not kvrpcpb.PrewriteRequest.FromString(rpc.request).for_update_ts:
+            return response
+        if self.nemesis.rng.random() >= _LOSS_CHANCE:
+            return response
+        self.nemesis.count(LOST_RESPONSE)
+        raise ConnectionLost("the response was lost")
 
     def _kill_holder(self, name: str, number: int, locks: TurnLocks) -> None:
         if self._holder_deaths and locks.held and self.running.get(name) == number:
@@ -114,7 +149,7 @@ class SerialRun(TxnRun):
             commits = commit_records(self.engines(), self.codec.decode_key)
             for txn in self.played:
                 if txn.outcome is errors.Outcome.UNDETERMINED:
-                    txn.settle(max(commits.get(txn.start_ts, {}).values(), default=None))
+                    txn.settle(max(commits.get(txn.own_id or txn.start_ts, {}).values(), default=None))
             findings = replay(self.played, self.last)
         fields = self.seed, self.options, self.world.digest, self.world.now, self.nemesis.faults, error
         return SerialOutcome(*fields, self.played, findings, self.turn_locks)

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from pytikv.calls.current import deadline
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import id_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists, Outcome, TikvError
 from pytikv.rt.interface import Runtime
@@ -118,7 +119,7 @@ class SerialProcess:
 
         async def work(txn: AsyncTransaction) -> None:
             _note_outcomes(attempts)
-            began, played = self.rt.now(), Played(options, int(txn.start_ts))
+            began, played = self.rt.now(), Played(options, int(txn.start_ts), own_id=id_of(txn))
             self.history.append(played)
             attempts.append((txn, played))
             # Each attempt takes the same steps, as that of a real program does.
@@ -130,8 +131,13 @@ class SerialProcess:
                 raise _TooOld
             played.outcome = Outcome.UNDETERMINED
 
-        with contextlib.suppress(TikvError, _TooOld):
-            await self.client.run(work, **options)
+        try:
+            with contextlib.suppress(TikvError, _TooOld):
+                await self.client.run(work, **options)
+        finally:
+            # A commit that withdraws gets another id, and its client may die after that.
+            for txn, played in attempts:
+                played.own_id = id_of(txn)
         _note_outcomes(attempts)
 
     async def _change_range(self, txn: AsyncTransaction, steps: list[Step]) -> None:

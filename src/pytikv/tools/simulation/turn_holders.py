@@ -1,10 +1,13 @@
-"""An interceptor that sees when a retry has its locks, so that its client can be killed just then."""
+"""An interceptor that sees when a retry has its locks, so that a fault can come just then."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from pytikv.calls.interceptors import Proceed, RpcInfo
+from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS
+from pytikv.client.txn.writes.retry_locks import TTL_MS
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 _ENDS: Final = {"KVPessimisticRollback": kvrpcpb.PessimisticRollbackRequest, "KvPrewrite": kvrpcpb.PrewriteRequest}
@@ -27,8 +30,8 @@ class TurnLocks:
             return await proceed(rpc)
 
         request = kvrpcpb.PessimisticLockRequest.FromString(rpc.request)
-        # The workload itself never asks only whether a key exists, unless it calls `exists_for_update`.
-        if not request.check_existence:
+        # The locks of pessimistic transactions have other TTLs.
+        if not request.check_existence or not TTL_MS <= request.lock_ttl < MANAGED_TTL_MS:
             return await proceed(rpc)
         self.keys.update(mutation.key for mutation in request.mutations)
         answer = await proceed(rpc)

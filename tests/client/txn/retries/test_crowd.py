@@ -119,7 +119,8 @@ async def test_many_clients_with_one_guest_each_queue_at_the_store(sim, guests):
     began = sim.rt.now()
     counts = await sim.rt.gather(*(db.run(counted, guest) for guest, db in enumerate(clients)))
     assert sorted(counts) == list(range(guests))
-    assert counted.attempts <= 2.5 * guests
+    # A call learns of its rivals in other clients only when it loses in its turn.
+    assert counted.attempts <= 3 * guests
     # A transaction that is alone takes six round trips.
     assert sim.rt.now() - began <= 12 * TRIP_S * guests
     await sim.assert_nothing_is_left()
@@ -250,7 +251,7 @@ async def test_a_reader_gets_through_beside_a_busy_row(sim):
 
     counted = Counted(copy)
     await sim.rt.gather(write(), write(), write(), sim.after(0.02, read()))
-    assert counted.attempts == 2
+    assert counted.attempts == 3
     await sim.assert_nothing_is_left()
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from pytikv import KeyLocked, ReadConflict, WriteConflict
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
-from pytikv.client.txn.retries import escalation
+from pytikv.client.txn.retries import escalation, turns
 from pytikv.client.txn.retries.escalation import ask_for_locks, run_escalating
 from pytikv.model import Table
 from tests.support.crowds import Counted, in_simulation
@@ -79,6 +79,8 @@ WRITES = {
 @in_simulation
 async def test_a_write_of_many_rows_commits_while_others_keep_changing_them(sim, write, monkeypatch):
     monkeypatch.setattr(escalation, "_LOST_WRITES", 3)
+    # This stands for a write that is too slow or too large for the locks of a turn.
+    monkeypatch.setattr(turns, "LONGEST_LOCKING_S", 0)
 
     async def view_a_page(rpc, proceed):
         if rpc.name == "KvPrewrite" and next_ids:

@@ -123,15 +123,12 @@ def longest_pause_s(lock: kvrpcpb.LockInfo, left_s: float, pauses: int) -> float
     return min(left_s, _FIRST_LOOK_S * (1 << min(pauses, _MOST_DOUBLINGS)))
 
 
-def pause_at_pessimistic_lock_s(slept_s: float, left_s: float, trip_s: float) -> float | None:
-    """Return how long a write sleeps at a pessimistic lock, or None if it must give up. `left_s`: until its deadline.
+def has_time_to_look_again(slept_s: float, left_s: float, trip_s: float) -> bool:
+    """Tell whether a prewrite may be sent again after a pause of at most half the time that its call has left.
 
-    The lock usually belongs to a retry, which ends within a few round trips. So the pauses are 1, 2, 4 ... ms. They end
-    well before the deadline, because a prewrite that is cut off has an unknown outcome.
+    One that the deadline cuts off has an unknown outcome, whereas giving up at the lock is definite.
     """
-    pause_s = min(slept_s + _FIRST_LOOK_S, left_s / 2)
-    reserve_s = max(4 * trip_s, min(_RESERVE_S, (slept_s + left_s) / 4))
-    return pause_s if left_s - pause_s >= reserve_s else None
+    return left_s / 2 >= max(4 * trip_s, min(_RESERVE_S, (slept_s + left_s) / 8))
 
 
 def expires_in_ms(start_ts: int, ttl_ms: int, now_ts: int) -> int:

@@ -28,11 +28,12 @@ from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries import wording
 from pytikv.client.txn.retries.admission import Admission, Arrival
-from pytikv.client.txn.retries.policy import Policy, early_start, has_time_to_queue, last_start
+from pytikv.client.txn.retries.policy import Policy, early_start, has_time_to_queue, is_nearly_over, last_start
 from pytikv.client.txn.retries.turns import Place, anchors_of
 from pytikv.client.txn.serializable.conflicts import must_wait
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
+from pytikv.client.txn.state.lifecycle import FAILED
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import DeadlineExceeded, KeyLocked, ReadConflict, TransactionError, WriteConflict
 from pytikv.observe.redaction import Quoting, containing, quote_error
@@ -244,7 +245,7 @@ class Attempts:
             self._arrival = None
         self._advice = self._advice_for(error, txn._writes)
         policy = self._policy()
-        if not policy.allows_another(self.made, now):
+        if not policy.allows_another(self.made, now) or (not has_moved and self._has_run_out_at_lock(error, txn)):
             self._give_up(error, self._advice or _lock_advice(error, txn))
             return False
         self.used_iterators().end_attempt(fn, args)
@@ -253,6 +254,13 @@ class Attempts:
             self._conflicts = (1 if self._conflicts is None else self._conflicts[0] + 1), now, quote_error(error)
         self._pause_s = policy.pause_s(self.made, now, self._backend.rt.rng.random()) if must_pause else 0.0
         return True
+
+    def _has_run_out_at_lock(self, error: BaseException, txn: AsyncTransaction) -> bool:
+        """Tell whether a commit has waited until just before the deadline, which would cut off another prewrite."""
+        deadline = current_deadline()
+        if deadline is None or txn._life.state is not FAILED or not isinstance(error, (KeyLocked, DeadlineExceeded)):
+            return False
+        return is_nearly_over(deadline, self._backend.rt.now(), self._attempt_s)
 
     def count_inner(self, nest: nesting.Nest) -> None:
         """Remember how many transactions inside an attempt's block are applied."""

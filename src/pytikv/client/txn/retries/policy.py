@@ -42,6 +42,11 @@ def has_time_to_queue(deadline: float, now: float, attempt_s: float) -> bool:
     return deadline - now >= _RESERVED_ATTEMPTS * attempt_s
 
 
+def is_nearly_over(deadline: float, now: float, attempt_s: float) -> bool:
+    """Tell whether little time is left, both in itself and compared with the last attempt."""
+    return deadline - now < min(CAP_S, _RESERVED_ATTEMPTS * attempt_s)
+
+
 def early_start(deadline: float, now: float, attempt_s: float) -> float:
     """Return when a call with time for an attempt, but not for a queue, begins without a turn. Otherwise infinity."""
     spare_s = deadline - now - attempt_s

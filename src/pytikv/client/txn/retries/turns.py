@@ -3,7 +3,7 @@
 1. A commit holds the line of each key that it writes (`lines`). An anchor stands for a range that it has read and
    changes (`serializable.anchors`). If one of them is busy, the commit stops before it sends anything.
 2. After a conflict, a call needs the keys that its last two attempts both wrote, and those that it only reads and has
-   lost at twice. It waits until all of them are free in its client.
+   lost at twice. It waits until these, and the key of the conflict, are free in its client.
 3. A call that loses in its turn has a rival elsewhere. Its next attempt locks its keys at the stores
    (`writes.retry_locks`), and so do the later holders of that line.
 
@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import weakref
 from collections.abc import Collection, Sequence
 from typing import Final
 
@@ -52,14 +53,16 @@ class Turns:
 
     def __init__(self, backend: TxnBackend) -> None:
         self.lines = Lines()
-        self.queued: set[Place] = set()
-        """The calls that wait for a turn or have got one."""
+        self.queued = weakref.WeakSet[Place]()
+        """The calls that wait for a turn or have got one. It is weak, because a program may abandon a loop."""
         self.is_closed = False
 
     def close(self) -> None:
         """Release the locks of all retries, because the client closes."""
         self.is_closed = True
-        for place in self.queued.copy():
+        with self.lines.mutex:
+            places = list(self.queued)
+        for place in places:
             place.release_locks()
 
 
@@ -86,8 +89,10 @@ class Place(Ticket):
     locks: engine.RetryLocks | None = None
     _first: bytes | None = None
     """The key in whose line the next attempt waits first."""
-    _may_lock = False
+    _lockable: Sequence[bytes] = ()
+    """The keys among `needs` that the next attempt may lock."""
     _must_lock = False
+    _has_waited = False
     _anchors: Anchors = {}  # noqa: RUF012 (it is replaced, never changed)
     _written: frozenset[bytes] = frozenset()
     """The keys and anchors of the last attempt that has failed."""
@@ -120,25 +125,32 @@ class Place(Ticket):
 
     def note_conflict(self, error: WriteConflict, writes: TransactionWrites, attempt_s: float, may_lock: bool) -> bool:
         """Choose the keys of the next attempt. Return whether it must pause first, because turns will not help it."""
-        had_locks, lost_in_turn = bool(self.to_lock), self.has_turn
-        lost_at, is_starving_reader = self._choose_needs(_key_of(error), writes)
+        key, steady = self._note_keys(_key_of(error), writes)
+        is_starving_reader = key in steady and key not in self._written
         self.attempt_s = attempt_s
-        self._may_lock = may_lock and attempt_s < LONGEST_LOCKING_S
-        self._must_lock = is_starving_reader or (lost_in_turn and bool(self.needs))
-        self._first = lost_at if lost_at in self.needs else min(self.needs, default=None)
-        if len(self._turns.queued) >= MAX_QUEUED and self not in self._turns.queued:
-            self._first = None
+        # A call that needs locks keeps them while it learns of further rows that it reads.
+        is_helped = key in steady or key in self._written or (bool(self.to_lock) and key in self._read_losses)
+        self.needs = sorted({*steady, key}) if key is not None and is_helped else ()
+        self._lockable = steady if may_lock and attempt_s < LONGEST_LOCKING_S else ()
+        self._must_lock = self.has_turn or is_starving_reader
+        self._first = key if key in steady else min(steady, default=key)
+        is_full = len(self._turns.queued) >= MAX_QUEUED and not self.has_turn
+        if self._first is None or not self.needs or is_full:
+            self.give_up_turn()
+            return True
+        if not self._must_lock:
+            self._leave()
+            return False
+        # If locks are not possible or have not helped, the others go first.
+        if self.to_lock or not self._lockable:
+            self._leave()
+            return True
+        self._turns.lines.note_loss(self._first)
+        self._leave(keeps=self._first)
+        return False
 
-        will_lock = self._must_lock and self._may_lock
-        if will_lock and self._first is not None:
-            self._turns.lines.note_loss(self._first)
-        is_hopeless = self._first is None or (self._must_lock and (had_locks or not will_lock))
-        # A call that has waited its time keeps its turn for the attempt with locks.
-        self._leave(keeps=self._first if will_lock and not is_hopeless else None)
-        return is_hopeless
-
-    def _choose_needs(self, key: bytes | None, writes: TransactionWrites) -> tuple[bytes | None, bool]:
-        """Set `needs` after a loss at a key. Return the key or its anchor, and whether the call is a starving reader."""
+    def _note_keys(self, key: bytes | None, writes: TransactionWrites) -> tuple[bytes | None, list[bytes]]:
+        """Return the key of a conflict or its anchor, and the keys that the next attempt will probably need too."""
         reads, stretches = ([], []) if writes.log is None else writes.log.used()
         self._anchors = anchors_of(writes, stretches)
         written = {*writes.buffer.sorted_keys()[:MAX_TURNS], *self._anchors}
@@ -153,10 +165,8 @@ class Place(Ticket):
         read = dict(reads)
         if key is not None and key not in written and key in read:
             self._read_losses = [key, *self._read_losses][: 2 * MAX_TURNS]
-        busy_reads = {one for one in self._read_losses if one in read and self._read_losses.count(one) > 1}
-        is_helped = key in written or key in busy_reads
-        self.needs = sorted(steady | busy_reads) if is_helped else ()
-        return key, key in busy_reads
+        steady.update(one for one in self._read_losses if one in read and self._read_losses.count(one) > 1)
+        return key, sorted(steady)
 
     def give_up_turn(self) -> None:
         """Leave the lines, and wait for no turn before the retry."""
@@ -181,7 +191,9 @@ class Place(Ticket):
             return True
         # A last attempt fails for good if it is let go in vain.
         self.may_go_free &= not is_last
-        self._turns.queued.add(self)
+        self._has_waited = True
+        with self._turns.lines.mutex:
+            self._turns.queued.add(self)
         return await recorded_work(self._backend, "txn_turn", self._recorded_wait(self._first, until, options))
 
     async def _recorded_wait(self, first: bytes, until: float, options: TxnOptions) -> bool:
@@ -215,9 +227,9 @@ class Place(Ticket):
                 break
             lines.leave(self, now())
         self.has_turn = True
-        contested = lines.contested(self.needs)
-        if self._may_lock and (self._must_lock or contested or busy is not None):
-            self.to_lock = sorted(self.needs, key=lambda key: (key not in contested, key != first))
+        contested = lines.contested(self._lockable)
+        if self._must_lock or contested or busy is not None:
+            self.to_lock = sorted(self._lockable, key=lambda key: (key not in contested, key != first))
 
     async def _wait_at(self, key: bytes, until: float) -> bool:
         """Wait in one line. Return whether the call holds its key."""
@@ -274,7 +286,10 @@ class Place(Ticket):
     def _leave(self, keeps: bytes | None = None, used: Collection[bytes] | None = None) -> None:
         self.release_locks()
         self._turns.lines.leave(self, self._backend.rt.now(), keeps=keeps, used=used)
-        self._turns.queued.discard(self)
+        # Most calls have no conflict.
+        if self._has_waited:
+            with self._turns.lines.mutex:
+                self._turns.queued.discard(self)
         self.has_turn = self.is_committing = False
         self.locks, self.to_lock, self._used = None, (), ()
 

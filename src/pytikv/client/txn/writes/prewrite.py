@@ -39,7 +39,7 @@ from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.backend.sizes import batches
-from pytikv.client.txn.locks.decisions import group_locks, longest_pause_s, pause_at_pessimistic_lock_s
+from pytikv.client.txn.locks.decisions import group_locks, has_time_to_look_again, longest_pause_s
 from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.writes.plan import (
@@ -323,8 +323,7 @@ async def _settle(
         most_s = longest_pause_s(locks[0], wait_ms / 1000, backoffer.uses(kind))
         if locks[0].lock_type == kvrpcpb.PessimisticLock:
             left_s = backoffer.deadline - now
-            look_s = pause_at_pessimistic_lock_s(backoffer.total_slept_s, left_s, trip_s=now - began)
-            if look_s is None:
+            if not has_time_to_look_again(backoffer.total_slept_s, left_s, trip_s=now - began):
                 raise backoffer.exhausted(cause)
-            most_s = min(most_s, look_s)
+            kind, most_s = backoff.TXN_LOCK_BRIEF, min(most_s, left_s / 2)
         await backoffer.backoff(kind, cause, at_most_s=most_s)

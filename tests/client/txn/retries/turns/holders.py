@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pytikv import TikvError
+from pytikv import TikvError, WriteConflict
 from tests.support.crowds import add_one, take_seat
 
 ROW_AND_RANGE = {"argnames": "work", "argvalues": [lambda txn, _: add_one(txn), take_seat], "ids": ["row", "range"]}
@@ -25,12 +25,9 @@ class Call:
         self.ended = self._rt.world.now
 
 
-async def hold_turn(sim, db, work, seconds, rt=None):
-    """Return a call whose first attempt has failed, and whose second one now takes `seconds` in its turn.
-
-    `rt`: the process of `db`. At a range, the call has the turn's lock too, because its rival was another client.
-    """
-    rt, rival, attempts = rt or sim.rt, await sim.connect(), []
+async def hold_turn(sim, db, work, seconds):
+    """Return a call whose first attempt has failed, and whose second one now takes `seconds` in its turn."""
+    rt, rival, attempts = sim.rt, await sim.connect(), []
 
     async def slow(txn):
         attempts.append(await work(txn, 900))
@@ -42,4 +39,23 @@ async def hold_turn(sim, db, work, seconds, rt=None):
     await rival.run(work, 901 + int(sim.world.now * 100))
     await sim.rt.sleep(0.04)
     assert len(attempts) >= 2 or not seconds
+    return call
+
+
+async def hold_locks(sim, db, work, seconds, rt=None):
+    """Return a call that has lost twice, so that it now locks its keys and then takes `seconds`.
+
+    `rt`: the process of `db`.
+    """
+    rt, attempts, guest = rt or sim.rt, [], 900 + int(sim.world.now * 100)
+
+    async def slow(txn):
+        attempts.append(await work(txn, guest))
+        if len(attempts) < 3:
+            raise WriteConflict("planted", key=txn._buffer.sorted_keys()[0])
+        await rt.sleep(seconds if len(attempts) == 3 else 0.0)
+        return attempts[-1]
+
+    call = Call(rt, db.run(slow))
+    await sim.rt.sleep(0.02)
     return call

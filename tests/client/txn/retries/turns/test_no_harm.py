@@ -116,12 +116,12 @@ async def test_a_call_that_turns_pessimistic_does_not_wait_for_its_own_locks(sim
         if not txn.is_pessimistic:
             with as_rival():
                 await other.run(add_one)
-        if counted.attempts == 3:
+        if counted.attempts == 2:
             ask_for_locks(txn)
 
     counted = Counted(overtaken)
     assert await sim.seconds_of(run_escalating(db, counted)) < 0.5
-    assert counted.attempts == 4
+    assert counted.attempts == 3
     await sim.assert_nothing_is_left()
 
 

@@ -149,9 +149,8 @@ def test_a_retry_that_cannot_win_lets_quick_writers_commit(client, pessimistic):
     assert failures(play([Request("add", 0, 4.5, deadline_s=40), *quick])[1:]) == 0
 
 
-@pytest.mark.long(after=1)
-@pytest.mark.parametrize("deadline_s", [None, 0.2])
-def test_a_quick_call_does_not_wait_for_a_whole_crowd_of_slow_ones(deadline_s):
-    results = play([Request("add", 0, 0.3)] * 12 + [Request("add", 0.7, deadline_s=deadline_s)])
-    assert failures(results) == 0
-    assert results[-1].seconds < 0.3
+def test_a_quick_call_does_not_overtake_slower_ones():
+    # One slow round trip would make a call look slow, and it would then lose its turn again and again.
+    results = play([Request("add", 0, 0.3)] * 4 + [Request("add", 0.4)])
+    assert max(result.attempts for result in results) == 2
+    assert 0.4 + results[-1].seconds > max(result.seconds for result in results)

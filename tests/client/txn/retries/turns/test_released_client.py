@@ -1,4 +1,4 @@
-"""A process of a release races on one rule with this version. It runs from the history. 0.3.0 knows no turns."""
+"""A process of a release races on one rule with this version. It runs from the history. They share no turns."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import threading
 import pytest
 
 from pytikv import Outcome
-from pytikv.client.txn.retries.turns.store_locks import TURN_PREFIX
 from pytikv.tools.simulation.serial_history import Played, Scan, Write, replay
 from tests.client.txn.retries.turns import one_rule
 from tests.support.releases import RELEASES, environment_of
@@ -30,13 +29,13 @@ def played(commit):
     )
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0"])
 def test_the_common_history_is_serializable(new_place, tmp_path, recorder, release):
     place, old, new = new_place("served"), [], []
 
     def turn_locks():
         steps = (step for record, step in list(recorder.steps) if record.method == "txn_turn")
-        return sum(step.name == "KvPessimisticLock" and TURN_PREFIX in step.detail[0] for step in steps)
+        return sum(step.name == "KvPessimisticLock" for step in steps)
 
     command = [sys.executable, one_rule.__file__, place.url]
     environment = environment_of(dict(RELEASES)[release], tmp_path)

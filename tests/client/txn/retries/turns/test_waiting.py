@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+
 import pytest
 
 import pytikv
@@ -239,8 +241,7 @@ async def test_closing_the_client_ends_its_waiters(sim, work):
     assert {type(call.outcome) for call in (holder, *waiters)} == {ClientClosed}
     assert max(call.ended for call in waiters) - closed < 0.5
     assert not tickets
-    # Only the holder's lock may remain. It expires, like the locks of a transaction that was open.
-    assert sim.locks() <= 1
+    assert sim.locks() == 0
     other = await sim.connect()
     assert await sim.seconds_of(*(other.run(work, guest) for guest in range(3))) < 3 * AT_ONCE_S
 
@@ -291,6 +292,7 @@ async def test_an_abandoned_loop_costs_the_others_about_a_second(sim, work):
     await sim.rt.gather(fail_once_and_leave(), sim.after(0.01, rival.run(work, 51)))
     assert await sim.seconds_of(*(db.run(work, guest) for guest in range(4))) < 2 * PATIENCE_S
     await assert_later_crowds_are_quick(sim, db, work)
+    gc.collect()
     assert not tickets_of(db)
 
 
