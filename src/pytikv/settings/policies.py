@@ -41,6 +41,7 @@ BACKOFF_KINDS: Final = frozenset(
         "maxTsNotSynced",
         "regionNotInitialized",
         "txnLock",
+        "txnLockBrief",
         "txnLockFast",
         "txnNotFound",
         "commitTSLag",

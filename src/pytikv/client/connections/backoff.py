@@ -20,7 +20,7 @@ does not count.
 
 Kinds, bases and caps are client-go's (config/retry/config.go), with two shorter bases for interactive use: a busy store
 is asked again after 100 ms instead of 2 s, and PD after 50 ms instead of 500 ms. Unlike in client-go, waits for a busy
-store count against the deadline like all others.
+store count against the deadline like all others. `TXN_LOCK_BRIEF` is pytikv's own.
 
 Errors name kinds of problems, never keys or values.
 """
@@ -91,7 +91,7 @@ REGION_NOT_INITIALIZED: Final = BackoffKind(
     "regionNotInitialized", 2, 1000, "none", RegionUnavailable, "the region is not initialised"
 )
 TXN_LOCK: Final = BackoffKind("txnLock", 100, 3000, "equal", KeyLocked, "a lock could not be resolved")
-TXN_LOCK_BRIEF: Final = TXN_LOCK._replace(base_ms=1, cap_ms=500, jitter="none")
+TXN_LOCK_BRIEF: Final = BackoffKind("txnLockBrief", 1, 500, "none", KeyLocked, "a lock could not be resolved")
 """For a write at a pessimistic lock, which is usually a retry's. These waits do not lengthen those of TXN_LOCK."""
 TXN_LOCK_FAST: Final = BackoffKind("txnLockFast", 10, 3000, "equal", KeyLocked, "a lock could not be resolved")
 TXN_NOT_FOUND: Final = BackoffKind("txnNotFound", 2, 500, "none", KeyLocked, "a lock's transaction was not found")

@@ -377,7 +377,7 @@ class Committer:
         leaves_locks = self.prewrite.sent > 0 and not terms.is_one_pc
         if keys and leaves_locks:
             await self._submit(lambda: roll_back_keys(backend, keys, terms.start_ts, self.context), "rollback")
-        elif keys and terms.is_pessimistic:
+        elif keys and terms.for_update_ts:
             await self._submit(lambda: release_locks(backend, keys, terms.start_ts, self.context), "rollback")
 
     async def _finish_committed(self) -> None:

@@ -189,6 +189,28 @@ def taking_over(mutations: Iterable[Mutation], held: Mapping[bytes, int]) -> lis
     return found
 
 
+def late_lock_request(terms: Terms, batch: Sequence[Mutation]) -> kvrpcpb.PessimisticLockRequest:
+    """Return a request that locks the rest of such a batch at once, unless a key has changed since the reads."""
+    request = kvrpcpb.PessimisticLockRequest(
+        primary_lock=terms.primary,
+        start_version=terms.start_ts,
+        for_update_ts=terms.for_update_ts,
+        lock_ttl=BASE_TTL_MS + Timestamp(terms.for_update_ts).physical_ms - Timestamp(terms.start_ts).physical_ms,
+        wait_timeout=-1,
+    )
+    for key, _, _, intent in batch:
+        if intent.action == _CHECK_CONSTRAINT:
+            added = request.mutations.add(op=kvrpcpb.PessimisticLock, key=key)
+            if intent.op == kvrpcpb.Insert:
+                added.assertion = kvrpcpb.NotExist
+    return request
+
+
+def all_locked(batch: Sequence[Mutation]) -> list[Mutation]:
+    """Return a batch for the prewrite after a successful `late_lock_request`."""
+    return [(key, value, size, dataclasses.replace(intent, action=_CHECK_LOCK)) for key, value, size, intent in batch]
+
+
 def broken_assertion(items: Iterable[Item]) -> tuple[bytes, int] | None:
     """Return the first key whose assertion is known to be false since the key was locked, with the assertion."""
     for key, _, flags in items:

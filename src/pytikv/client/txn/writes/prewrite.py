@@ -32,7 +32,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 from pytikv.client.connections import backoff
-from pytikv.client.connections.rpcs import KV_PREWRITE
+from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK, KV_PREWRITE
 from pytikv.client.requests.by_region import run_by_region
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
@@ -48,7 +48,9 @@ from pytikv.client.txn.writes.plan import (
     Mutation,
     Plan,
     Terms,
+    all_locked,
     has_key,
+    late_lock_request,
     lock_ttl_ms,
     mutation_key,
     prewrite_request,
@@ -174,11 +176,7 @@ class Prewrite:
                 if not response.errors:
                     self._take(request, response, batch)
                     return
-                if (anchor := self._existing_anchor(response.errors)) is None:
-                    await self._on_errors(response.errors, call)
-                    continue
-                # The program has a key of its own there, so the commit does without this anchor.
-                batch = part.mutations = [mutation for mutation in batch if mutation_key(mutation) != anchor]
+                batch = part.mutations = await self._next_batch(region, batch, response.errors, call)
                 if not batch:
                     return
         except RegionStale:
@@ -210,9 +208,23 @@ class Prewrite:
         if self.on_primary is not None and has_key(batch, terms.primary):
             self.on_primary()
 
-    def _existing_anchor(self, errors: Sequence[kvrpcpb.KeyError]) -> bytes | None:
-        existing = (error.already_exist.key for error in errors if error.HasField("already_exist"))
-        return next((key for key in existing if key in self.plan.anchors), None)
+    async def _next_batch(
+        self, region: Any, batch: Sequence[Mutation], errors: Sequence[kvrpcpb.KeyError], call: Call
+    ) -> Sequence[Mutation]:
+        """Return what to send after a store has refused a batch. Raises the errors that end the commit."""
+        terms, first = self.terms, errors[0]
+        # The program has a key of its own there, so the commit does without this anchor.
+        if first.HasField("already_exist") and first.already_exist.key in self.plan.anchors:
+            return [mutation for mutation in batch if mutation_key(mutation) != first.already_exist.key]
+        # The store compares a key without a lock with the id, but the retry has read what was written during its wait.
+        if terms.takes_over_locks and terms.start_ts < first.conflict.conflict_commit_ts <= terms.for_update_ts:
+            request = late_lock_request(terms, batch)
+            if request.mutations:
+                errors = (await self.backend.send(KV_PESSIMISTIC_LOCK, region, request, call, self.context)).errors
+            if not errors:
+                return all_locked(batch)
+        await self._on_errors(errors, call)
+        return batch
 
     async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], call: Call) -> None:
         """Resolve the locks that were met, or wait for them. Raises all other errors."""

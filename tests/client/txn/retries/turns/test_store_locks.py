@@ -18,7 +18,7 @@ TTL_S = TTL_MS / 1000
 
 
 async def remote_holder(sim, seconds):
-    """Return a client in the process `remote`, and its call that has locked the anchor of the seats, and its own seat."""
+    """Return a client in the process `remote`, and its call that has locked its seat and their anchor."""
     rt = sim.world.process("remote")
     opening = Call(rt, sim.connect(rt))
     await until_async(lambda: opening.ended, rt=sim.rt)
@@ -59,6 +59,10 @@ async def test_a_holder_that_is_gone_costs_at_most_the_time_of_its_lock(sim_with
 
     await sim.rt.sleep(max(0.0, began + TTL_S - sim.rt.now()))
     assert await sim.seconds_of(*crowd_of(clients, 20)) < 12 * 12 * TRIP_S
+    # Nobody else has wanted the holder's own seat.
+    left = await clients[0].list_locks()
+    assert len(left) == 1
+    await clients[0].run(lambda txn: txn.batch_delete([lock.key for lock in left]))
     await sim.assert_nothing_is_left()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -30,6 +31,8 @@ class Scene:
 
     def __init__(self, place, stack):
         self.place, self.prewrites, self.locks = place, [], []
+        self.written_during_wait = []
+        """Keys that the rival writes after a retry has got its id, and before it gets its first lock."""
         options = {"interceptors": (self._note,)} if place.has_regions else {}
         self.db = stack.enter_context(place.connect(timeout=60, **options))
         self.rival = stack.enter_context(place.connect(timeout=60))
@@ -39,6 +42,10 @@ class Scene:
             self.prewrites.append(kvrpcpb.PrewriteRequest.FromString(rpc.request))
         if rpc.name == "KvPessimisticLock":
             self.locks.append(kvrpcpb.PessimisticLockRequest.FromString(rpc.request))
+            if self.written_during_wait:
+                # A blocking call cannot run inside another one of the same thread.
+                with ThreadPoolExecutor(1) as pool:
+                    pool.submit(self.write, self.written_during_wait.pop()).result()
         return await proceed(rpc)
 
     def wire(self, key):
@@ -205,6 +212,34 @@ def test_a_key_without_a_lock_conflicts_as_in_any_optimistic_commit(scene, proto
         scene.with_locks([b"a"], work, **protocol)
     assert caught.value.key == b"c"
     scene.assert_stored({b"c": b"rival"})
+
+
+@PROTOCOLS
+@pytest.mark.parametrize("is_divided", [False, True])
+def test_a_key_that_was_written_during_the_wait_and_then_read_is_no_conflict(scene, protocol, is_divided):
+    if is_divided:
+        scene.place.split(b"b")
+    scene.written_during_wait.append(b"c")
+    scene.with_locks([b"a"], lambda txn: txn.batch_put({b"a": b"", b"b": b"", b"c": txn.get(b"c") + b"!"}), **protocol)
+    scene.assert_stored({b"a": b"", b"b": b"", b"c": b"rival!"})
+
+
+@PROTOCOLS
+@pytest.mark.parametrize("fault", [WriteConflict, KeyExists])
+def test_such_a_key_hides_no_conflict_and_no_duplicate(scene, protocol, fault):
+    def work(txn):
+        txn.batch_put({b"a": b"new", b"c": b"new"})
+        if fault is KeyExists:
+            txn.insert(b"b", b"new")
+        else:
+            txn.put(b"b", b"new")
+            scene.write(b"c")
+
+    scene.written_during_wait.append(b"b")
+    with pytest.raises(fault) as caught:
+        scene.with_locks([b"a"], work, **protocol)
+    assert caught.value.key == (b"b" if fault is KeyExists else b"c")
+    scene.assert_stored({b"b": b"rival"} | ({} if fault is KeyExists else {b"c": b"rival"}))
 
 
 @BOTH_STORES
