@@ -51,6 +51,18 @@ def test_a_small_sale_is_measured_and_checked(benchmark_module, capsys, more, ro
     assert len(printed_rows(capsys)) == rows
 
 
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.parametrize(("workload", "rows"), [("sale", 4), ("bookings", 1)])
+def test_the_fairness_of_turns_is_measured_and_checked(
+    benchmark_module, capsys, monkeypatch, new_place, workload, rows
+):
+    program = benchmark_module("fair_turns")
+    monkeypatch.setattr(program, "_LONGEST_WAIT_S", 600)
+    program.main([workload, new_place("served v1").url, "--seconds=0.01", "--runs=2", "--guests=8"])
+    assert len(printed_rows(capsys)) == rows
+
+
 @pytest.mark.parametrize(
     ("told", "stored", "fault"),
     [

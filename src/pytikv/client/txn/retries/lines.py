@@ -127,7 +127,7 @@ class Lines:
                     continue
                 if used is not None and line.waiting:
                     _dismiss_unless_wanted(line, used)
-                self.pass_on(key, now)
+                self._pass_on(key, now)
             ticket.held = (keeps,) if keeps is not None and keeps in ticket.held else ()
 
     def _step_out(self, ticket: Ticket, key: bytes) -> None:
@@ -141,8 +141,8 @@ class Lines:
             waiting[0].wake()
         ticket.waits_at = None
 
-    def pass_on(self, key: bytes, now: float) -> None:
-        """Give a key to its first waiter, or free it. The caller holds the mutex."""
+    def _pass_on(self, key: bytes, now: float) -> None:
+        """Give a key to its first waiter, or free it."""
         line = self.by_key[key]
         if not line.waiting:
             del self.by_key[key]

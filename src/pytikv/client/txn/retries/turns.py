@@ -257,7 +257,7 @@ class Place(Ticket):
         attempt_s = min(line.holder.attempt_s, self.attempt_s + 2 * PATIENCE_S)
         patient_until = max(line.since, began) + min(PATIENCE_S + 2 * attempt_s, 0.9 * (until - began))
         if now >= patient_until:
-            lines.pass_on(key, now)
+            lines.leave(line.holder, now)
         return min(patient_until, until)
 
     async def lock(self, writes: TransactionWrites, now_ts: Timestamp) -> Timestamp:

@@ -1,0 +1,157 @@
+"""Whether every call gets its turn: a sale in two processes, and the README's booking with many tasks.
+
+    python benchmarks/fair_turns.py sale                # starts `pytikv serve`
+    python benchmarks/fair_turns.py sale ~/.tiup        # starts one real PD and TiKV
+    python benchmarks/fair_turns.py bookings --runs 300
+
+In the *sale*, each process has three buyers of one item, and the second has 30 ms more on each request to a store. The
+exit code is 1 if a buyer has waited more than 5 s. In a run of *bookings*, all guests want a seat on one flight at
+once. The exit code is 1 if a call has failed, and its traceback is printed. Both also check the stored rows.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import dataclasses
+import multiprocessing
+import random
+import statistics
+import time
+import traceback
+import uuid
+from concurrent.futures import ProcessPoolExecutor
+
+import harness
+import stores
+from on_tikv import print_head, print_row
+
+import pytikv
+from pytikv.model import Table
+from pytikv.model.patterns import GroupCommit
+
+_BUYERS = 3
+_LAGS_S = (0.0, 0.03)
+_LONGEST_WAIT_S = 5.0
+
+
+async def buy(txn: pytikv.AsyncTransaction, item: bytes) -> None:
+    sold = int(await txn.get(item) or 0)
+    await txn.batch_put({item: b"%d" % (sold + 1), item + b"/order/%d" % sold: b""})
+
+
+async def _sell(url: str, item: bytes, way: str, lag_s: float, seconds: float) -> list[float]:
+    async def delay(rpc: pytikv.RpcInfo, proceed: pytikv.Proceed) -> bytes:
+        await asyncio.sleep(lag_s / 2)
+        response = await proceed(rpc)
+        await asyncio.sleep(lag_s / 2)
+        return response
+
+    async def buy_again_and_again() -> list[float]:
+        waits: list[float] = []
+        while not waits or time.monotonic() < end:
+            began = time.monotonic()
+            await run(buy, item)
+            waits.append(time.monotonic() - began)
+            await asyncio.sleep(0.1 * random.random())
+        return waits
+
+    async with await pytikv.AsyncTransactionClient.connect(url, strict=True, interceptors=(delay,)) as db:
+        run, end = GroupCommit(db).run if way == "GroupCommit" else db.run, time.monotonic() + seconds
+        results = await asyncio.gather(*(buy_again_and_again() for _ in range(_BUYERS)))
+    return [wait for waits in results for wait in waits]
+
+
+def sell(url: str, item: bytes, way: str, lag_s: float, seconds: float) -> list[float]:
+    """Return the time of each sale of one process."""
+    return asyncio.run(_sell(url, item, way, lag_s, seconds))
+
+
+def sale(url: str, seconds: float) -> list[str]:
+    """Print the share of each process, and return what is wrong."""
+    faults = []
+    print_head("sales", "share", "median wait, ms", "longest, ms")
+    with ProcessPoolExecutor(len(_LAGS_S), multiprocessing.get_context("spawn")) as pool, pytikv.connect(url) as db:
+        for way in "run", "GroupCommit":
+            item = b"fair turns/%s" % uuid.uuid4().hex.encode()
+            selling = [pool.submit(sell, url, item, way, lag_s, seconds) for lag_s in _LAGS_S]
+            results = [one.result() for one in selling]
+            sold = sum(map(len, results))
+            for lag_s, waits in zip(_LAGS_S, results, strict=True):
+                times = [f"{1000 * choose(waits):,.0f}" for choose in (statistics.median, max)]
+                print_row([f"{way}, {1000 * lag_s:.0f} ms more", f"{len(waits):,}", f"{len(waits) / sold:.0%}", *times])
+            if max(map(max, results)) > _LONGEST_WAIT_S:
+                faults.append(f"{way}: a buyer has waited more than {_LONGEST_WAIT_S:.0f} s")
+            stored = dict(db.snapshot().scan_prefix(item))
+            if int(stored[item]) != sold or len(stored) != 1 + sold:
+                faults.append(f"{way}: the stored rows do not match {sold} sales")
+            db.run(pytikv.Transaction.batch_delete, list(stored))
+    return faults
+
+
+@dataclasses.dataclass
+class Seat:
+    flight: str
+    guest: int
+
+
+seats = Table("fair_turns_seat", Seat, key=("flight", "guest"))
+
+
+async def book(txn: pytikv.AsyncTransaction, flight: str, guest: int, places: int) -> None:
+    if await seats.select(flight=flight).count(txn) < places:
+        await seats.insert(txn, Seat(flight, guest))
+
+
+async def _book_flight(url: str, guests: int, places: int) -> str:
+    """Run one crowd in a new client, and return what is wrong."""
+    flight = uuid.uuid4().hex
+    async with await pytikv.AsyncTransactionClient.connect(url, strict=True) as db:
+        calls = (db.run(book, flight, guest, places) for guest in range(guests))
+        failures = [end for end in await asyncio.gather(*calls, return_exceptions=True) if end is not None]
+        sold = await seats.select(flight=flight).count(db)
+        await seats.select(flight=flight).delete(db)
+    if failures:
+        return f"{len(failures)} calls have failed. The first:\n{''.join(traceback.format_exception(failures[0]))}"
+    return "" if sold == min(guests, places) else f"{sold} seats were sold"
+
+
+def bookings(url: str, runs: int, guests: int, places: int) -> list[str]:
+    """Print the times of the runs, and return what is wrong."""
+    faults, seconds = [], []
+    for number in range(runs):
+        began = time.monotonic()
+        if fault := asyncio.run(_book_flight(url, guests, places)):
+            faults.append(f"run {number}: {fault}")
+        seconds.append(time.monotonic() - began)
+    print_head("runs", "failed", "median, s", "longest, s")
+    times = [f"{choose(seconds):.2f}" for choose in (statistics.median, max)]
+    print_row([f"{guests} guests, {places} seats", str(runs), str(len(faults)), *times])
+    return faults
+
+
+def main(arguments: list[str] | None = None) -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("workload", choices=["sale", "bookings"])
+    parser.add_argument("target", nargs="?", help="a folder with pd-server and tikv-server, or a URL")
+    parser.add_argument("--seconds", type=float, default=30.0, help="of each sale")
+    parser.add_argument("--runs", type=stores.count, default=10, help="of the bookings")
+    parser.add_argument("--guests", type=stores.count, default=400)
+    parser.add_argument("--seats", type=stores.count, default=3)
+    given = parser.parse_args(arguments)
+    if given.target == "":
+        parser.error("the target must not be empty")
+    with stores.started(given.target) as url:
+        if given.workload == "sale":
+            faults = sale(url, given.seconds)
+        else:
+            faults = bookings(url, given.runs, given.guests, given.seats)
+    if faults:
+        raise SystemExit("\n".join(f"error: {fault}" for fault in faults))
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except (harness.Unavailable, pytikv.TikvError) as error:
+        raise SystemExit(f"error: {error}") from None
