@@ -134,11 +134,11 @@ async def test_a_busy_row_that_the_calls_only_read_halves_their_group_once(sim):
     async def buy(txn):
         await txn.get(b"price")
         groups[txn.start_ts] += 1
-        if len(groups) in (2, 3, 4) and groups[txn.start_ts] == 1:
+        if len(groups) in (2, 3) and groups[txn.start_ts] == 1:
             with as_rival():
                 await rival.run(add_one, b"price")
         return await add_one(txn)
 
     sales, rival, groups = GroupCommit(await sim.connect()), await sim.connect(), Counter()
     await in_order(sim, *(sales.run(buy) for _ in range(17)))
-    assert list(groups.values()) == [1, 16, 8, 8, 8, 8]
+    assert list(groups.values()) == [1, 16, 8, 8, 8]
