@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from pytikv.calls.interceptors import Proceed, RpcInfo
 from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS
 from pytikv.client.txn.writes.retry_locks import TTL_MS
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-
-_ENDS: Final = {"KVPessimisticRollback": kvrpcpb.PessimisticRollbackRequest, "KvPrewrite": kvrpcpb.PrewriteRequest}
 
 
 class TurnLocks:
@@ -24,8 +21,10 @@ class TurnLocks:
         """The ids that have locks, and have not begun to release or to commit them."""
 
     async def intercept(self, rpc: RpcInfo, proceed: Proceed) -> bytes:
-        if rpc.name in _ENDS:
-            self.held.discard(_ENDS[rpc.name].FromString(rpc.request).start_version)
+        if rpc.name == "KVPessimisticRollback":
+            self.held.discard(kvrpcpb.PessimisticRollbackRequest.FromString(rpc.request).start_version)
+        if rpc.name == "KvPrewrite":
+            self.held.discard(kvrpcpb.PrewriteRequest.FromString(rpc.request).start_version)
         if rpc.name != "KvPessimisticLock":
             return await proceed(rpc)
 
