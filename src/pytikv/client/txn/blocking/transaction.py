@@ -58,7 +58,7 @@ class Transaction(Scans[AsyncTransaction]):
     def start_ts(self) -> Timestamp:
         """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
 
-        It is also the id in its locks, unless it was given as an option.
+        It is also the id in its locks, unless it was given as an option, or a retry has locked keys before its reads.
         """
         return self._core.start_ts
 

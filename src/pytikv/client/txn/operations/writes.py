@@ -78,7 +78,7 @@ class TransactionWrites:
         self.locks: engine.PessimisticLocks | None = None
         self.held: engine.HeldKeys | None = None
         """The locks that an optimistic retry has taken before its reads."""
-        self.anchors = _NO_ANCHORS
+        self.anchors: Anchors = _NO_ANCHORS
         """The anchors that the commit checks, with their ranges."""
         self.pipeline: engine.Pipeline | None = None
         self.savepoints: Savepoints | None = None

@@ -15,6 +15,8 @@ from tests.support.rivals import as_rival
 from tests.support.waiting import until_async
 
 TTL_S = TTL_MS / 1000
+SHORT_S = 0.07
+"""A holder ends within the first wait of a request in the store's queue, which then gets the lock."""
 
 
 async def remote_holder(sim, seconds):
@@ -69,7 +71,7 @@ async def test_a_holder_that_is_gone_costs_at_most_the_time_of_its_lock(sim_with
 @in_simulation
 async def test_a_call_that_is_cancelled_while_it_waits_at_the_store_leaves_no_lock(sim):
     here, there = await sim.connect(), await sim.connect()
-    holder = await hold_locks(sim, there, take_seat, 0.3)
+    holder = await hold_locks(sim, there, take_seat, SHORT_S)
     waiter = await hold_locks(sim, here, take_seat, 0)
     assert waiter.ended is None
     waiter.task.cancel()
@@ -80,11 +82,33 @@ async def test_a_call_that_is_cancelled_while_it_waits_at_the_store_leaves_no_lo
 @in_simulation
 async def test_a_client_that_is_closed_while_it_waits_at_the_store_leaves_no_lock(sim):
     here, there = await sim.connect(), await sim.connect()
-    holder = await hold_locks(sim, there, take_seat, 0.3)
+    holder = await hold_locks(sim, there, take_seat, SHORT_S)
     waiter = await hold_locks(sim, here, take_seat, 0)
     assert waiter.ended is None
     await here.close()
     await until_async(lambda: holder.ended and waiter.ended, rt=sim.rt)
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_a_request_whose_response_nobody_reads_leaves_no_lock(sim):
+    async def interrupt(rpc, proceed):
+        if rpc.name != "KvPessimisticLock":
+            return await proceed(rpc)
+        # The request stays in the store's queue, as after Ctrl-C in a blocking client.
+        sim.rt.spawn(proceed(rpc), name="request")
+        await sim.rt.sleep(TRIP_S)
+        raise pytikv.ServerError("planted")
+
+    async def work(txn):
+        await take_seat(txn, 1)
+        raise pytikv.WriteConflict("planted", key=b"seat/001")
+
+    here, there = await sim.connect(interceptors=(interrupt,)), await sim.connect()
+    await hold_locks(sim, there, take_seat, SHORT_S)
+    with pytest.raises(pytikv.WriteConflict):
+        await here.run(work, attempts=3)
+    await sim.rt.sleep(0.25)
     await sim.assert_nothing_is_left()
 
 
