@@ -23,7 +23,6 @@ from pytikv._interrupts import ignore_timeout
 from pytikv.calls.current import end_of_call
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service
-from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.lines import Lines, Ticket
@@ -271,7 +270,7 @@ class Place(Ticket):
         self.release_locks()
         # A pessimistic transaction locks its further keys in its own order.
         with contextlib.suppress(LockTimeout):
-            await writes.locks.lock(self.to_lock[:1], engine.LockWish(BASE_TTL_MS / 1000), backend.call())
+            await writes.locks.lock(self.to_lock[:1], engine.LockWish(wait_s=3 * PATIENCE_S), backend.call())
         read_ts = await backend.timestamp(end_of_call(backend.rt.now(), backend.config))
         writes.locks.advance_to(read_ts)
         return read_ts
