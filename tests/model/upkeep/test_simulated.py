@@ -364,7 +364,7 @@ def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
 
     def new(self: Any, record: Any) -> Any:
         made = honest(self, record)
-        left_out = {entry.key for entry in made.entries if entry.index_name == "age"}
+        left_out = {entry.key for entry in made.entries if entry.index_name == "email"}
         made.puts = {key: value for key, value in made.puts.items() if key not in left_out}
         return made
 
