@@ -212,7 +212,7 @@ class Committer:
             self._let_stores_commit()
         if len(self.plan.mutations) >= options.presplit_keys:
             await presplit(backend, self.plan, options, call)
-        if terms.for_update_ts or self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large):
+        if terms.is_pessimistic or self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large):
             if terms.is_one_pc:
                 # A single request commits at once, or leaves locks that readers can pass.
                 self.prewrite.on_divided = self._keep_locks_alive
