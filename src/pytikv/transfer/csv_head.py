@@ -10,7 +10,7 @@ import csv
 import itertools
 import re
 import unicodedata
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
@@ -23,17 +23,29 @@ _NAMED: Final = {"\t": "tab", " ": "space"}
 
 
 class Wanted(NamedTuple):
-    """The columns that a reader can use, those that it needs, and pairs of an alias and the column that it names."""
+    """The columns that a reader can use, those that it needs, and pairs of an alias and the column that it names.
+
+    `respell` gets all columns of a header, and may match further ones.
+    """
 
     known: tuple[str, ...] = ()
     required: tuple[str, ...] = ()
     aliases: tuple[tuple[str, str], ...] = ()
+    respell: Callable[[Sequence[str]], tuple[str, ...]] = tuple
 
     def columns_of(self, names: Sequence[str]) -> tuple[str, ...]:
         """Return the reader's names for the columns of a file. A column's own name takes precedence over an alias."""
         columns = match_names(names, self.known)
         aliases = {alias: name for alias, name in self.aliases if name not in columns}
         return tuple(aliases.get(name, name) for name in columns)
+
+    def header_of(self, names: Sequence[str]) -> tuple[str, ...]:
+        """Like `columns_of`, for a whole header, whose names may have other spellings."""
+        return self.respell(self.columns_of(names))
+
+    def searches(self) -> tuple[Wanted, Wanted]:
+        """Return what to look for in turn. A header that fits as it is wins over one with other spellings."""
+        return self._replace(respell=tuple), self
 
     def is_met_by(self, columns: Sequence[str]) -> bool:
         """Tell whether a header has the needed columns."""
@@ -47,7 +59,7 @@ class Head(NamedTuple):
     Attributes:
         delimiter: The separator. Empty for a sheet.
         names: Names of the columns in the file, without spaces around them. Empty for a column without a name.
-        columns: The same names, but in the reader's spelling if they are aliases or only the case differs.
+        columns: The same names, but in the reader's spelling if they match one of its columns.
         lines: Number of lines before the first record.
         is_padded: Whether cells have extra spaces around them.
         notes: Remarks for the user.
@@ -70,7 +82,7 @@ def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] =
     above = 0
     if sample and (told := _SEPARATOR_LINE.fullmatch(sample[0])):
         above, delimiters = 1, [told[1]] if len(delimiters) > 1 else delimiters
-    for asked in (wanted, Wanted()):
+    for asked in (*wanted.searches(), Wanted()):
         heads = list(filter(None, (_head(sample, above, delimiter, asked) for delimiter in delimiters)))
         if heads:
             break
@@ -79,7 +91,7 @@ def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] =
     known = set(asked.known)
     best = max(heads, key=lambda head: len(known.intersection(head.columns)) if known else len(head.names))
     _refuse_twice(best)
-    return best._replace(columns=wanted.columns_of(best.names))
+    return _respelled(best, wanted)
 
 
 def head_of_columns(sample: Sequence[str], columns: Sequence[str], delimiters: Sequence[str] = DELIMITERS) -> Head:
@@ -103,7 +115,8 @@ def head_of_rows(rows: Sequence[tuple[int, Sequence[str]]], wanted: Wanted) -> H
     """Like `find_head`, for the first rows of a sheet that are not empty, each with its number."""
     if not rows:
         raise InvalidArgument("the sheet is empty: its first row must name the columns")
-    at = next((at for at, (_, cells) in enumerate(rows) if wanted.is_met_by(wanted.columns_of(cells))), 0)
+    numbered = list(enumerate(cells for _, cells in rows))
+    at = next((at for one in wanted.searches() for at, cells in numbered if one.is_met_by(one.header_of(cells))), 0)
     line, cells = rows[at]
     head = _named(cells, "", line, wanted)
     _refuse_twice(head)
@@ -142,10 +155,29 @@ def _head(sample: Sequence[str], above: int, delimiter: str, wanted: Wanted) -> 
 
 def _named(cells: Sequence[str], delimiter: str, end: int, wanted: Wanted) -> Head:
     names = tuple(cell.strip() for cell in cells)
-    return Head(delimiter, names, wanted.columns_of(names), end, is_padded=names != tuple(cells))
+    return Head(delimiter, names, wanted.header_of(names), end, is_padded=names != tuple(cells))
+
+
+def _respelled(head: Head, wanted: Wanted) -> Head:
+    columns = wanted.header_of(head.names)
+    if columns != wanted.columns_of(head.names):
+        refuse_rivals(head.names, columns, f"line {head.lines} contains")
+    return head._replace(columns=columns)
+
+
+def refuse_rivals(names: Sequence[str], columns: Sequence[str], subject: str = "the source has") -> None:
+    """Raise InvalidArgument if two different names stand for the same of the reader's `columns`."""
+    first_names: dict[str, str] = {}
+    for name, column in zip(names, columns, strict=True):
+        first = first_names.setdefault(column, name)
+        if first != name:
+            raise InvalidArgument(
+                f"{subject} the column {column!r} twice, as {first!r} and {name!r}: remove or rename one of them"
+            )
 
 
 def _refuse_twice(head: Head) -> None:
+    refuse_rivals(head.names, head.columns, f"line {head.lines} contains")
     named = [name for name in head.columns if name]
     for name in named:
         if named.count(name) > 1:
@@ -162,3 +194,13 @@ def match_names(names: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
 
 def _form(name: str) -> str:
     return unicodedata.normalize("NFC", name.strip()).casefold()
+
+
+def letters_of(name: str) -> str:
+    """Return the letters, marks and digits of a name, in any script and without their case.
+
+    >>> letters_of("Date added"), letters_of("_Größe-2")
+    ('dateadded', 'grösse2')
+    """
+    folded = unicodedata.normalize("NFC", _form(name))
+    return "".join(one for one in folded if unicodedata.category(one)[0] in "LMN")

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple, TextIO
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.cells import cell_text, check_digits
-from pytikv.transfer.csv_head import DELIMITERS, Head, Wanted, find_head, head_of_columns, match_names
+from pytikv.transfer.csv_head import DELIMITERS, Head, Wanted, find_head, head_of_columns, letters_of, match_names
 from pytikv.transfer.csv_rows import BadRow, CsvRecords, Note, Piece, allow_large_cells, escapes_by_backslash
 from pytikv.transfer.json_rows import compact_json, explained, json_text, plain_member, read_json, read_objects
 from pytikv.transfer.lines import first_lines
@@ -191,6 +191,8 @@ def read_csv(
         is_pipe=opened.again is None,
     )
     pieces = _noting_headers(head, records.pieces(), note)
+    if columns and not after_line:
+        pieces = _noting_unexpected_header(head, pieces, note)
     # The quotes in a converted dump are our own.
     if opened.delimiter is None:
         pieces = noting_stray_quotes(pieces, head.delimiter, note)
@@ -257,6 +259,18 @@ def _csv_rows(
                     yield BadRow(line, str(error))
 
     return rows()
+
+
+def _noting_unexpected_header(head: Head, pieces: Iterator[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
+    """Yield the records of a file whose columns the caller has named, and report a first one with these names."""
+    for piece in itertools.islice(pieces, 1):
+        for line, cells in () if isinstance(piece, BadRow) else itertools.islice(zip(*piece, strict=True), 1):
+            letters = list(map(letters_of, cells))
+            # `_noting_headers` reports the exact names.
+            if any(letters) and letters == list(map(letters_of, head.names)) and tuple(cells) != head.names:
+                note(f"line {line} looks like a header, but is read as a row: name the columns only if there is none")
+        yield piece
+    yield from pieces
 
 
 def _noting_headers(head: Head, pieces: Iterable[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:

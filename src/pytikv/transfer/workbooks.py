@@ -150,7 +150,9 @@ def _only_sheet(sheets: Iterator[Any], wanted: Wanted, columns: Sequence[str] | 
         raise InvalidArgument("the sheet is empty: its first row must name the columns")
     if len(filled) == 1:
         return filled[0]
-    fitting = [one for one in filled if columns or _has_header(one, wanted)]
+    as_spelled, respelled = wanted.searches()
+    fitting = [one for one in filled if columns or _has_header(one, as_spelled)]
+    fitting = fitting or [one for one in filled if _has_header(one, respelled)]
     if len(fitting) > 1:
         names = ", ".join(repr(one.name) for one in fitting)
         raise InvalidArgument(f"the rows may be in any of the sheets {names}: pass sheet=...")
@@ -161,7 +163,7 @@ def _only_sheet(sheets: Iterator[Any], wanted: Wanted, columns: Sequence[str] | 
 
 
 def _has_header(cells: Any, wanted: Wanted) -> bool:
-    return any(wanted.is_met_by(wanted.columns_of(row)) for _, row in _texts(cells))
+    return any(wanted.is_met_by(wanted.header_of(row)) for _, row in _texts(cells))
 
 
 def _texts(cells: Any) -> list[tuple[int, list[str]]]:

@@ -5,6 +5,7 @@ import sys
 import pytest
 
 from pytikv.tools.cli import confirmation
+from pytikv.tools.cli.project import setting
 
 
 def declare(path, *classes):
@@ -111,3 +112,8 @@ def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
     asked = run("schema", "make", "tidy", stdin='y\nn\ny\n""\n"Oslo"\n')
     assert asked.out.endswith(f"wrote steps/0002_tidy.py\n{told.out}")
     assert 'AddField("guest", "city", str, missing="Oslo")' in (module.parent / "steps/0002_tidy.py").read_text()
+
+
+def test_pyproject_may_have_a_bom(tmp_path):
+    (tmp_path / "pyproject.toml").write_text('[tool.pytikv]\nfolder = "steps"', encoding="utf-8-sig")
+    assert setting("folder") == ("steps", tmp_path)

@@ -15,13 +15,15 @@ from pytikv.model.files.parquet_folders import Partitions, SourceFile
 from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.observe.redaction import with_values
+from pytikv.transfer.csv_head import refuse_rivals
 from pytikv.transfer.csv_rows import FILE_NULLS, BadRow
 
 
 def frame_reader(texts: TextRows[Any], names: Sequence[str], constants: Sequence[str] = ()) -> RowReader[Any]:
     """Return the reader of a frame's columns and then `constants`. Raises InvalidArgument if they do not fit."""
     wanted = texts.wanted
-    columns = wanted.columns_of([*names, *constants])
+    columns = wanted.header_of([*names, *constants])
+    refuse_rivals([*names, *constants], columns)
     if twice := [name for name in wanted.known if columns.count(name) > 1]:
         raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
     texts.note_ignored(columns)
@@ -87,7 +89,7 @@ class ParquetRows:
                 raise InvalidArgument(f"{file.name}: {error}") from None
             groups.append(frame.groups)
             if frame.rows:
-                first_with.setdefault(frozenset(self._wanted.columns_of([*frame.names, *constants])), file.name)
+                first_with.setdefault(frozenset(self._wanted.header_of([*frame.names, *constants])), file.name)
             for name, text in constants.items():
                 if name not in file.partitions:
                     note = f"column {name!r} is {text!r} in all rows, from the name of their folder"

@@ -7,6 +7,7 @@ An object that matches the class is decoded directly. If names differ in case, o
 from __future__ import annotations
 
 import decimal
+import functools
 import json
 import re
 from collections.abc import Callable, Mapping
@@ -17,15 +18,18 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.files.columns import EXTRAS
 from pytikv.model.files.notations import Form, orders_of
+from pytikv.model.files.spellings import Spellings, dataclass_aliases, without_aliases
 from pytikv.model.files.text_rows import AS_JSON, TextRows, has_decimals
 from pytikv.model.files.text_values import has_dates, has_numbers
-from pytikv.model.records.hints import aliases_of
-from pytikv.transfer.csv_head import match_names
+from pytikv.model.records.hints import aliases_of, input_names
+from pytikv.model.records.pydantic_schemas import code_gets_record
+from pytikv.transfer.csv_head import Wanted, match_names, refuse_rivals
 from pytikv.transfer.csv_rows import Note, QuotedText
 from pytikv.transfer.json_rows import json_text, plain_member, read_json
 
 R = TypeVar("R")
 
+_MAX_CACHED: Final = 1000
 _COMPACT_DATE: Final = re.compile(rb'"\d{8}(?:\d{6})?"')
 _LONG_NUMBER: Final = re.compile(r"[\d.]{17}")
 _AFTER_COMMA: Final = re.compile(r',\d+[-) ]*"')
@@ -36,6 +40,16 @@ def _has_marked_number(line: str) -> bool:
     """Tell whether a text has a decimal comma, or a mark that may separate thousands. Milliseconds do not count."""
     # Two patterns that each begin with a fixed character are much quicker than one for both.
     return bool(_AFTER_COMMA.search(line) or _AFTER_POINT.search(line))
+
+
+def _spellings_of(texts: TextRows[Any]) -> Spellings | None:
+    """Return None if a validator or the path of an alias may fill a field from members with other names."""
+    cls = texts.records.cls
+    if texts.records.model is not None and (texts.may_reshape or code_gets_record(cls)):
+        return None
+    if "" in input_names(cls).values():
+        return None
+    return texts.spellings(Wanted(texts.fields, aliases=texts.wanted.aliases), keeps_any=texts.takes_any_member)
 
 
 class ObjectReader(Generic[R]):
@@ -81,6 +95,9 @@ class ObjectReader(Generic[R]):
         self._last_nested: list[tuple[str, str]] = []
         self._plain: dict[tuple[str, ...], tuple[str, ...] | None] = {}
         """Combinations of names that match the class, each with the names that its decoder needs instead."""
+        self._dataclass_aliases = dataclass_aliases(records.cls)
+        self._spellings = _spellings_of(texts)
+        self._respelled = functools.lru_cache(_MAX_CACHED)(self._respell)
 
     def __call__(self, text: str) -> R:
         """Return the record of a JSON object. Raises RowError."""
@@ -93,6 +110,9 @@ class ObjectReader(Generic[R]):
             members = self._release.members(members)
             text = self._join(members).decode()
         names = tuple(members)
+        if (respelled := self._respelled(names)) != names:
+            names, members = respelled, dict(zip(respelled, members.values(), strict=True))
+            text = self._join(members).decode()
         if self._follows_rows:
             self._note_given(names, members)
         if names not in self._plain and not self._look(names):
@@ -111,6 +131,19 @@ class ObjectReader(Generic[R]):
         if self._texts.nested:
             self._texts.nested.in_object(members)
         return record
+
+    def _respell(self, names: tuple[str, ...]) -> tuple[str, ...]:
+        """Replace the names that only `spellings` can match. Raises InvalidArgument if a field then has two members."""
+        plain = without_aliases(names, self._dataclass_aliases)
+        if self._spellings is None:
+            return plain
+        fields = self.fields_of(plain)
+        columns = self._spellings.columns(fields)
+        if columns != fields:
+            refuse_rivals(names, columns)
+        # The suffix `:json` means nothing in the name of a member.
+        matched = {old: new for old, new in zip(fields, columns, strict=True) if new != old and AS_JSON not in old}
+        return tuple(matched.get(field, name) for name, field in zip(plain, fields, strict=True))
 
     def _note_given(self, names: tuple[str, ...], members: Mapping[str, Any]) -> None:
         assert self._release is not None
@@ -193,7 +226,8 @@ class ObjectReader(Generic[R]):
         """Return the text of each field in an object. It is empty for other values, and in an invalid object."""
         try:
             row = read_json(text)
-            members = dict(zip(self.fields_of(tuple(row)), row.values(), strict=True)) if type(row) is dict else {}
+            names = self._respelled(tuple(row)) if type(row) is dict else ()
+            members = dict(zip(self.fields_of(names), row.values(), strict=True)) if names else {}
         except (ValueError, RecursionError):
             members = {}
         return [one if type(one) is str else "" for one in map(members.get, self._records.fields)]

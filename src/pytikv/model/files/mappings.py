@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, Generic, TypeVar
 
+from pytikv.model.files.spellings import dataclass_aliases, without_aliases
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import aliases_of, input_names
@@ -23,6 +24,7 @@ class MappingReader(Generic[R]):
         self._fields = _fields_by_name(texts.records)
         if release := texts.release:
             self._fields |= dict.fromkeys(release.names, "") | dict(release.renamed)
+        self._dataclass_aliases = dataclass_aliases(texts.records.cls)
         self._seen: set[str] = set()
         self._given: set[str] = set()
         self._ignored = 0
@@ -30,6 +32,8 @@ class MappingReader(Generic[R]):
 
     def __call__(self, row: Mapping[str, Any]) -> R:
         """Return the record of a mapping. Raises RowError."""
+        if self._dataclass_aliases:
+            row = dict(zip(without_aliases(list(row), self._dataclass_aliases), row.values(), strict=True))
         if not self._seen.issuperset(row):
             self._look(row)
         record = self._texts.from_mapping(row)

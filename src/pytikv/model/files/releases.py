@@ -123,6 +123,14 @@ class Release:
             self.left_out.add(name)
         return _allows(self.drop_columns, name)
 
+    def goes_on_without(self, name: str) -> bool:
+        """Tell whether the load goes on if a name of the source matches no field."""
+        return not self.strict or _allows(self.drop_columns, name)
+
+    def lists_to_drop(self, name: str) -> bool:
+        """Tell whether `drop_columns` has this very name."""
+        return not isinstance(self.drop_columns, bool) and name in self.drop_columns
+
     def note_undroppable(self) -> None:
         """Report the names in `drop_columns` that are fields, because it has no effect on these."""
         for name in () if isinstance(self.drop_columns, bool) else filter(self._is_field, self.drop_columns):

@@ -199,7 +199,7 @@ def _without_first(pieces: Pieces, skip: int) -> Pieces:
 def _opened_frame(texts: TextRows[Any], rows: Any, skip: int = 0) -> Iterator[OpenedRows]:
     with open_frame(rows) as frame:
         read = frame_rows(frame, frame_reader(texts, frame.names), skip=skip)
-        texts.note_missing(texts.wanted.columns_of(frame.names))
+        texts.note_missing(texts.wanted.header_of(frame.names))
         yield OpenedRows(read, None, lambda: 0)
 
 

@@ -8,9 +8,9 @@ given. Quoted, all of these are text. If a field cannot be None, they mean its d
 they are `null`. In a column named `field:json`, every cell is JSON. It is written for fields whose plain text would be
 ambiguous, and read for any field. The members of `model_extra:json` fill the fields that have no column.
 
-Values are converted to the declared types. Names may be aliases, or differ from the fields in case. Unknown names are
-ignored and reported to `note`. Missing fields get their defaults. A value that does not fit raises RowError with the
-name of its field.
+Values are converted to the declared types. Names may be aliases, or differ from the fields in case; `spellings` may
+match further ones. Unknown names are ignored and reported to `note`. Missing fields get their defaults. A value that
+does not fit raises RowError with the name of its field.
 """
 
 from __future__ import annotations
@@ -34,6 +34,8 @@ from pytikv.model.files.nested_names import NestedNames
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
 from pytikv.model.files.postgres_values import Translate, translator
 from pytikv.model.files.releases import Release
+from pytikv.model.files.spellings import AS_JSON as AS_JSON
+from pytikv.model.files.spellings import Spellings, dataclass_aliases
 from pytikv.model.files.text_values import (
     Reader,
     chosen,
@@ -56,8 +58,6 @@ from pytikv.transfer.csv_rows import BadRow, Note, Piece, QuotedText, null_texts
 R = TypeVar("R")
 
 _UNNAMED: Final = "column {} has no name and is ignored"
-AS_JSON: Final = ":json"
-"""Ends the name of a column whose cells are JSON."""
 
 _NAN: Final = re.compile(r'"(?:NaN|-?Infinity)"')
 _EXTRAS_FIELD: Final = Field(EXTRAS, Any, None, dict)
@@ -120,16 +120,29 @@ class TextRows(Generic[R]):
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
-    @property
+    @cached_property
     def wanted(self) -> Wanted:
         """The possible and the required columns of a file."""
         fields = self.records.fields
         required = [name for name, field in fields.items() if field.is_required and name not in self.ambiguous]
         aliases = [pair for pair in aliases_of(self.records.cls).items() if pair[0] not in fields]
+        aliases += dataclass_aliases(self.records.cls).items()
         for old, new in self.release.renamed.items() if self.release else ():
             aliases += [(old, new), (old + AS_JSON, new + AS_JSON)]
         known = (*fields, *(name + AS_JSON for name in (*fields, EXTRAS)))
-        return Wanted(known, tuple(required), tuple(aliases))
+        wanted = Wanted(known, tuple(required), tuple(aliases))
+        return wanted._replace(respell=self.spellings(wanted).columns)
+
+    def spellings(self, wanted: Wanted, *, keeps_any: bool = False) -> Spellings:
+        """Return the other spellings of the `wanted` columns. `keeps_any`: the class takes names that are no fields."""
+        release = self.release
+        required = [name for name, field in self.records.fields.items() if field.is_required]
+        return Spellings(
+            wanted,
+            required,
+            is_kept=lambda name: keeps_any or release is None or release.goes_on_without(name),
+            is_listed=lambda name: release is not None and release.lists_to_drop(name),
+        )
 
     def _object_reader(self) -> Callable[[Any], R]:
         if self.records.kind == "protobuf":
@@ -192,10 +205,13 @@ class TextRows(Generic[R]):
         missing = [name for name, field in self.records.fields.items() if field.is_required and name not in found]
         if missing or not taken:
             need = f"the column {missing[0]!r}" if missing else f"one of the columns {', '.join(self.fields)}"
-            raise InvalidArgument(
-                f"table {self.records.table!r} needs {need}, but the columns are {', '.join(filter(None, names))}: if "
-                "the file has no header, pass columns=... with their names"
-            )
+            advice = "rename the column, or give its field an alias in pydantic or msgspec"
+            # A line with the name of a field is a header, and `columns` would load it as a row.
+            if not taken:
+                advice += ". Only if the file has no header, pass columns=... with their names"
+            shown_names = ", ".join(filter(None, names))
+            table = self.records.table
+            raise InvalidArgument(f"table {table!r} needs {need}, but the columns are {shown_names}: {advice}")
         return RowReader(self.records, taken, self._make, self.nested, self._follower(taken))
 
     def _follower(self, columns: Sequence[Column]) -> GivenCells | None:

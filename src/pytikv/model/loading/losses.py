@@ -110,7 +110,10 @@ class Losses:
         names = list(self._release.dropped)
         shown_names = [repr(name) if name else "values in a column without a name" for name in names]
         text = f"the source has {', '.join(shown_names)}, which the class would drop"
-        return InvalidArgument(f"{text}: rename what is misspelt, or pass drop_columns={names!r}")
+        advice = (
+            f"give its field an alias in pydantic or msgspec, rename what is misspelt, or pass drop_columns={names!r}"
+        )
+        return InvalidArgument(f"{text}: {advice}")
 
     def _check_old(self, key: object, new: object, given: Mapping[str, Any], old: object) -> None:
         if names := self._resets.of_row(old, new, given):

@@ -41,7 +41,7 @@ def setting(name: str) -> Setting | None:
     if path is None:
         return None
     try:
-        value = tomllib.loads(path.read_text("utf-8")).get("tool", {}).get("pytikv", {}).get(name)
+        value = tomllib.loads(path.read_text("utf-8-sig")).get("tool", {}).get("pytikv", {}).get(name)
     except (ValueError, AttributeError) as error:
         raise Failure(f"{path} cannot be read: {error}", code=USAGE) from None
     if value is None:

@@ -1,0 +1,85 @@
+"""Match columns such as `Date added`, `orderID` or `_id` to their fields. No I/O.
+
+This is the second step, after names and aliases have been matched. It only acts on a source that the load would
+otherwise refuse, because a load that ignores such a column must go on ignoring it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, Final
+
+from pytikv.introspection.libraries import is_pydantic_dataclass, pydantic_fields
+from pytikv.model.records.hints import input_names
+from pytikv.transfer.csv_head import Wanted, letters_of
+
+AS_JSON: Final = ":json"
+"""Ends the name of a column whose cells are JSON."""
+
+
+class Spellings:
+    """The other spellings of the fields of one load.
+
+    `is_kept` tells whether the load goes on if a column matches no field, and `is_listed` whether the caller has named
+    the column as one to drop.
+    """
+
+    def __init__(
+        self,
+        wanted: Wanted,
+        required: Collection[str],
+        *,
+        is_kept: Callable[[str], bool],
+        is_listed: Callable[[str], bool],
+    ) -> None:
+        self._known = frozenset(wanted.known)
+        self._required = frozenset(required)
+        self._is_kept = is_kept
+        self._is_listed = is_listed
+        self._fields: dict[str, set[str]] = {}
+        for name, field in (*zip(wanted.known, wanted.known, strict=True), *wanted.aliases):
+            if not field.endswith(AS_JSON) and (letters := letters_of(name)):
+                self._fields.setdefault(letters, set()).add(field)
+
+    def columns(self, columns: Sequence[str]) -> tuple[str, ...]:
+        """Return the columns with the names of their fields. Two columns of one field get the same name."""
+        if not self._is_refused(columns):
+            return tuple(columns)
+        taken = {name.removesuffix(AS_JSON): name for name in columns if name in self._known}
+        found = []
+        for name in columns:
+            field = self._field_of(name)
+            if field is None:
+                found.append(name)
+            else:
+                suffix = AS_JSON if name.endswith(AS_JSON) else ""
+                found.append(taken.setdefault(field, field + suffix))
+        return tuple(found)
+
+    def _is_refused(self, columns: Sequence[str]) -> bool:
+        given = {name.removesuffix(AS_JSON) for name in columns if name in self._known}
+        if not given or not given >= self._required:
+            return True
+        return not all(self._is_kept(name) for name in columns if name and name not in self._known)
+
+    def _field_of(self, name: str) -> str | None:
+        if name in self._known or self._is_listed(name):
+            return None
+        fields = self._fields.get(letters_of(name.removesuffix(AS_JSON)), ())
+        return next(iter(fields)) if len(fields) == 1 else None
+
+
+def dataclass_aliases(cls: Any) -> dict[str, str]:
+    """Return the fields of a pydantic dataclass by their aliases. Its decoder knows only the names of the fields."""
+    if not is_pydantic_dataclass(cls):
+        return {}
+    return {alias: name for alias, name in input_names(cls).items() if name and alias not in pydantic_fields(cls)}
+
+
+def without_aliases(names: Sequence[str], aliases: Mapping[str, str]) -> tuple[str, ...]:
+    """Replace the first alias of each field that does not appear under its own name."""
+    found = list(names)
+    for at, name in enumerate(names):
+        if name in aliases and aliases[name] not in found:
+            found[at] = aliases[name]
+    return tuple(found)

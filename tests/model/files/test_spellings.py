@@ -1,0 +1,177 @@
+"""A column that is spelled otherwise than its field is matched, but only if the load would be refused without that."""
+
+from __future__ import annotations
+
+import csv
+import dataclasses
+import json
+import random
+from typing import Any
+
+import pyarrow
+import pyarrow.parquet
+import pydantic
+import pytest
+
+from pytikv.errors import IncompleteWrite, InvalidArgument
+from pytikv.model import Table
+from pytikv.model.bulk import load
+from pytikv.model.files.spellings import Spellings
+from pytikv.transfer.csv_head import Wanted
+
+
+@dataclasses.dataclass
+class Order:
+    id: int
+    order_id: str
+    date_added: str = "never"
+
+
+@pydantic.dataclasses.dataclass
+class Contact:
+    id: int
+    phone: str = pydantic.Field(validation_alias=pydantic.AliasChoices("Telefon", "Mobil"))
+    city: str = pydantic.Field("", alias="Ort")
+
+
+orders = Table("order", Order, key="id")
+contacts = Table("contact", Contact, key="id")
+
+
+@pytest.fixture(params=["csv", "jsonl", "parquet", "arrow"])
+def source(request, tmp_path):
+    """A function that makes a source of one row."""
+
+    def make(row):
+        path = tmp_path / f"rows.{request.param}"
+        if request.param == "csv":
+            with path.open("w", newline="", encoding="utf-8") as file:
+                csv.writer(file).writerows([row, row.values()])
+        elif request.param == "jsonl":
+            path.write_text(json.dumps(row))
+        elif request.param == "parquet":
+            pyarrow.parquet.write_table(pyarrow.Table.from_pylist([row]), path)
+        else:
+            return pyarrow.Table.from_pylist([row])
+        return path
+
+    return make
+
+
+def refusal(db, table, rows, **options):
+    """Return why a load has written nothing. JSON has no header, so there the fault is that of a row."""
+    with pytest.raises((InvalidArgument, IncompleteWrite)) as caught:
+        load(db, table, rows, **options)
+    assert table.select().all(db) == []
+    return str(caught.value)
+
+
+def test_a_required_field_is_found_in_another_spelling(db, source):
+    load(db, orders, source({"_id": 1, "orderID": "a", "Date added": "today"}))
+    assert orders.select().all(db) == [Order(1, "a", "today")]
+
+
+def test_a_strict_load_matches_the_column_that_it_would_refuse(strict_db, source):
+    load(strict_db, orders, source({"id": 1, "order_id": "a", "Date added": "today"}))
+    assert orders.select().all(strict_db) == [Order(1, "a", "today")]
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_load_that_is_not_refused_still_ignores_the_column(db, source):
+    report = load(db, orders, source({"id": 1, "order_id": "a", "Date added": "today"}))
+    assert orders.select().all(db) == [Order(1, "a")]
+    assert any("'Date added' is not a field" in note for note in report.notes)
+
+
+def test_a_column_to_drop_is_never_matched(strict_db, source):
+    rows = source({"_id": 7, "id": 1, "orderID": "a", "Date added": "today"})
+    load(strict_db, orders, rows, drop_columns=["_id", "Date added"])
+    assert orders.select().all(strict_db) == [Order(1, "a")]
+
+
+@pytest.mark.parametrize("other", ["order_id", "Order ID"])
+def test_two_columns_for_one_field_are_both_named(strict_db, source, other):
+    text = refusal(strict_db, orders, source({"id": 1, other: "a", "orderID": "b"}))
+    assert f"{other!r} and 'orderID'" in text
+
+
+def test_a_pydantic_dataclass_has_its_aliases(strict_db, source):
+    load(strict_db, contacts, source({"id": 1, "Mobil": "110", "Ort": "Ulm"}))
+    assert [(one.phone, one.city) for one in contacts.select().all(strict_db)] == [("110", "Ulm")]
+
+
+def test_a_mapping_may_use_the_aliases_of_a_pydantic_dataclass(strict_db):
+    load(strict_db, contacts, [{"id": 1, "Telefon": "110", "Ort": "Ulm"}])
+    assert [(one.phone, one.city) for one in contacts.select().all(strict_db)] == [("110", "Ulm")]
+    with pytest.raises(IncompleteWrite, match="'Ort'"):
+        load(strict_db, contacts, [{"id": 2, "phone": "112", "city": "Bonn", "Ort": "Ulm"}])
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_validator_still_gets_the_members_of_json_as_they_are(db, tmp_path):
+    class Converted(pydantic.BaseModel):
+        id: int
+        order_id: int
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def convert(cls, row: Any) -> Any:
+            return {"id": row["id"], "order_id": row["orderID"] + 1} if "orderID" in row else row
+
+    table = Table("converted", Converted, key="id")
+    (tmp_path / "rows.jsonl").write_text('{"id": 1, "orderID": 1}')
+    load(db, table, tmp_path / "rows.jsonl")
+    assert table.select().values("order_id").all(db) == [2]
+
+
+def test_the_header_is_found_below_a_title_and_keeps_json(strict_db, tmp_path):
+    (tmp_path / "rows.csv").write_text('Orders of May\n#ID;Order-Id;Date added:json\n1;a;"""today"""\n')
+    load(strict_db, orders, tmp_path / "rows.csv")
+    assert orders.select().all(strict_db) == [Order(1, "a", "today")]
+
+
+def test_a_header_with_the_exact_names_wins_over_an_earlier_line(strict_db, tmp_path):
+    (tmp_path / "rows.csv").write_text("(Id),Order ID\nid,order_id\n1,a\n")
+    load(strict_db, orders, tmp_path / "rows.csv")
+    assert orders.select().all(strict_db) == [Order(1, "a")]
+
+
+def test_the_advice_for_a_header_names_aliases_and_not_columns(strict_db, tmp_path):
+    (tmp_path / "rows.csv").write_text("id,Bestellung\n1,a\n")
+    text = refusal(strict_db, orders, tmp_path / "rows.csv")
+    assert "alias" in text
+    assert "columns=" not in text
+
+
+def test_a_header_in_a_file_with_given_columns_is_reported(strict_db, tmp_path):
+    people = Table("person", dataclasses.make_dataclass("P", [("first_name", str), ("email", str)]), key="email")
+    (tmp_path / "rows.csv").write_text("First Name,E-Mail\nKim,kim@example.org\n")
+    report = load(strict_db, people, tmp_path / "rows.csv", columns=["first_name", "email"])
+    assert "header" in " ".join(report.notes)
+
+
+def spellings(*fields):
+    return Spellings(Wanted(fields), fields, is_kept=lambda name: False, is_listed=lambda name: False)
+
+
+@pytest.mark.parametrize(
+    ("field", "column"),
+    [("_", "#"), ("_", ""), ("कल", "काल"), ("line_1", "Line 2"), ("data_json", "data:json"), ("resume", "résumé")],
+)
+def test_what_does_not_match(field, column):
+    assert spellings(field).columns([column]) == (column,)
+
+
+def test_a_column_that_fits_two_fields_matches_neither():
+    assert spellings("user_id", "userid").columns(["User ID"]) == ("User ID",)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_separators_and_case_never_decide(seed):
+    draw = random.Random(seed)
+    words = ["größe", "имя", "名前", "नाम", "date", "id", "7", "e\u0301tat"]
+    parts = [draw.sample(words, size) for size in (1, 2, 3)]
+    fields = ["_".join(one) for one in parts]
+    cases = [str.upper, str.title, str.lower]
+    columns = [draw.choice("#_") + draw.choice(" -./").join(map(draw.choice(cases), one)) for one in parts]
+    assert spellings(*fields).columns([*columns, "other"]) == (*fields, "other")
