@@ -38,7 +38,7 @@ def test_waves_of_keys_begin_with_twice_the_limit_and_grow_fourfold(db, table, m
 @pytest.fixture
 def own_scans(monkeypatch):
     """Give each value a scan of its own, however near the next one is."""
-    monkeypatch.setattr("pytikv.model.queries.planning.density._GAP_ENTRIES", 0)
+    monkeypatch.setattr("pytikv.model.queries.planning.access_paths._GAP_ENTRIES", 0)
 
 
 @pytest.mark.usefixtures("own_scans")
@@ -60,9 +60,9 @@ def test_after_large_pairs_a_wave_has_a_single_range(db, table, monkeypatch):
 def test_first_pages_are_shared_with_room_for_an_uneven_spread(db, table, monkeypatch):
     firsts, scan = [], ParallelReads.scan
 
-    def noting(reads, *bounds, **options):
-        firsts.append(options["paging"].first)
-        return scan(reads, *bounds, **options)
+    def noting(reads, spec):
+        firsts.append(spec.paging.first)
+        return scan(reads, spec)
 
     monkeypatch.setattr(ParallelReads, "scan", noting)
     for options, wanted in [

@@ -16,9 +16,8 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.running.executor import Finish, RowPages
+from pytikv.model.queries.running.executor import Finish, RowPages, with_subqueries
 from pytikv.model.queries.running.observing import noted, page_source
-from pytikv.model.queries.running.preparing import with_subqueries
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import with_subqueries_read
 from pytikv.model.rows.by_key import Rows
@@ -118,11 +117,11 @@ class Queries(Generic[R]):
 
         return next_results
 
-    def plan(self, query: Query) -> Plan:
+    def plan(self, query: Query, *, is_subquery: bool = False) -> Plan:
         """Return the plan by which a query reads its rows. Raises RowError if it cannot run."""
         if query.is_distinct:
             return self.grouping.plan_of_distinct(query)
-        return self.optimizer.plan(query)
+        return self.optimizer.plan(query, is_subquery=is_subquery)
 
     def explain(self, txn: object, query: Query, finish: Finish = as_they_are) -> object:
         """Describe a query, and run it unless `txn` is None."""
@@ -146,7 +145,8 @@ class Queries(Generic[R]):
         if query.is_distinct and query.is_sliced:
             return await self.grouping.distinct(reads.txn, query)
         query = query._replace(max_distinct=None)
-        pages = RowPages(reads.txn, self.rows, self.optimizer.plan(query), query, reads_all=True, reads=reads)
+        plan = self.optimizer.plan(query, is_subquery=True)
+        pages = RowPages(reads.txn, self.rows, plan, query, reads_all=True, reads=reads)
         return await noted(pages, pages.rest())
 
     async def first(self, txn: Reader, query: Query, finish: Finish = as_they_are) -> object:

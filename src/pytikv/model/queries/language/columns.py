@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Optional, TypeA
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
+from pytikv.model.queries.language.column_texts import lowered_name, marked
 from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.field_comparisons import FieldComparison, check_comparable
 from pytikv.model.queries.language.formulas import Formula, Operand, refuse_hidden, refuse_method
-from pytikv.model.queries.language.hidden_names import lowered_name, marked
 from pytikv.model.queries.language.leaves import (
     SIMPLE,
     Contains,
@@ -211,7 +211,7 @@ class Column(Operand, Generic[V_co, A_contra]):
 
     def _members(self, kind: ValueType, values: Sequence[object]) -> Sequence[object]:
         """Like `converted`, for values that the field or an element is to equal."""
-        # Right programs of version 0.2 have the other impossible values, so those are left to `constant_checks`.
+        # Right programs of version 0.2 have the other impossible values, so those are left to `suspect_constant`.
         is_judged_at_once = kind.choices is not None or bool(self._path.members)
         if not is_judged_at_once and (SIMPLE & kind.exact).issuperset(map(type, values)):
             return values
@@ -464,6 +464,8 @@ class FieldTypes(Generic[R]):
         self.records = records
         self.by_element = frozenset(one.each for one in indexes if one.each is not None)
         """The fields that are indexed by their elements."""
+        self.plain: set[str] = set()
+        """Those fields that `of` has seen whose keys hold the whole value, in a single class."""
         whole = [one for one in indexes if one.where is None]
         self._in_keys = {*key_fields, *(field for index in whole for field in index.fields)}
         self._types: dict[str, ValueType] = {}
@@ -483,6 +485,8 @@ class FieldTypes(Generic[R]):
             is_untyped = is_bare_property or (records.kind == "protobuf" and field.classes is None)
             subject = Subject(records.table, records.cls, name, is_untyped)
             found = self._types[name] = ValueType(subject, field.hint, field.classes, needs_zone=needs_zone)
+            if not found.is_loose and name not in self.by_element:
+                self.plain.add(name)
         return found
 
     def of_element(self, name: str) -> ValueType:

@@ -15,11 +15,21 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError
-from pytikv.model.queries.language.binding import Bound, with_lists_joined, with_results
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, NoneOf
-from pytikv.model.queries.language.leaves import Between, OneOf
+from pytikv.model.queries.language.leaves import PLAIN
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, Use, leaves_of, readable_in, subqueries_of
+from pytikv.model.queries.language.subqueries import (
+    Bound,
+    Results,
+    Use,
+    leaves_of,
+    readable_in,
+    subqueries_of,
+    with_lists_joined,
+    with_results,
+)
+from pytikv.model.queries.planning.access_paths import AccessPath
+from pytikv.model.queries.planning.key_ranges import Request
 from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.planning.plans import (
     FIRST_KEYS,
@@ -42,8 +52,6 @@ _MAX_DEPTH: Final = 16
 """A condition in which `&` and `|` are nested more deeply is also only a filter."""
 _MAX_LEADING: Final = 4
 """With more subqueries, they are either all read or all asked."""
-_PLAIN: Final = frozenset({OneOf, Between})
-"""The conditions that can be searched in only one way."""
 _NOTHING: Final = frozenset[str]()
 
 
@@ -61,7 +69,7 @@ class Optimizer(Generic[R]):
         self._planner = planner
         self._key_fields = frozenset(key_fields)
 
-    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> Plan:
+    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, is_subquery: bool = False) -> Plan:
         """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
         if not query.is_select or query.anchor:
             return self._planner.plan(query)
@@ -78,20 +86,21 @@ class Optimizer(Generic[R]):
 
         if plan.is_stand_in or self._has_choices(query, plan):
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, not plan.is_stand_in)
+            # Whether any other query may run, or must sort and count its rows, depends on all its ways.
+            if plan.sort is None and not (plan.is_stand_in or plan.has_subqueries):
+                plan.single_choice = functools.partial(self._tree_along, query)
         if plan.pending is not None:
             plan.pending = plan.pending._replace(plan_with=functools.partial(self._with_results, query, left_out))
         if plan.index is not None:
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
-            if plan.index.condition is not None and not _searches(plan):
-                self._warn_of_scan(query, plan.index.name, left_out)
+            # A subquery may be asked about single rows instead, and the others are not the query as it was written.
+            is_as_written = not (is_subquery or query.has_results or left_out)
+            if plan.index.condition is not None and not plan.path.served and is_as_written and not query.scan:
+                self._planner.warn_of_scan(query, plan.index.name, functools.partial(self._can_search, query))
         return plan
 
-    def _warn_of_scan(self, query: Query, index: str, left_out: frozenset[str]) -> None:
-        """Warn if only the condition of a partial index has spared a query the refusal of a scan."""
-        # A subquery may be asked about single rows instead, and the others are not the query as it was written.
-        if query.scan or query.is_subquery or query.has_results or left_out:
-            return
-        self._planner.warn_of_scan(query, index, lambda: any(map(_searches, self._options(_Task(query, left_out)))))
+    def _can_search(self, query: Query) -> bool:
+        return any(map(_searches, self._options(_Task(query, _NOTHING))))
 
     def _with_named_index(self, query: Query) -> Plan:
         """Plan a query with `using`, which leaves only the choice between reading and asking its subqueries."""
@@ -110,6 +119,9 @@ class Optimizer(Generic[R]):
             return None
 
     def _has_choices(self, query: Query, plan: Plan) -> bool:
+        is_plain = PLAIN.issuperset(map(type, query.conditions))
+        if is_plain and not (plan.has_alternatives or query.has_results):
+            return False
         if query.needs_order and plan.depends_on_number_class():
             # A cursor is a position of this plan, so no other one could give or continue it.
             return False
@@ -123,7 +135,7 @@ class Optimizer(Generic[R]):
             return True
         if plan.has_alternatives:
             return True
-        if _PLAIN.issuperset(map(type, query.conditions)):
+        if is_plain:
             return False
         return any(map(self._may_divide, query.conditions)) or bool(self._planner.further_searches(query))
 
@@ -142,7 +154,16 @@ class Optimizer(Generic[R]):
         if not options or not (is_allowed or self._may_replace_plan(query, options, left_out)):
             return None
         root = cheapest_of(options)
-        if not query.needs_order or (sorts and not gives_order(root)):
+        if sorts and not gives_order(root):
+            return Tree(root, None, {})
+        return self._in_order(query, root)
+
+    def _tree_along(self, query: Query, fixed: Plan, path: AccessPath) -> Tree:
+        plan = fixed if path is fixed.path else self._planner.along(Request(query, fixed.searches), path)
+        return self._in_order(query, plan)
+
+    def _in_order(self, query: Query, root: Node) -> Tree:
+        if not query.needs_order:
             return Tree(root, None, {})
         constants = self._planner.constants(query)
         return Tree(root, self._deciding(query.order, constants), constants, query.breaks_ties)
@@ -292,7 +313,7 @@ def _searches(node: Node) -> bool:
         case UnionOf():
             return True
         case Plan():
-            return bool(node.searched)
+            return node.path.served > 0
 
 
 def _is_few_keys(plan: Plan) -> bool:
@@ -319,7 +340,7 @@ def _names_few_rows(plan: Plan) -> bool:
         return 0 < len(plan.points) <= FIRST_KEYS
     # An empty list may stand in for a subquery that is not read yet, and that can have any number of values.
     from_subqueries = [one.subject.field for one, is_negated in leaves_of(plan.conditions, Bound) if not is_negated]
-    return plan.finds_single_keys and set(plan.searched).isdisjoint(from_subqueries)
+    return plan.path.finds_single_keys and set(plan.path.searched).isdisjoint(from_subqueries)
 
 
 def _sets_to_read(readable: Sequence[Use]) -> Iterator[list[Use]]:

@@ -1,5 +1,9 @@
 """Turn a query into a plan: what to search (`searches`), by which path (`path_choice`), and where (`key_ranges`).
 
+The choice of a path depends only on the query's `Shape`, so it is made once for each shape, and kept as a `Compiled`.
+A call then only finds its shape, and encodes its values. Whatever a value can change in a plan is part of the shape, as
+None, an empty or long list, the class of a number and the partial indexes that apply, or raises in `key_ranges`.
+
 There is no I/O here. An index that is not built is left out (`Plan.fallback`), so queries go on as before when a
 release declares a better one.
 
@@ -10,21 +14,27 @@ appears once, at its first matching entry.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import functools
-from collections.abc import Callable, Iterator, Mapping
-from typing import Final, Generic, TypeVar
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from pytikv.model.errors import RowError
-from pytikv.model.queries.language.binding import Bound, on_terms, with_results
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import Results, leaves_of, readable_in, subqueries_in
+from pytikv.model.queries.language.subqueries import (
+    Bound,
+    Results,
+    leaves_of,
+    on_terms,
+    readable_in,
+    subqueries_in,
+    with_results,
+)
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape
 from pytikv.model.queries.planning.key_ranges import PlanBuilder, Request, TooManyRanges
 from pytikv.model.queries.planning.path_choice import PathChoice, candidate_paths
-from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, Plan
+from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, Plan, with_fallbacks
 from pytikv.model.queries.planning.searches import FILTER, SINGLE, Kind, Search, further_searches, searches_of
 from pytikv.model.storage.layout import Layout
 
@@ -33,6 +43,16 @@ R = TypeVar("R")
 MAX_SHAPES: Final = 256
 """The number of shapes of queries whose paths a table remembers."""
 _NOTHING: Final = frozenset[str]()
+
+
+class Compiled(NamedTuple):
+    """What all queries of a shape have in common."""
+
+    fixed: AccessPath | None
+    """The path that looks best, or None if the shape has none."""
+    candidates: Sequence[AccessPath]
+    """The paths of a `Select` that may be the cheapest."""
+    has_alternatives: bool
 
 
 class Planner(Generic[R]):
@@ -46,13 +66,15 @@ class Planner(Generic[R]):
         self._is_text = layout.schema.is_text
         self._builder = PlanBuilder(layout, types, has_points=has_points)
         self._partial = self._builder.partial
+        self._compiled: dict[Shape, Compiled] = {}
+        self.along = self._builder.along
         self.warn_of_scan = self._partial.warn_of_scan
-        self._paths: dict[Shape, AccessPath] = {}
-        self._candidates: dict[Shape, list[AccessPath]] = {}
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> Plan:
         """Return the plan for the path that looks best. Raises RowError: no suitable index, or too many ranges."""
-        return self._with_pending(query, functools.partial(self._best, left_out))
+        if subqueries_in(query):
+            return self._with_pending(query, functools.partial(self._best, left_out))
+        return self._best(left_out, query, False)
 
     def whole_table(self, query: Query) -> Plan:
         """Return the plan that checks every row of the table, and sorts if the query needs an order."""
@@ -71,10 +93,9 @@ class Planner(Generic[R]):
 
         `plan_of` gets a query, and whether that query has subqueries left that must be asked.
         """
-        subqueries = subqueries_in(query)
+        subqueries, readable = subqueries_in(query), readable_in(query)
         if not subqueries:
             return plan_of(query, False)
-        readable = readable_in(query)
 
         def plan_with(results: Results) -> Plan:
             return plan_of(with_results(query, results), len(readable) < len(subqueries))
@@ -98,7 +119,7 @@ class Planner(Generic[R]):
         request = self._request(query, bool(subqueries_in(query)), left_out)
         plans = self._candidate_plans(request, one_of)
         for field, search in self.further_searches(query):
-            if not any(field in plan.searched for plan in plans):
+            if not any(field in plan.path.searched for plan in plans):
                 continue
             # A scan of the table is safe here, because it only competes with a path that searches.
             other = request._replace(query=query._replace(scan=True), searches={**request.searches, field: search})
@@ -114,9 +135,11 @@ class Planner(Generic[R]):
 
     def _candidate_plans(self, request: Request, one_of: frozenset[str]) -> list[Plan]:
         plans = []
-        for path in self._candidate_paths(self._shape(request)._replace(one_of=one_of)):
+        shape = self._shape(request)._replace(one_of=one_of)
+        for path in (self._compiled.get(shape) or self._compile(shape)).candidates:
             try:
                 plans.append(self._builder.along(request, path))
+                plans[-1].shape = shape
             except TooManyRanges as error:
                 searches = {**request.searches, error.field: FILTER}
                 narrow = self._candidate_plans(request._replace(searches=searches), one_of)
@@ -187,7 +210,7 @@ class Planner(Generic[R]):
 
     def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
-        yield from _with_fewer_indexes(best)
+        yield from with_fallbacks(best)
         if query.is_select:
             yield from self._narrowed_plans(best)
             yield from self._plans_with_fewer_values(query, best)
@@ -220,7 +243,7 @@ class Planner(Generic[R]):
 
     def _narrowed_plans(self, best: Plan) -> Iterator[Plan]:
         """Yield the plans by which version 0.3 sorted a few rows, although another path gave their order."""
-        for plan in _with_fewer_indexes(best):
+        for plan in with_fallbacks(best):
             if plan.shape is None or plan.sort is not None or plan.pending is not None:
                 continue
             path = PathChoice(self._layout, self._records, plan.shape).narrowest()
@@ -264,39 +287,23 @@ class Planner(Generic[R]):
         return frozenset(field for field in optional if field not in searches or searches[field].finds_none())
 
     def _plan(self, request: Request, shape: Shape) -> Plan:
-        path = self._paths.get(shape) or self._choose(shape)
+        compiled = self._compiled.get(shape) or self._compile(shape)
+        # An error is not kept, because each caller must get one of its own.
+        path = compiled.fixed or PathChoice(self._layout, self._records, shape).best(prefers_keys=self._has_points)
         plan = self._builder.along(request, path)
-        plan.shape = shape
+        plan.shape, plan.has_alternatives = shape, compiled.has_alternatives
         return plan
 
-    def _choose(self, shape: Shape) -> AccessPath:
-        if len(self._paths) >= MAX_SHAPES:
-            self._paths.clear()
-        choice = PathChoice(self._layout, self._records, shape)
-        path = choice.best(prefers_keys=self._has_points)
-        if shape.is_select and candidate_paths(choice, shape, self._builder.facts, path) != [path]:
-            path = dataclasses.replace(path, has_alternatives=True)
-        self._paths[shape] = path
-        return path
-
-    def _candidate_paths(self, shape: Shape) -> list[AccessPath]:
-        found = self._candidates.get(shape)
-        if found is None:
-            if len(self._candidates) >= MAX_SHAPES:
-                self._candidates.clear()
-            choice, fixed = PathChoice(self._layout, self._records, shape), None
-            with contextlib.suppress(RowError):
-                fixed = choice.best(prefers_keys=True)
-            found = self._candidates[shape] = candidate_paths(choice, shape, self._builder.facts, fixed)
-        return found
+    def _compile(self, shape: Shape) -> Compiled:
+        if len(self._compiled) >= MAX_SHAPES:
+            self._compiled.clear()
+        choice, fixed = PathChoice(self._layout, self._records, shape), None
+        with contextlib.suppress(RowError):
+            fixed = choice.best(prefers_keys=self._has_points)
+        candidates = candidate_paths(choice, shape, self._builder.facts, fixed) if shape.is_select else []
+        compiled = self._compiled[shape] = Compiled(fixed, candidates, shape.is_select and candidates != [fixed])
+        return compiled
 
 
 def _has_subquery_values(query: Query) -> bool:
     return any(condition.values for condition, _ in leaves_of(query.conditions, Bound))
-
-
-def _with_fewer_indexes(plan: Plan | None) -> Iterator[Plan]:
-    """Yield a plan and its fallbacks, which ran instead while its index was not built."""
-    while plan is not None:
-        yield plan
-        plan = plan.fallback()
