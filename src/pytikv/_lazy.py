@@ -4,7 +4,15 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, Final
+
+_OF_TABLES: Final = frozenset(("Desc", "Index", "Migrations", "Ref", "Sequence", "Table"))
+
+
+def advice_for_import(path: str) -> str:
+    """Say where a name is that programs look for in `pytikv`, as in `pytikv.Table`. Empty for other paths."""
+    package, _, name = path.partition(".")
+    return f"write from pytikv.model import {name}" if package == "pytikv" and name in _OF_TABLES else ""
 
 
 class LazyNames:
@@ -27,7 +35,8 @@ class LazyNames:
         if name in self._submodules:
             return importlib.import_module(f"{owner}.{name}")
         if name not in self._homes:
-            raise AttributeError(f"module {owner!r} has no attribute {name!r}")
+            advice = advice_for_import(f"{owner}.{name}")
+            raise AttributeError(f"module {owner!r} has no attribute {name!r}" + (advice and f": {advice}"))
         module, _, attribute = self._homes[name].partition(":")
         value = self._namespace[name] = getattr(importlib.import_module(module), attribute or name)
         return value

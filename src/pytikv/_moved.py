@@ -13,7 +13,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any, Final, TypeVar
 
-from pytikv._lazy import LazyNames
+from pytikv._lazy import LazyNames, advice_for_import
 
 T = TypeVar("T")
 
@@ -85,6 +85,9 @@ class _FormerPaths:
     """Finds and loads a former path, as an empty module that takes each name from the present one."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        # `from pytikv import Table` asks here last, and would hide the text of an AttributeError.
+        if advice := advice_for_import(name):
+            raise ImportError(f"cannot import {name}: {advice}", name="pytikv")
         if name not in MOVED:
             return None
         # Deriving from `importlib.abc.Loader` would make every program import that large module.

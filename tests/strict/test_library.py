@@ -59,7 +59,7 @@ def test_only_a_write_that_an_unbuilt_unique_index_would_check_is_refused(db):
     late = Table("strict_late", Part, key="id", unique=["code"])
     late.update(db.with_options(strict=False, isolation="SI"), 2, limit=1)
     for write in (lambda: late.put(db, Part(3, "a")), lambda: late.update(db, 2, code="a")):
-        with pytest.raises(SchemaError, match="nothing was written: run pytikv table apply"):
+        with pytest.raises(SchemaError, match=r"nothing was written: .* run pytikv table apply"):
             write()
     with pytest.raises(IncompleteWrite, match="is not built"), db.batch() as writer:
         writer.put(late, Part(3, "a"))

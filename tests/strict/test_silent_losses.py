@@ -139,7 +139,9 @@ def users_of(cls):
 def test_upsert_by_an_index_warns_if_defaults_replace_stored_values(db, cls):
     users = users_of(cls)
     old = users.upsert(db, cls(id=1, email="a@b", name="Ada", credit=5), by="email")
-    with pytest.warns(UserWarning, match=r"'user'.*values of 'credit', 'token' by .* update=\[") as caught:
+    # Only a model knows that its token has come from the factory.
+    names = "'credit', 'token'" if cls is UserModel else "'credit'"
+    with pytest.warns(UserWarning, match=rf"'user'.*values of {names} by .* update=\[") as caught:
         new = users.upsert(db, cls(id=2, email="a@b", name="Ada L."), by="email")
     assert (new.id, new.name, new.credit) == (1, "Ada L.", 0)
     assert [one.filename for one in caught] == [__file__]
@@ -154,6 +156,13 @@ def test_upsert_warns_in_no_other_case(db, recwarn):
         recwarn.clear()
         assert users.upsert(db, User(1, "a@b", "Ada L.", new, "token"), by=by, update=update).credit == new
         assert len(recwarn) == ((old, new, update) == (5, 0, None) and by is not None)
+
+
+@pytest.mark.parametrize("cls", [User, UserStruct, UserModel])
+def test_a_given_value_of_a_field_with_a_factory_is_no_default(db, cls):
+    users = users_of(cls)
+    users.put(db, cls(id=1, email="a@b", name="Ada", token="old"))
+    assert users.upsert(db, cls(id=1, email="a@b", name="Ada", token="new"), by="email").token == "new"
 
 
 def test_a_model_knows_which_values_were_given(db):

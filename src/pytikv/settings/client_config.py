@@ -336,7 +336,7 @@ class ClientConfig(_RemembersGiven):
         known = frozenset(_schema().checks)
         for name in options:
             if name not in known:
-                raise ConfigError(f"unknown option {name!r} in the options{kinds.relatives(name, known)}")
+                raise ConfigError(f"unknown option {name!r} in the options{kinds.instead_of(name, known)}")
         given = self._given_options() | (options.keys() & IMPLIED_OPTIONS.keys())
         if "strict" in options:
             options |= implied_options(kinds.boolean("strict", options["strict"]), given, _defaults())

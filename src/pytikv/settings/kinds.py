@@ -22,6 +22,15 @@ Labels = tuple[tuple[str, str], ...]
 
 _TRUE: Final = frozenset({"1", "true", "yes", "on"})
 _SWITCHES: Final = _TRUE | {"0", "false", "no", "off"}
+FOR_TIMEOUT: Final = "to limit the time of a call, put it in `with pytikv.deadline(seconds):`"
+FOR_TTL: Final = (
+    "the store has no TTL in API v1: write without ttl, or use a new store with API v2, as with "
+    "`pytikv serve --api-version 2`"
+)
+_FOR_RETRIES: Final = (
+    "limit the runs of a transaction with db.run(function, attempts=3), and the requests of each call with "
+    "connect(url, retry=pytikv.RetryPolicy(max_attempts=3))"
+)
 _SECRET: Final = re.compile(
     r"pass(word|wd|phrase)?\b|secret|token|credential|api_?key|private_?key|auth", re.IGNORECASE
 )
@@ -80,6 +89,15 @@ def relatives(name: str, known: Iterable[str]) -> str:
 
     near = difflib.get_close_matches(name, sorted(known), n=3, cutoff=0.6)
     return f"; did you mean {' or '.join(repr(one) for one in near)}?" if near else ""
+
+
+def instead_of(name: str, known: Iterable[str]) -> str:
+    """Like `relatives`, for an option of a client or a transaction. Some names are known from other libraries."""
+    if name in ("max_retries", "retries", "max_attempts"):
+        return f": {_FOR_RETRIES}"
+    if name == "timeout":
+        return f": {FOR_TIMEOUT}"
+    return relatives(name, known)
 
 
 def fail(name: str, wanted: str, value: object) -> ConfigError:

@@ -19,7 +19,7 @@ from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import ConfigError
-from pytikv.settings.kinds import Kind, fail, is_switch, option_name, relatives
+from pytikv.settings.kinds import Kind, fail, instead_of, is_switch, option_name
 
 _ENVIRONMENT_PREFIX: Final = "PYTIKV_"
 _NOT_OPTIONS: Final = frozenset({"url", "config"})  # the target of the command line, and the name of the file
@@ -199,7 +199,7 @@ def _split(spelled: str, separator: str, schema: Schema) -> tuple[str, str]:
 def _known(name: str, schema: Schema, where: str, names: Iterable[str] | None = None) -> str:
     known = frozenset(schema.names | {"config"} if names is None else names)
     if option_name(name) not in known:
-        raise ConfigError(f"unknown option {name!r} {where}{relatives(option_name(name), known)}")
+        raise ConfigError(f"unknown option {name!r} {where}{instead_of(option_name(name), known)}")
     return option_name(name)
 
 

@@ -103,6 +103,8 @@ def parse_target(target: str | Sequence[str]) -> Target:
         match = _SCHEME.match(target)
         if match is None and (scheme := _WITHOUT_SLASHES.match(target)):
             raise ConfigError(f"the URL needs two slashes after {scheme[0]!r}: {scheme[0]}//")
+        if target.startswith(_MEMORY):
+            raise ConfigError(f"the URL has no scheme; for a store in memory, write embedded://{_MEMORY}")
         if target.startswith(("/", "./", "../")):
             raise ConfigError("the URL is a path; for a store on disk, write embedded:// before it")
         if match is None or match[1].lower() in ("http", "https"):

@@ -90,7 +90,7 @@ def test_an_index_that_is_not_built_is_refused(db: pytikv.TransactionClient, pre
             lambda: table.page(txn, limit=3, age=1),
             lambda: table.by(txn, email="e1"),
         ):
-            with pytest.raises(SchemaError, match=r"of table 'person' is missing, .* Run table.build_index\(db, '"):
+            with pytest.raises(SchemaError, match=r"of table 'person' is missing, .* run table.build_index\(db, '"):
                 use()
         assert table.get(txn, 3) == PEOPLE[3]
     seen: list[Progress] = []

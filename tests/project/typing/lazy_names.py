@@ -19,3 +19,9 @@ def misspelt() -> None:
     print(pytikv.model.Tabel)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]
     print(pytikv.testing.FaultProxi)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]
     print(pytikv.observe.metrix)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]
+
+
+def of_other_libraries(db: pytikv.TransactionClient, txn: pytikv.Transaction) -> None:
+    print(pytikv.Table)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]
+    print(db.put)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]
+    print(txn.set)  # type: ignore[attr-defined]  # pyright: ignore[reportAttributeAccessIssue]

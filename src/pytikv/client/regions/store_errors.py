@@ -25,6 +25,7 @@ from pytikv.errors import (
 )
 from pytikv.observe.redaction import containing, quote_store
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.settings.kinds import FOR_TTL
 
 _USE_VERSION: Final = "the store has API v{0}: add ?api_version={0} to the URL, or pass api_version={0}"
 # The first rule whose regular expression occurs in the lower-case text applies.
@@ -32,7 +33,7 @@ _RULES: tuple[tuple[str, type[TikvError], str], ...] = (
     (
         "ttl is not enabled",
         UnsupportedByServer,
-        "the store has no TTL: write without ttl, or use a store with API v2 or storage.enable-ttl",
+        FOR_TTL,
     ),
     (
         "storage_api_version: v1ttl, req_api_version: v1 }",

@@ -21,6 +21,7 @@ from pytikv.client.txn.admin.facade import AsyncAdministration
 from pytikv.client.txn.backend.interface import STOP_SAFE_TIMESTAMP, WATCHES, TxnBackend, open_txn_backend
 from pytikv.client.txn.batches.record_batches import AsyncBatchWriter
 from pytikv.client.txn.factories import PLAIN, Factories
+from pytikv.client.txn.missing_methods import NeedsTransaction
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
@@ -58,7 +59,7 @@ async def _open_with_engine(rt: Runtime, target: Target, config: ClientConfig) -
     return await open_txn_backend(rt, target, config)
 
 
-class AsyncTransactionClient(AsyncAdministration):
+class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
     """Begins transactions and snapshots. Open it with `connect`, close it with `close` or an `async with` statement.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. With API v2, keys

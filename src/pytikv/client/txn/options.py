@@ -21,7 +21,7 @@ from typing import Any, Final, Literal, TypeVar, get_args
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.settings.client_config import Priority, ReplicaRead
-from pytikv.settings.kinds import relatives
+from pytikv.settings.kinds import instead_of
 
 Isolation = Literal["SI", "RC", "RCCheckTS"]
 TxnIsolation = Literal["SI", "RC", "serializable"]
@@ -412,7 +412,7 @@ def _make(kind: Any, owner: Any, /, **options: Any) -> Any:
     known = [option.name for option in dataclasses.fields(kind) if option.init]
     for name in options:
         if name not in known:
-            raise WrongType(f"unknown option {name!r} of {owner}{relatives(name, known)}")
+            raise WrongType(f"unknown option {name!r} of {owner}{instead_of(name, known)}")
     return kind(**options)
 
 

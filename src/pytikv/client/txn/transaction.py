@@ -42,6 +42,7 @@ from pytikv.client.pages import Pages, ScanSpec
 from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.missing_methods import HasNoSet
 from pytikv.client.txn.operations.drop_guard import Disarmed, DropGuard
 from pytikv.client.txn.operations.reads import TransactionReads
 from pytikv.client.txn.operations.scan import TransactionScan
@@ -71,7 +72,7 @@ _UNDETERMINED: Final = Outcome.UNDETERMINED
 SelfT = TypeVar("SelfT", bound="AsyncTransaction")
 
 
-class AsyncTransaction(AsyncScans):
+class AsyncTransaction(AsyncScans, HasNoSet):
     """Reads one consistent state and writes all its keys or none. Made by `AsyncTransactionClient.begin`.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Calls of

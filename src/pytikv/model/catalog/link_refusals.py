@@ -25,8 +25,8 @@ def no_index(link: Link) -> SchemaError:
     """A parent row is deleted, and its children cannot be found."""
     return SchemaError(
         f"rows of table {link.target.place.name!r} cannot be deleted, because {_reference(link)} has no index that "
-        "is ready: run pytikv table apply, or with migrations pytikv schema apply. If the reference has a new field, "
-        "do so when the old release has stopped"
+        "is ready: run pytikv schema apply, or without migrations pytikv table apply. If the reference has a new "
+        "field, do so when the old release has stopped"
     )
 
 

@@ -38,6 +38,7 @@ from pytikv.client.txn.for_tables.access import (
 )
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
+from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
@@ -313,12 +314,12 @@ class Catalog:
 
     def _not_ready(self, row: CatalogRow, index: str, status: IndexStatus) -> SchemaError:
         state = "out of date" if status.state in ("outdated", "unmigrated") else self.declaration.state(row, index)
-        advice = f"table.build_index(db, {index!r}) or pytikv table build-index"
+        build = f"run table.build_index(db, {index!r}) or pytikv table build-index"
+        advice = "To build it, " + migrations_or(build, self.declaration.cls)
         if status is _UNMIGRATED:
-            advice = "pytikv table apply"  # `migrate` would also delete the fields that the class lacks
-        error = SchemaError(
-            f"index {index!r} of table {self._schema.name!r} is {state}, because {status.reason}. Run {advice}"
-        )
+            advice = "Run pytikv table apply"  # `migrate` would also delete the fields that the class lacks
+        table = self._schema.name
+        error = SchemaError(f"index {index!r} of table {table!r} is {state}, because {status.reason}. {advice}")
         return free_of_values(error)
 
     async def doubt(self, txn: Reader, index: str) -> None:

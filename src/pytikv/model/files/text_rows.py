@@ -267,7 +267,7 @@ class TextRows(Generic[R]):
     def value(self, name: str, text: str) -> Any:
         """Convert the text of a field, as in CSV. Raises RowError."""
         if self.records.part(name) is None:
-            raise self.records.error(f"has no field {name!r}; it has {', '.join(self.fields)}")
+            raise self.records.no_field(name)
         cells = self._any_form.get(name) or self.cells(name, self.form)
         try:
             value = cells.one(text if text == self.null else QuotedText(text))

@@ -36,6 +36,7 @@ from pytikv.model.records.paths import Path, field_of_term, hint_of
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import Subject, ValueType, fits, names_of, owner_of
+from pytikv.settings.kinds import FOR_TIMEOUT
 from pytikv.settings.strictness import Hazard, report
 
 if TYPE_CHECKING:
@@ -402,7 +403,16 @@ class Records(ABC, Generic[R]):
             if not isinstance(name, str) or name not in self.fields:
                 if advice := sql_advice(name):
                     raise self.error(f"needs a field, not {advice}")
-                raise self.error(f"has no field {name!r}; it has {', '.join(self.fields)}")
+                raise self.no_field(name)
+
+    def no_field(self, name: object) -> RowError:
+        """Return the error for a name that is no field, with advice if it has a meaning in other libraries."""
+        text = f"has no field {name!r}; it has {', '.join(self.fields)}"
+        if name == "timeout":
+            return self.error(f"{text}; {FOR_TIMEOUT}")
+        if isinstance(name, str) and name.startswith("-") and self.part(name[1:]) is not None:
+            return self.error(f"{text}; to sort downward, write Desc({name[1:]!r})")
+        return self.error(text)
 
 
 _MISSING: Final = object()

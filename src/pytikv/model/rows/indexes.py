@@ -21,6 +21,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from pytikv.client.txn.for_tables.access import guard_read
+from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import SchemaError, UniqueViolation, shown
 from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, RowChange, Write
@@ -180,13 +181,15 @@ class UncheckedValues(Participant):
         for name in sorted(write.duty.unchecked):
             # The entries of an index with another stored declaration do not tell which values are new.
             if name in claimed or maintained[name] != schema.indexes[name]:
-                report(Hazard.UNCHECKED_UNIQUE, _not_built(schema.name, name), strict=write.is_strict)
+                error = _not_built(schema.name, write.encoder.records.cls, name)
+                report(Hazard.UNCHECKED_UNIQUE, error, strict=write.is_strict)
 
 
-def _not_built(table: str, index: str) -> SchemaError:
+def _not_built(table: str, cls: type, index: str) -> SchemaError:
+    advice = migrations_or("run pytikv table apply", cls)
     return SchemaError(
         f"the unique index {index!r} of table {table!r} is not built, so it cannot check this write, and nothing was "
-        "written: run pytikv table apply. Over a new field or a property, or with a condition, the index stays built "
+        f"written: {advice}. Over a new field or a property, or with a condition, the index stays built "
         "only when the old release has stopped. If apply finds duplicates, correct them with "
         'db.with_options(strict=False, isolation="serializable")'
     )

@@ -49,9 +49,10 @@ def refusal_body(response: Any, error: Refusal, region_id: int) -> bytes:
     region_error = region_error_of(error, region_id)
     if region_error is not None and "region_error" in response.DESCRIPTOR.fields_by_name:
         response.region_error.CopyFrom(region_error)
+    elif isinstance(error, StorageRefusal):
+        _set_error(response, error.text, error.debug)
     else:
-        text = str(error)
-        _set_error(response, text, error.debug if isinstance(error, StorageRefusal) else f"Error(Other({text!r}))")
+        _set_error(response, str(error), f"Error(Other({str(error)!r}))")
     return encode(response)
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from pytikv.errors import ConfigError, InvalidArgument, TikvError, UnsupportedByServer, format_key
+from pytikv.settings.kinds import FOR_TTL
 from pytikv.types import KeyRange
 
 
@@ -23,7 +24,10 @@ def _some(key: bytes) -> str:
 
 
 class StorageRefusal(TikvError):
-    """Base class. `debug` is the text within `Error(...)`."""
+    """Base class. `text` is what TiKV sends, and `debug` is the text within `Error(...)`.
+
+    The `advice` reaches only the users of an embedded store. A client of a server adds its own.
+    """
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         """Use the `code` of the public base class, so that the embedded store reports the same code as a server."""
@@ -32,8 +36,9 @@ class StorageRefusal(TikvError):
             if issubclass(base, TikvError):
                 cls.code = base.code
 
-    def __init__(self, message: str, debug: str) -> None:
-        super().__init__(message)
+    def __init__(self, message: str, debug: str, advice: str = "") -> None:
+        super().__init__(f"{message}; {advice}" if advice else message)
+        self.text = message
         self.debug = f"Error({debug})"
 
 
@@ -87,7 +92,7 @@ class TtlNotEnabled(StorageRefusal, UnsupportedByServer):
     """The request has a TTL, but the store does not support TTLs."""
 
     def __init__(self) -> None:
-        super().__init__("ttl is not enabled, but get put request with ttl", "TtlNotEnabled")
+        super().__init__("ttl is not enabled, but get put request with ttl", "TtlNotEnabled", FOR_TTL)
 
 
 class TtlLenNotEqualsToPairs(StorageRefusal, InvalidArgument):

@@ -151,7 +151,7 @@ def test_a_rollback_to_a_class_without_the_field_takes_the_reference_out_of_use(
     with db.begin() as txn:
         assert referrers_of(txn, earlier[0]) == []
     posts.index_states(db)
-    with db.begin() as txn, pytest.raises(SchemaError, match="has no index that is ready: run pytikv table apply"):
+    with db.begin() as txn, pytest.raises(SchemaError, match="has no index that is ready: run pytikv schema apply"):
         referrers_of(txn, users)
     posts.build_index(db, "author")
     assert states(db, posts) == {"author": False}

@@ -21,6 +21,7 @@ from pytikv.client.txn.batches.record_batches import BatchWriter
 from pytikv.client.txn.blocking.snapshot import Snapshot
 from pytikv.client.txn.blocking.transaction import Transaction
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.missing_methods import NeedsTransaction
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, plain_result, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
@@ -46,7 +47,7 @@ Ts = TypeVarTuple("Ts")
 SelfT = TypeVar("SelfT", bound="TransactionClient")
 
 
-class TransactionClient(Administration[AsyncTransactionClient]):
+class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction):
     """Begins transactions and snapshots. Open it with `connect`, close it with `close` or a `with` statement.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. With API v2, keys

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from pytikv.client.blocking_base import listed
 from pytikv.client.scans import Scans
+from pytikv.client.txn.missing_methods import HasNoSet
 from pytikv.client.txn.state.lifecycle import OPEN
 from pytikv.client.txn.state.savepoint import Savepoint
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -21,7 +22,7 @@ from pytikv.types import Timestamp
 _Txn = TypeVar("_Txn", bound="Transaction")
 
 
-class Transaction(Scans[AsyncTransaction]):
+class Transaction(Scans[AsyncTransaction], HasNoSet):
     """Reads one consistent state and writes all its keys or none. Made by `TransactionClient.begin`.
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Only one thread at

@@ -62,6 +62,8 @@ def check_keywords(
     `options` are the names of the given `TxnOptions`, and `named` are the other keywords that this `run` has.
     """
     _refuse_fields_as_options(fn, options, named)
+    if not _OPTIONS.issuperset(options):
+        _refuse_parameters(fn, [name for name in options if name not in _OPTIONS])
     # An unknown option is left out here, because it raises an error later.
     given = [name for name in options if name in _OPTIONS]
     given += [name for name, value in named.items() if value is not NOT_GIVEN]
@@ -71,6 +73,21 @@ def check_keywords(
             f"run takes {name}= as its own option, so {title} gets the default of its parameter {name!r}. Pass the "
             f"function's value by position, or with functools.partial(function, {name}=...)"
         )
+
+
+def _refuse_parameters(fn: Callable[..., object], unknown: Sequence[str]) -> None:
+    """Raise WrongType if an unknown option is a parameter of the function."""
+    try:
+        parameters = _signature(fn).parameters
+    except (TypeError, ValueError):
+        # The function is built in and has no signature.
+        return
+    for name in unknown:
+        if name in parameters:
+            raise WrongType(
+                f"unknown option {name!r} of a transaction: run passes no keywords to the function. Pass the value by "
+                f"position, or with functools.partial(function, {name}=...)"
+            )
 
 
 def _left_at_default(fn: Callable[..., object], args: Sequence[object], names: Sequence[str]) -> list[str]:

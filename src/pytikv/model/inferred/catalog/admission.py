@@ -18,6 +18,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.introspection.functions import reads_clock
 from pytikv.introspection.stamps import stamped_names, timed_names
+from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
@@ -198,7 +199,8 @@ class Admission:
         if stamped := _stamped_fields(self._declaration.cls):
             report(Hazard.STAMPED_FIELD, _stamped(declared.name, stamped[0]), strict=strict)
         if refused := [one for one in review.refused if one not in review.harms]:
-            report(Hazard.UNREVIEWED_CHANGE, _unreviewed(declared.name, refused), strict=strict)
+            error = _unreviewed(declared.name, self._declaration.cls, refused)
+            report(Hazard.UNREVIEWED_CHANGE, error, strict=strict)
 
     def objection(self) -> str:
         """Return why a strict client refuses the declaration whatever the store has, or an empty text."""
@@ -397,13 +399,14 @@ def _stamped(table: str, field: str) -> SchemaError:
     )
 
 
-def _unreviewed(table: str, refused: list[Difference]) -> SchemaError:
+def _unreviewed(table: str, cls: type, refused: list[Difference]) -> SchemaError:
     subjects = {one: f"{table}.{one.name}" if one.name else table for one in refused}
     reasons = "; ".join(f"{subject}: {one.reason}" for one, subject in subjects.items())
     names = " ".join(dict.fromkeys(subjects.values()))
+    advice = migrations_or(f"run: pytikv table accept {names} --tables MODULE", cls)
     error = SchemaError(
         f"table {table!r} has changed in a way that can give wrong values, so a strict client does not use it "
-        f"({reasons}). Correct the declaration. If it is right, run: pytikv table accept {names} --tables MODULE"
+        f"({reasons}). Correct the declaration. If it is right, {advice}"
     )
     # A reason may quote a row.
     return free_of_values(containing(error, quoting(reasons, "pytikv table plan shows how")))

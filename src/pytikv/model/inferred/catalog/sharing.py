@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
@@ -72,14 +73,18 @@ class Sharing:
         review = await self._admission.review(backend)
         for one in review.refused:
             if (self._comparisons.digest, one.change, one.name) in wanted:
-                report(Hazard.STOPPING_WRITE, _stopping(self._declaration.schema.name, one), strict=True)
+                report(
+                    Hazard.STOPPING_WRITE,
+                    _stopping(self._declaration.schema.name, self._declaration.cls, one),
+                    strict=True,
+                )
         if fields := [one.name for one in review.omitted if one in harms]:
             logger.warning(_ROLLED_BACK, self._declaration.schema.name, ", ".join(map(repr, fields)))
         # An index that is not ready needs no review, but it may become ready.
         allowed.update(one for one in wanted if one[1] is not Change.INDEX_ABANDONED)
 
 
-def _stopping(table: str, harm: Difference) -> SchemaError:
+def _stopping(table: str, cls: type, harm: Difference) -> SchemaError:
     if harm.change is Change.INDEX_ABANDONED:
         fault = f"this class cannot maintain the index {harm.name!r}"
         effect = (
@@ -92,8 +97,9 @@ def _stopping(table: str, harm: Difference) -> SchemaError:
     else:
         fault = f"other programs cannot read a new row without the field {harm.name!r}, which has no constant default"
         effect = "adds rows that these programs cannot read"
+    accept = f"run: pytikv table accept {table}.{harm.name} --tables MODULE"
     return SchemaError(
         f"nothing was written to table {table!r}, because {fault}. Write with the class and the indexes of the "
-        f"deployed release. If you accept the step instead, this write {effect}. Only if no program needs "
-        f"{harm.name!r} any more, run: pytikv table accept {table}.{harm.name} --tables MODULE"
+        f"deployed release. A write with this class {effect}. Only if no program needs {harm.name!r} any more, "
+        f"{migrations_or(accept, cls)}"
     )

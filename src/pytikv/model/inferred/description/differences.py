@@ -27,7 +27,7 @@ COMPARED: Final = frozenset(
 
 GROUP_MOVE: Final = (
     "stop all programs of the release before, and then start this one. After its first write, a release without the "
-    "group is refused, also in a rollback; with pytikv before 0.2.0 it reads defaults"
+    "group is refused, also in a rollback"
 )
 _COPY: Final = "copy the rows to a table with another name"
 

@@ -148,7 +148,7 @@ class _Judge:
         elif record.path:
             advice = "keep both fields and backfill the new one"
         else:
-            advice = f"declare renamed={{{old.stored_name!r}: {field.name!r}}}"
+            advice = f"rename it in a migration or declare renamed={{{old.stored_name!r}: {field.name!r}}}"
         return f"If it was {record.name_of(old)!r}, which is gone, {advice}, or its values are lost"
 
     def _reused(self, record: RecordMatch, field: FieldDescription, own: Collection[str]) -> Difference | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from enum import Enum
-from types import GenericAlias, MethodType
+from types import GenericAlias
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Optional, TypeAlias, TypeVar, cast
 
 from pytikv.calls.iterators import take_all
@@ -14,7 +14,7 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.column_texts import lowered_name, marked
 from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.field_comparisons import FieldComparison, check_comparable
-from pytikv.model.queries.language.formulas import Formula, Operand, refuse_hidden, refuse_method
+from pytikv.model.queries.language.formulas import Formula, Operand, UncalledMethod, refuse_hidden, refuse_method
 from pytikv.model.queries.language.leaves import (
     SIMPLE,
     Contains,
@@ -95,7 +95,7 @@ class _UnlessNested(Generic[R]):
         if column is None:
             found = self._method
         elif column._path.attribute(name) is None:  # noqa: SLF001 (it is hidden only from users)
-            found = MethodType(self._method, column)
+            found = UncalledMethod(self._method, column)
         else:
             found = column.__getattr__(name)
         return cast("_MethodOrColumn[R]", found)
@@ -478,7 +478,7 @@ class FieldTypes(Generic[R]):
         if found is None:
             records, field = self.records, self.records.part(name)
             if field is None:
-                raise records.error(f"has no field {name!r}; it has {', '.join(records.fields)}")
+                raise records.no_field(name)
             # Keys cannot hold a time without a zone.
             needs_zone = name in self._in_keys or "AwareDatetime" in repr(field.hint)
             is_bare_property = name not in records.fields and field.hint is Any

@@ -159,10 +159,35 @@ def refuse_hidden(value: object) -> None:
 
 def refuse_method(value: object) -> None:
     """Like `refuse_hidden`, but accept the `name` of a column."""
-    if type(value) is MethodType and isinstance(value.__self__, Operand):
-        column, name = value.__self__, value.__name__
-        advice = column._advice_for_hidden(name)  # noqa: SLF001 (it is hidden only from users)
-        raise RowError(f"{column!r}.{name} is a method of the column: {advice}")
+    if isinstance(value, (MethodType, UncalledMethod)) and isinstance(value.__self__, Operand):
+        raise RowError(_not_called(value.__self__, value.__name__))
+
+
+def _not_called(column: Operand, name: str) -> str:
+    return f"{column!r}.{name} is a method of the column: {column._advice_for_hidden(name)}"  # noqa: SLF001 (ours)
+
+
+class UncalledMethod:
+    """A method such as `c.email.lower`. An ordinary bound method would just be unequal to every value."""
+
+    def __init__(self, method: Callable[[Any], Any], column: Operand) -> None:
+        self.__func__, self.__self__, self.__name__ = method, column, method.__name__
+
+    def __call__(self) -> Any:
+        """Call the method."""
+        return self.__func__(self.__self__)
+
+    def __repr__(self) -> str:
+        return f"{self.__self__!r}.{self.__name__}"
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(name if name.startswith("_") else _not_called(self.__self__, self.__name__))
+
+    def _compared(self, other: object) -> NoReturn:
+        raise WrongType(_not_called(self.__self__, self.__name__))
+
+    __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = _compared
+    __hash__ = object.__hash__
 
 
 def _constants(value: object) -> Iterator[object]:

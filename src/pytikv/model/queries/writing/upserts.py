@@ -283,10 +283,10 @@ def _may_be_default(record: Any, field: Field) -> bool:
     kind = kind_of(type(record))
     if kind == "protobuf":
         return all(given.name != field.name for given, _ in record.ListFields())
-    if kind == "pydantic" and field.name in record.model_fields_set:
-        return False
-    # Any value can come from a factory, such as that of a random token.
-    return not field.constant or _is_same(getattr(record, field.name), field.constant[0])
+    if kind == "pydantic":
+        return field.name not in record.model_fields_set
+    # Other records do not tell whether a value has come from a factory or from the caller.
+    return bool(field.constant) and _is_same(getattr(record, field.name), field.constant[0])
 
 
 def _is_same(one: object, other: object) -> bool:
