@@ -4,20 +4,28 @@ from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 import pytikv
 from pytikv.introspection.docstrings import field_docstrings
+from pytikv.settings.explain import GROUPS
+from pytikv.settings.strictness import IMPLIED_OPTIONS
 
 HEAD = """\
 <!-- `make generate` writes this page from the fields of the classes that it names. Do not edit it. -->
 # Configuration
 
 [Connect and configure](../howto/connect.md) explains where options can be given. `pytikv config show` prints those of a
-client with their present values.
+client with their present values. Names may have dashes instead of underscores, and times may have units, as in
+`rpc-timeout=5s`. In a TOML file, an option with fields is a table, such as `[tls]` or `[retry.kinds.tikvServerBusy]`.
+
+Four defaults depend on how you connect. `pytikv.connect` passes `strict=True`, which only a keyword can override,
+whereas `RawClient.connect`, `TransactionClient.connect` and the command line do not.
 """
+
+OF_CONNECT = {"strict": True, **IMPLIED_OPTIONS}
 
 OBVIOUS = ("", "a string", "true or false", "labels", "addresses", "a callable that returns the user token")
 """Allowed values that the meaning of an option already implies."""
@@ -49,24 +57,35 @@ def section(title: str, name: str, use: str) -> str:
         shared = [option for option, text in rows_of("TxnOptions").items() if rows.get(option) == text]
         head += f"\n\nAs in [transactions](#transactions): {', '.join(f'`{option}`' for option in shared)}."
         rows = {option: text for option, text in rows.items() if option not in shared}
-    return "\n".join([head, "", "| option | default | meaning |", "|---|---|---|", *rows.values(), ""])
+    if name != "ClientConfig":
+        return f"{head}\n\n{table(rows.values())}"
+    groups = [f"### {group}\n\n{table(map(rows.pop, names.split()))}" for group, names in GROUPS.items()]
+    assert not rows, f"add {', '.join(rows)} to GROUPS in settings/explain.py"
+    return "\n".join([head, "", *groups])
+
+
+def table(rows: Iterable[str]) -> str:
+    return "\n".join(["| option | default | meaning |", "|---|---|---|", *rows, ""])
 
 
 def rows_of(name: str) -> dict[str, str]:
     """Return the table row of each option of a class."""
     cls = getattr(pytikv, name)
     texts, hints = field_docstrings(cls), get_type_hints(cls)
-    return {one.name: row(one, texts[one.name], hints[one.name]) for one in dataclasses.fields(cls) if one.init}
+    return {one.name: row(name, one, texts[one.name], hints[one.name]) for one in dataclasses.fields(cls) if one.init}
 
 
-def row(option: dataclasses.Field[Any], meaning: str, hint: Any) -> str:
+def row(owner: str, option: dataclasses.Field[Any], meaning: str, hint: Any) -> str:
     default = option.default_factory() if callable(option.default_factory) else option.default
     allowed = getattr(option.metadata["check"], "allowed", "") or choices(hint)
     if "In text `" in meaning:  # the meaning has its own example
         allowed = re.sub(r",? such as .*", "", allowed)
     if allowed not in OBVIOUS:
         meaning += f" {shortened(allowed)}"
-    cells = [f"`{option.name}`", f"`{default!r}`", meaning.replace("``", "`")]
+    shown = f"`{default!r}`"
+    if owner != "ReadOptions" and option.name in OF_CONNECT:
+        shown = f"`{OF_CONNECT[option.name]!r}` with `pytikv.connect`, otherwise {shown}"
+    cells = [f"`{option.name}`", shown, meaning.replace("``", "`")]
     return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
 
 

@@ -19,7 +19,7 @@ class Poll:
     question: str
     votes: int = 0
     is_open: bool = True
-    id: int | None = None
+    id: int = 0
 
 
 @dataclass
@@ -28,7 +28,7 @@ class Comment:
 
     poll: int
     text: str
-    id: int | None = None
+    id: int = 0
 
 
 polls = Table("poll", Poll, key="id", ids=Sequence("poll"))

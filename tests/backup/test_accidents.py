@@ -17,7 +17,7 @@ from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.process, pytest.mark.usefixtures("small_parts")]
 
-GUIDE = (ROOT / "docs" / "howto" / "restore.md").read_text()
+GUIDE = "".join((ROOT / "docs" / page).read_text() for page in ("howto/restore.md", "reference/backup.md"))
 
 
 @pytest.fixture(params=["served v1", "served v2"])

@@ -3,7 +3,8 @@
 The `python` blocks of a page share one namespace and run in order. Addresses of servers are replaced by those of the
 test, and paths below /tmp by its folder. In `console` blocks, each line after `$ ` runs with `PYTIKV_URL` set to the
 test server, except those that install something, never end, or run the demo. Both kinds find each `python` block that
-has a title as a file of that name. Other blocks do not run.
+has a title as a file of that name. A `py` or `toml` block with a title is a file for the commands below it, until a
+later block replaces it. Other blocks do not run.
 
 A `text` block with `title="Output"` must match the standard output of the block right before it. As in doctest, `...`
 matches any text, and all white space is equal. Output that differs in every run has another title and is not compared.
@@ -25,7 +26,7 @@ from pathlib import Path
 FENCE = re.compile(r'^```(\w+)(?: title="([^"]+)")?[^\n]*\n(.*?)^```$', re.MULTILINE | re.DOTALL)
 END_OF_BLOCK = "\0"
 DEFAULT_URL = "tikv://127.0.0.1:2379"
-NOT_RUN = ("pip install", "make ", "pytikv demo", "pytikv serve", "pytikv cluster up", "git clone", "cd ")
+NOT_RUN = ("pip install", "make ", "pytikv demo", "pytikv serve", "pytikv cluster up", "git clone", "cd ", "export ")
 
 
 @dataclasses.dataclass
@@ -133,7 +134,11 @@ def check_python_examples(page: Path, url: str, folder: Path, *, compares: bool 
 
 def check_console_examples(page: Path, url: str, folder: Path, *, compares: bool = True) -> None:
     write_titled_blocks(page, folder)
-    for block in blocks(page, "console"):
+    files = [block for language in ("py", "toml") for block in blocks(page, language) if block.title]
+    for block in sorted([*files, *blocks(page, "console")], key=lambda block: block.line):
+        if block in files:
+            (folder / block.title).write_text(block.text)
+            continue
         printed = "".join(run_command(command, folder, url) for command in commands(block))
         if compares:
             check_output(page, block, printed)
