@@ -10,7 +10,7 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 import pytikv
 from pytikv.introspection.docstrings import field_docstrings
-from pytikv.settings.explain import GROUPS
+from pytikv.settings.explain import GROUPS, first_sentence
 from pytikv.settings.strictness import IMPLIED_OPTIONS
 
 HEAD = """\
@@ -26,6 +26,9 @@ whereas `RawClient.connect`, `TransactionClient.connect` and the command line do
 """
 
 OF_CONNECT = {"strict": True, **IMPLIED_OPTIONS}
+
+SUMMARIZED = ("ClientConfig", "TxnOptions", "ReadOptions")
+"""Of these classes the page has the first sentence of each option, and the whole text only of the most used."""
 
 OBVIOUS = ("", "a string", "true or false", "labels", "addresses", "a callable that returns the user token")
 """Allowed values that the meaning of an option already implies."""
@@ -53,6 +56,8 @@ def files(package: Path) -> Iterator[tuple[Path, str]]:
 def section(title: str, name: str, use: str) -> str:
     rows = rows_of(name)
     head = f"## {title}\n\n{use}. In Python: `pytikv.{name}`."
+    if name in SUMMARIZED:
+        head += f" [Its reference](api.md#pytikv.{name}) has the details of each option."
     if name == "ReadOptions":
         shared = [option for option, text in rows_of("TxnOptions").items() if rows.get(option) == text]
         head += f"\n\nAs in [transactions](#transactions): {', '.join(f'`{option}`' for option in shared)}."
@@ -78,6 +83,8 @@ def rows_of(name: str) -> dict[str, str]:
 def row(owner: str, option: dataclasses.Field[Any], meaning: str, hint: Any) -> str:
     default = option.default_factory() if callable(option.default_factory) else option.default
     allowed = getattr(option.metadata["check"], "allowed", "") or choices(hint)
+    if owner in SUMMARIZED and option.name not in GROUPS["Most used"].split():
+        meaning = first_sentence(meaning)
     if "In text `" in meaning:  # the meaning has its own example
         allowed = re.sub(r",? such as .*", "", allowed)
     if allowed not in OBVIOUS:

@@ -1,4 +1,4 @@
-"""A simulation of whole applications: `make sim ARGS="--kind app"`. `docs/design/correctness.md` says what it checks.
+"""A simulation of whole applications: `make sim ARGS="--kind app"`. `README.md` beside this file says what it checks.
 
 truth/       tables and queries in plain Python, and the replay of a history. It imports nothing of pytikv
 workload/    draws tables, releases, calls and jobs. A call is Python source, with a function for its true answer

@@ -2,6 +2,25 @@
 
 Running this module, `python -m tests.model.test_vectors`, writes `vectors.json` for the readers of
 docs/reference/table-format.md. If the file changes, the format has changed.
+
+Stored keys and values are written in hexadecimal. The file is an object with these members:
+
+* `tuples`: tuples and their bytes. A value of a type that JSON lacks is written as an object with one member, whose
+  name gives the type: `bytes` (hex), `float` (text), `int` (text, where it is 2^53 or more), `uuid`, `datetime`,
+  `date`, `time`, `timedelta` (microseconds as text), `decimal`, `tuple` (nested), `desc` (descending).
+* `records`: the two records that every example table contains. Their fields are `id` (integer), `email` (text or null),
+  `age` (integer), `tags` (list of texts), `photo` (bytes). In protobuf, the fields have the numbers 1 `id` (int64), 2
+  `email` (optional string), 3 `age` (int64), 6 `tags` (repeated string), 7 `photo` (bytes).
+* `tables`: the stored pairs of each example table, sorted by key. Each pair is labelled with its kind (`row`, `group`,
+  `index NAME`). All example tables are called `user`, and they have the prefixes `1/` to `7/`. The key is `id`, unless
+  the example's title names another key. The indexes are `email` (unique), `age`, `oldest` (`age` descending, covers
+  `email`), `tags` (over elements) and `adults` (`age`, partial: age at least 18 and, except in protobuf, `email` not
+  null).
+
+The table with a key of two parts has only the index `email`, and the table with text keys has the indexes `email` and
+`age`.
+
+* `catalog`: the key of one table's catalog row.
 """
 
 from __future__ import annotations

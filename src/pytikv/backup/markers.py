@@ -1,6 +1,50 @@
-"""The mark that a restore or a copy keeps in its target until the run is finished, and its states. No I/O.
+r"""The mark that a restore or a copy keeps in its target until the run is finished, and its states. No I/O.
 
 A marker says where the data comes from, which spans are written, and which run may write. `store/marking.py` stores it.
+
+Restores, copies and followers keep their state under `\xff\xffpytikv/unfinished/`. The values are JSON, and any keys
+inside the JSON are encoded in base64. The *source* is where the data comes from, and the *target* is the cluster that a
+restore or copy writes to.
+
+* `HASH`, a *marker* (in the target of an unfinished restore or copy): the source, and the key ranges that are already
+  written. The marker is a transactional key, unless the target uses API v1 and receives raw data
+* `record/HASH`, a *restore record* (stays for ever in the target of a restore or copy that wrote transactional
+  keys): `written` lists the restored ranges as pairs of keys. `ts` is the timestamp up to which these ranges were
+  written. `operation` has the value `standby` from the moment when a copy begins to follow new commits until the copy
+  finishes
+* `record/HASH/source` (stays for ever in the target of a copy): a restore record with a timestamp of the target. The
+  copy stores it when it passes on data that somebody has restored into its source
+* `record/follower/ID`, a *follower's note* (in the source of a follower): an object named `follower`. Its `start` and
+  `end` are the followed key range, and `since` is a timestamp. `run` is the id of the run that is currently allowed to
+  follow. `series` is the same for all logs that have the same key range and the same parent folder, and `name` is the
+  name of this log's folder. `reached` is the newest commit that the follower has passed on
+* `running/step/HASH/BEGAN/KEY`, a *receipt* (in the target of an unfinished restore or copy): what one transaction has
+  written, in the format of a job's part: the key range that begins at KEY, the counts `pairs` and `bytes`, and the
+  notes `digest` and `commit_ts`. HASH is that of the marker, and BEGAN is the marker's field `began`. KEY is cut after
+  1,024 bytes
+* other keys that begin with `running/` (in a cluster with an unfinished job, such as an index build): the job, and the
+  pieces into which its work is divided
+
+These keys are also used in the following ways:
+
+* A watch refuses to resume from a position before a restore. This means any position that is below the `ts` of a
+  restore record, or that is older than the deletion of that restore's marker.
+* If a lease is stored in the ranges of a restore record, the lease's next `token` is larger than the time of the
+  record's `ts` in microseconds.
+* The transactions of a restore or copy have `txn_source=255`. When an open watch sees such a transaction, the watch
+  reads the restore records.
+* A scan by pytikv returns restore records and followers' notes only if the scan's start key is itself among the
+  reserved keys. Other TiKV clients see these keys in any scan that covers them.
+* The marker of `copy --follow` has additional fields. `position` and `last_commit` mean the same as in the head of a
+  log. `untouched_until` is a timestamp of the target, up to which no other program has written to the target.
+  `source_holds` describes any restore or copy into the source that was unfinished at `position`. If the follower has
+  lost changes, `ended` says why no follower can continue the copy.
+* When `copy --follow` finishes, all saved watch positions for the target become invalid. A watch that is open at that
+  moment keeps running.
+* The follower writes `reached` with `txn_source=256`, which hides these writes from watches.
+* Before pytikv deletes a key range, it deletes the notes of all followers whose ranges overlap that range. The missing
+  note tells a follower that it has lost changes.
+* The note of a follower that you have abandoned stays in the cluster. You may delete such a note.
 """
 
 from __future__ import annotations

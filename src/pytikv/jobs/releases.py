@@ -4,6 +4,10 @@ The caller sends a digest of each global name that the job can reach. A worker w
 caller logs it if its files differ. If a digest differs although both have imported the same sources, the name is a
 variable, such as a cache, and the caller logs it. If the sources differ too, the worker is refused. Where a source is
 unknown, it is refused only for other code or another immutable constant. The caller also logs what cannot be compared.
+
+To know the sources, `pytikv.model` adds an entry to `sys.meta_path` that reads your files as they are imported.
+Installed packages are compared only if the job's own functions or classes are from them. A module whose name the job
+computes is not compared.
 """
 
 from __future__ import annotations

@@ -1,7 +1,46 @@
-"""The keys and values of jobs in the store. `docs/reference/table-format.md` describes them.
+r"""The keys and values of jobs in the store.
 
 A step reads its part and writes it in the transaction of its work (`Slot`). So no work is lost or done twice, and two
 workers that get the same part conflict. Nobody needs a lease.
+
+An unfinished job, such as an index build, stores its progress under the reserved prefix
+`\xff\xffpytikv/unfinished/running/`. A job is divided into *parts*, each of which is a range of keys. Each stored value
+is a JSON object whose member `job` has the data in the table below. The object's other members give it the form of a
+marker with no ranges, so that restores ignore it.
+
+* `job/NAME`: `label` has the job's name, kind, subject, unit and table. `identity` has the values that must be the same
+  for a later call to continue this job. `run` is the timestamp at which the job started. `rate` is the job's speed
+  limit. `resumed_ts` and `resumed_units` are the timestamp and the amount of finished work when the latest call began.
+  `is_cancelled` is true for a cancelled job. `life` has the timestamps at which the table was last `restored` and
+  `emptied`, and the `store`. `options` has the options with which a load reads its input. If the job is a check with a
+  name, the member `problems` of `notes` lists the first problems that the check has found, up to 100
+* `part/RUN/NUMBER`, where `RUN` has 16 hex digits and `NUMBER` has 8: `start` and `end` are the bounds of the part, and
+  `position` is the key that the work has reached, all in hex. `is_done`, `counts` and `updated_ts` record the part's
+  progress. `stage` orders the parts: a part begins only when all parts with a lower stage are done
+* `attachment/RUN/NUMBER/NAME`: `data`, in base64, is what the work on that part has saved for a later call that
+  continues the job. For example, a load saves the keys of its rows
+
+A job works in many transactions. Each transaction reads and updates the stored value of its part, so the work and the
+recorded progress commit together. A finished job deletes all its keys. A cancelled job keeps only the key `job/NAME`,
+until a new job uses the same name. An export that finishes also deletes the keys of exports that were idle for a day.
+
+If an unfinished or cancelled job gets `once=True`, `job/NAME` stays with the identity `moved to its table`, so that no
+call starts the job again. `pytikv jobs forget` deletes that key too.
+
+A backfill with neither a name nor workers stores nothing. If the response to a commit is lost, it asks the
+transaction's primary key for the outcome.
+
+A job with `once=True` has these keys after `(table, 7)`, or with text keys after `catalog_{table}_@jobs/`. The bounds
+and positions of its parts leave out the table's prefix and name. It keeps `job/NAME` after its end, with `is_finished`
+or `is_cancelled`.
+
+The key `\xff\xffpytikv/unfinished/record/~table/TABLE` has the form of a restore's record without ranges. In its member
+`job`, `emptied` is the timestamp of the table's last truncation or drop. `revoked` lists up to 64 calls whose workers
+must not commit, and `directory` says where the table's jobs with `once=True` are. `swept` has the position of a sweep
+by `maintain` that has deleted nothing: the index, the value of its position key in hex, and the two timestamps.
+
+The progress file of a load or an export has JSON lines: the data of `job/NAME` with `"format": 1`, and then a line for
+each change of a part. A file without `format` has the same form, and one with another number is refused.
 """
 
 from __future__ import annotations

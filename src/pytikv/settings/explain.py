@@ -57,7 +57,7 @@ def explained(config: Any, sources: Mapping[str, str]) -> list[Explained]:
                 value=_HIDDEN if value and is_secret(field.name) and not callable(value) else _plain(value),
                 source=sources.get(field.name, "default"),
                 is_default=field.name not in sources,
-                meaning=_first_sentence(texts.get(field.name, "")),
+                meaning=first_sentence(texts.get(field.name, "")),
                 allowed=str(getattr(field.metadata.get("check"), "allowed", "")),
                 fields={name.removeprefix(begin): at for name, at in sources.items() if name.startswith(begin)},
             )
@@ -65,7 +65,8 @@ def explained(config: Any, sources: Mapping[str, str]) -> list[Explained]:
     return found
 
 
-def _first_sentence(text: str) -> str:
+def first_sentence(text: str) -> str:
+    """Return the first sentence of an option's description."""
     for period in re.finditer(r"\. ", text):
         sentence = text[: period.start() + 1]
         if sentence.count("(") == sentence.count(")"):

@@ -2,6 +2,33 @@
 
 It has a key of its own, because programs read the catalog row again and again. That row has only its digest, which
 tells them when to read the description.
+
+The description and its digest in the catalog are written in one transaction. `apply` always stores the description of
+the declaration that you give it. An ordinary program stores its own description, before its first write, only in these
+cases:
+
+* The table has no description. But if the table's first rows were all stored with a different codec than the program
+  declares, the program must not write at all.
+* The table has no rows, and the stored description has a different key, number of shards or codec than the program, or
+  has types that the program would misread.
+* The stored rows prove that the program is right and the stored description is wrong. The rows can prove this in three
+  ways:
+* The codecs differ, and most of the table's first rows have the program's codec.
+* The program declares a JSON field as text and the description declares it as bytes, or the other way round, and no row
+  has a value in that field yet.
+* The description declares a JSON field as bytes, the program declares it as text, and a stored value is not valid
+  base64.
+
+In all other cases, a writer whose declaration differs leaves the description unchanged, and records its differences in
+the catalog's `memory` and `facts`.
+
+Two earlier versions of pytikv behave differently:
+
+* pytikv 0.1.0 neither reads nor writes a description. When it changes the catalog, it drops the catalog's member
+  `description`. The next writer with a later pytikv adds that member again.
+* The last development version before 0.2.0 replaces the stored description in two more cases: if the writer's
+  declaration only adds something, such as a field with a default, or if the declaration has an upgrade for the stored
+  rows. Such a writer never brings back a description whose digest is listed in the stored description's `earlier`.
 """
 
 from __future__ import annotations

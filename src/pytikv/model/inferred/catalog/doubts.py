@@ -6,6 +6,21 @@ with, and nobody has accepted it. `rows.read_checks` does the comparing.
 The store remembers code by *marks*: strings among the accepted names of the releases, which pytikv 0.3.0 preserves. A
 mark contains digests of the code. If fingerprints cannot be compared with the stored ones, as on another version of
 Python, the digests differ too, and the code counts as unknown.
+
+A query never compares the rows that a wrong index makes it miss. So these changes need `accept` beforehand:
+
+* the function of a partial index, an indexed property, or a validator of an indexed field. If the table has a partial
+  index or an indexed property, all fields count as indexed;
+* a hook such as `__post_init__` whose old or new code names an indexed field or iterates over all fields. An old hook
+  counts as naming all fields unless it has run in a strict client of pytikv 0.4.0 or later. A program without the
+  affected indexes may still read, and may write if it has none of the named fields;
+* the removal of accepted code, before `migrate` has stored its results;
+* both the validator and the serializer of a field, or the annotations or class of a field that a serializer stores.
+
+They are detected only if the previous release has used a strict client on the same version of Python.
+
+Rewording the message of a `raise`, an `assert` or a logging call needs no review, once the old wording has been applied
+or has written with a strict client of a pytikv after 0.4. A message that is passed to a helper counts as code.
 """
 
 from __future__ import annotations

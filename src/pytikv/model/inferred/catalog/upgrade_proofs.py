@@ -9,6 +9,9 @@ used only with one of these proofs:
 
 The last proof needs a pass over the table, which each connection makes once. Older releases may go on writing, so the
 catalog asks them for a *note* of each row that they write, and later queries try only the rows with new notes.
+
+Each query reads the whole table in the first 2 s, if the table has fewer than 256 rows, and on the target of a running
+copy.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Decide which stored fields a `migrate` deletes, and which it keeps although the class has removed them. No I/O."""
+"""Decide which stored fields a `migrate` deletes, and which it keeps although the class has removed them. No I/O.
+
+A strict `migrate` deletes a field that the applied class lacks if no index has it, no program has written with it since
+`apply`, and one of these holds:
+
+* Every applied class had the field until it was removed.
+* The class still has another field that no earlier applied class had without it.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,35 @@ This is the member `facts` of the catalog row, which earlier versions of pytikv 
 row can lack. It also lists the *classes* that have used the table and that differ from the description: they give a
 field another type or default, or have further fields. A class that merely has fewer fields puts nothing new into the
 rows, so it is not listed. `verdicts` compares a declaration with all listed classes.
+
+The catalog's `facts` has these members:
+
+* `lacking`: The fields of the description that some rows may not store. A field of a nested record is named
+  `field/Record/name`. Readers must assume that a row can lack any field if this list is missing, if `memory` has no
+  `sealed`, or if `memory` already lists 8 `writers`.
+* `filling`, `began`: The fields that a running migration is writing into all rows, and the timestamp at which that
+  migration started.
+* `unstored`: The fields whose stored values may differ from what programs read, because accepted code, such as a
+  validator, changes these values at each read.
+* `storing`: The fields in `unstored` that a running migration is rewriting with the values that programs read.
+* `classes`: Up to 12 declarations that programs have used on the table, with the oldest first. A declaration is listed
+  if it differs from the description in more than what it leaves out. For example, it has a further field or index, or
+  gives a field another type or default.
+* `lineage`: A bit mask for each field. Bit 0 stands for the class of the table's first description, bit 1 for the next
+  class that `apply` has stored, and so on. A bit is set if that class had the field. A class that has the same fields
+  as the previous class gets no bit of its own. A nested field is named `field/name`.
+
+Before a writer writes a row without some field, the writer adds that field to `lacking` and removes it from `filling`.
+A transaction that writes a row without some field must not commit if `began` has changed while the transaction ran.
+
+Each item of `classes` has the `description` of its declaration, and the digest `code`, which is explained under
+Releases. The item's `use` is `reads` or `writes` if a strict client has used the class, and empty if the client was not
+strict. The item's `state` is one of these:
+
+* empty, if the class is newer than the description;
+* `retired`, if `apply` has since stored another description, and the class has not been used again;
+* `returned`, if the class was used again after it was retired;
+* `beside`, if the class belongs to another service that shares the table.
 """
 
 from __future__ import annotations

@@ -3,6 +3,14 @@
 They are digests of the texts that `introspection.code_texts` makes. The source of a constant does not always show its
 value. So the code of a table's class, which may compute the entries of indexes, also gets a digest with the values that
 it reads. `fingerprint_parts` has the stored form.
+
+The description has a hash of each validator, serializer, hook, computed default, upgrade, index function and unknown
+annotation. It covers the source, the values of constants and settings, and the helpers in the same package or beside
+it. It ignores comments, formatting, type hints and the names of variables. pytikv reads the source when the `Table` is
+created. Without the source it hashes the bytecode, which is comparable only within one version of Python.
+
+A `default_factory` counts as constant if it uses only literals, globals in capitals, and record classes without code.
+pytikv calls such a factory to describe the class, but never a *computed* one, such as `date.today`.
 """
 
 from __future__ import annotations

@@ -2,6 +2,37 @@
 
 It is a member of the catalog row, because programs with an earlier version of pytikv keep the members of that row which
 they do not know, and replace a description whole.
+
+The catalog's `memory` has these members:
+
+* `retired`: The stored names of removed and renamed fields. `retired` is an object that maps the name of each nested
+  record type to a list of these field names. The empty name stands for the row itself. For example, `{"": ["fax"],
+  "Address": ["zip"]}` means that the row once had a field `fax`, and that `Address` once had a field `zip`. With
+  protobuf, the lists have field numbers such as `#3`.
+* `upgrades`: Each version that has had an upgrade function. Suppose that version n is listed, and that a reader has a
+  version above n but no upgrade for n. That reader must refuse all rows whose version is n or lower.
+* `upgrade_code`: The fingerprint of each upgrade function that may have converted rows.
+* `reshaped`: The highest `version=` at which the class gained or lost a field. If `reshaped` is missing, assume the
+  version in the description.
+* `writers`: The digests of up to 8 *differing writers*, which are writers whose declarations differ from the
+  description. A writer with a strict client does not add its digest.
+* `undescribed`: The fields that differing writers have and the description lacks, in the same form as `retired`.
+* `ignores_expiry`: Set by a differing writer that does not expire rows in the way that the description says.
+* `recoded`: The indexes for which a differing writer has other code than the description records. The writer computes
+  the entries of these indexes with its own code.
+* `members`: The constants that differing writers have added to enumerations, each with its stored value. An enumeration
+  is identified by its record, its field and its first constant, joined by dots. For example, `{"Line.state.OPEN":
+  {"LOST": 3}}` adds `LOST` to the field `state` of the nested record `Line`.
+* `unrepaired`: The indexes whose entries may need a repair, because code other than that of the description may have
+  computed them. `apply` removes an index from this list when it has repaired the index.
+* `former_members`: The constants that have been removed from enumerations, and whose values rows may still store. This
+  object has the same structure as `members`.
+* `sealed`: The digest of the description that `facts` refers to. A writer that does not maintain `facts` must remove
+  this member.
+
+When a program stores a new description, it clears `writers`, `undescribed`, `ignores_expiry` and `members`. It moves
+the indexes in `recoded` to `unrepaired`. It also adds to `unrepaired` each index whose code differs between the old and
+the new description.
 """
 
 from __future__ import annotations

@@ -5,6 +5,53 @@ This is the member `releases` of the stored description. With it, a release that
 Any fingerprint may change with the version of Python, whose bytecode shows what a function uses, and those of
 annotations and settings with the versions of pydantic and SQLModel. These are called *tools* here. So a release is also
 known by digests without such fingerprints.
+
+The member `releases` of the description records the declarations that strict clients have used, and the changes that
+you have reviewed with `pytikv table accept`. Strict clients and `accept` change only `releases`, and leave the rest of
+the description as it is. `releases` is an object with these members:
+
+* `known`: the last 64 declarations, in the order of their first use. The members of each item are listed below
+* `adopted`: a copy of the `writers` in the catalog's `memory`, from before the first strict client wrote. Strict
+  clients accept these declarations without a review
+* `newest`, `reader`: classes that pytikv 0.3.0 has recorded. `newest` lists the last two classes that wrote, each with
+  a `description`, and `reader` is the newest class that only read. Later versions of pytikv copy these classes into
+  `facts`
+
+Each item of `known` has these members:
+
+* `digest` is the digest of the declaration's description.
+* `code` is a digest of the same description that ignores the values of the settings and global variables that the
+  class's code reads.
+* `portable` is like `code`, but also ignores whatever depends on the versions of libraries.
+* `shape` is a digest of the same description that ignores all fingerprints of code.
+* `first` is the digest as pytikv 0.2.0 computes it.
+* `tools` has the versions of the software on which the fingerprints depend, such as Python.
+* `use` says whether the declaration has been used for `reads` or `writes`. It is empty if no use is recorded.
+* `accepted` is a list of texts that record the reviews.
+
+For each accepted step, `accepted` has two texts. One is the step's name alone, such as `status`. The other is the name
+with the kind of change, such as `status DEFAULT_CHANGED`. pytikv 0.3.0 stores only the name. So if the list has the
+plain name `status`, and no text that combines `status` with a kind, the review covers every kind of change to that
+field.
+
+The text `#facts` in `accepted` means that the declaration was first used with a pytikv later than 0.3.0. If a
+declaration has only run with code that nobody has reviewed, its `use` is empty, and `accepted` has `reads in doubt` or
+`writes in doubt` instead.
+
+`accepted` can also contain the following texts about the code that runs when a row is read. These texts apply to every
+declaration, and not only to the declaration in whose list they are stored:
+
+* `code SOURCE HELPERS`: the code whose source and helpers have these digests is accepted
+* `code SOURCE HELPERS VALUES`: the code needs no review as long as the settings and constants that it reads have the
+  digest `VALUES`
+* `code SOURCE in doubt`: the code has run without a review, so clients had to compare the records that they read with
+  the stored rows
+* `logic LOGIC SOURCE`: the digest of one piece of code without its messages, and the digest of its source
+* `names SOURCE FIELD...`: the fields that are mentioned in the hooks of the table's class, such as `__post_init__`
+
+A program that stores a new description removes `newest` and `reader`. If pytikv 0.2.0 or earlier stores a new
+description, it drops the whole of `releases`. You may then have to run `accept` again for a release that `apply` has
+never stored.
 """
 
 from __future__ import annotations
