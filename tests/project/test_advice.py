@@ -72,7 +72,7 @@ def test_the_error_says_what_to_write(strict_db, mistake, kind, advice):
 def test_the_wrong_names_are_still_missing(strict_db):
     with strict_db.begin() as txn:
         pairs = [(strict_db, "put"), (type(strict_db), "get"), (txn, "set"), (type(txn), "set"), (pytikv, "Table")]
-        assert [name for owner, name in pairs if hasattr(owner, name)] == []
+        assert [name for owner, name in pairs if hasattr(owner, name) or name in dir(owner)] == []
 
 
 def test_asyncio_gets_the_same_advice():

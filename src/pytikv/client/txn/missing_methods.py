@@ -1,11 +1,11 @@
 """Errors that say what to write for the methods that other libraries have.
 
-They are plain AttributeErrors, so `hasattr` returns False. Type checkers see no such methods.
+They are plain AttributeErrors, and neither `hasattr`, `dir` nor a type checker finds such a method.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final
 
 _OF_KEYS: Final = frozenset(
     {"batch_delete", "batch_get", "batch_put", "delete", "get", "insert", "put", "scan", "scan_prefix", "set"}
@@ -31,16 +31,14 @@ class NeedsTransaction:
             )
 
 
-class _CalledPut:
-    def __get__(self, instance: object, owner: type) -> NoReturn:
-        raise AttributeError(f"{owner.__name__!r} object has no attribute 'set': write put(key, value)")
-
-
 class HasNoSet:
     """Base class of transactions, whose `put` is called `Set` in client-go and `set` in redis-py."""
 
     __slots__ = ()
 
-    # A `__getattr__` would slow down every access to an attribute of a transaction.
     if not TYPE_CHECKING:
-        set = _CalledPut()
+
+        def __getattr__(self, name: str) -> Any:
+            if name != "set":
+                return object.__getattribute__(self, name)
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute 'set': write put(key, value)")
