@@ -17,12 +17,9 @@ from pytikv.model.migrations.runner.history import is_ahead
 from pytikv.model.migrations.runner.records import Position, Running, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
-from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.migrations.steps.base import MigrationStep, RowWork
 from pytikv.model.migrations.steps.data import Run
-from pytikv.model.migrations.steps.fields import AddField, DropField
-from pytikv.model.migrations.steps.references import AddReference, DropReference
-from pytikv.model.migrations.steps.rules import AddIndex, DropIndex
-from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
+from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schemas import stored_form
 from pytikv.model.schemas.evolution import check_schema
 from pytikv.model.schemas.schema import Schema
@@ -32,6 +29,8 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 _KEPT_VERSIONS: Final = 32
+_CATALOG_WORK: Final = (RowWork.LINK, RowWork.REMOVE, RowWork.DROP)
+"""The work that a table needs even without rows."""
 
 
 def has_work(state: State, task: Task) -> bool:
@@ -44,21 +43,31 @@ def has_work(state: State, task: Task) -> bool:
     # Nobody can write a table before the transaction that creates or opens it.
     if task.place not in state.existing:
         return False
-    schema = state.schemas[task.place]
-    if isinstance(step, AlterTable):
-        # Expired rows would come back, unless they are swept first.
-        return schema.expires not in (None, step.apply(schema).expires)
-    if step.is_data or isinstance(step, (AddIndex, AddReference, DropIndex, DropReference, DropTable)):
-        return True
-    return _enforced(step, schema) != schema
+    work = work_of(state, task)
+    if task.place in state.empty and task.file < state.folder.initial:
+        return work in _CATALOG_WORK
+    return work is not RowWork.NONE
 
 
-def _enforced(step: MigrationStep, schema: Schema) -> Schema:
-    """Return the schema while a step works on the rows."""
-    # Rows may already have a new field as an extra one, with any type.
-    if isinstance(step, AddIndex) or (isinstance(step, AddField) and schema.has_extras):
-        return step.apply(schema)
-    return step.enforce(schema)
+def is_being_created(folder: Folder, state: State) -> bool:
+    """Tell whether this is the first `apply` of a store, and a `Run` opens some of its tables early.
+
+    Other programs have no use for them yet, so no step waits for these. In case one has written all the same, the call
+    ends with one wait and a check of the rows.
+    """
+    return folder.first_run < state.folder.initial <= len(folder.names)
+
+
+def work_of(state: State, task: Task) -> RowWork:
+    """Return what a step needs on the rows of its table."""
+    schema = schema_before(state, task.place)
+    return step_for(schema, task).work(schema)
+
+
+def step_for(schema: Schema, task: Task) -> MigrationStep:
+    """Return the step of a task, with the names that its fields have in a schema."""
+    assert task.step is not None
+    return task.step.in_names_of(schema)
 
 
 def begun(folder: Folder, state: State, task: Task, now: int) -> State:
@@ -74,7 +83,7 @@ def begun(folder: Folder, state: State, task: Task, now: int) -> State:
             # Earlier versions are shut out, which they notice within a lease.
             state = state.with_record(place, needs_wait=True)
         else:
-            state = state.with_schema(_enforced(task.step, schema))
+            state = state.with_schema(step_for(schema, task).enforce(schema))
     return state
 
 
@@ -120,13 +129,15 @@ def completed(folder: Folder, state: State, task: Task) -> State:
         case Kind.REPAIR:
             return state.with_record(task.place, failed=_without(state.records[task.place].failed, task.key))
         case Kind.PURGE:
-            return _no_longer_new(state.with_record(task.place, needs_purge=False))
+            return _no_longer_new(folder, state.with_record(task.place, needs_purge=False))
         case Kind.WITHDRAW:
             return withdrawn(state, task)
         case Kind.CANCEL_JOB:
             return without_backfill(state, task)
         case Kind.WAIT:
             return state.replace(records={at: one.replace(needs_wait=False) for at, one in state.records.items()})
+        case Kind.END_CREATION:
+            return completed(folder, state, task.with_kind(Kind.WAIT)).with_folder(initial=0)
         case Kind.ANNOUNCE:
             return announced(folder, state)
 
@@ -147,7 +158,7 @@ def _finished(folder: Folder, state: State, file: int) -> State:
         later = {key: error for key, error in record.failed.items() if file_of(key) in folder.names[file + 1 :]}
         if later != record.failed:
             state = state.with_record(place, failed=later)
-    return _no_longer_new(_advanced(folder, state, file, applied=file + 1, finished=file + 1))
+    return _no_longer_new(folder, _advanced(folder, state, file, applied=file + 1, finished=file + 1))
 
 
 def _moved(state: State, moved: Callable[[Position], Position]) -> State:
@@ -155,9 +166,9 @@ def _moved(state: State, moved: Callable[[Position], Position]) -> State:
     return state.replace(records=records).with_folder(position=moved(state.folder.position))
 
 
-def _no_longer_new(state: State) -> State:
+def _no_longer_new(folder: Folder, state: State) -> State:
     """A store counts as new until its first `apply` has done everything."""
-    is_done = state.folder.position.finished >= state.folder.initial
+    is_done = state.folder.position.finished >= state.folder.initial and not is_being_created(folder, state)
     if is_done and not any(record.needs_purge for record in state.records.values()):
         return state.with_folder(initial=0)
     return state
@@ -170,12 +181,13 @@ def _after_step(folder: Folder, state: State, task: Task) -> State:
         return _recorded(state, task, "skipped")
     if isinstance(step, CreateTable):
         return _recorded(_created(folder, state, task).with_schema(step.schema), task, "done")
-    schema = step.apply(schema_before(state, task.place))
+    earlier = schema_before(state, task.place)
+    schema = step_for(earlier, task).apply(earlier)
     check_schema(schema)
     state = without_backfill(_recorded(state.with_schema(schema), task, "done"), task)
-    if isinstance(step, DropField) and task.place in state.existing:
+    if step.deletes == "field" and task.place in state.existing - state.empty:
         return state.with_record(task.place, needs_purge=True)
-    return _dropped(state, task.place) if isinstance(step, DropTable) else state
+    return _dropped(state, task.place) if step.deletes == "table" else state
 
 
 def _recorded(state: State, task: Task, attribute: str) -> State:
@@ -234,7 +246,7 @@ def announced(folder: Folder, state: State) -> State:
             admitted = dataclasses.replace(state.schemas[place].announced, ending_refs=())
             schema = state.schemas[place].without_announcements().replace(announced=admitted)
             for step in steps.values():
-                schema = step.announce(schema)
+                schema = step.in_names_of(schema).announce(schema)
             state = state.with_schema(schema).with_record(place, waiting={key: str(one) for key, one in steps.items()})
     return state
 

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping
 from typing import Any, Self, TypeVar
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.expression_json import to_json
-from pytikv.model.migrations.steps.base import MigrationStep, SchemaStep, Subject
+from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
 from pytikv.model.queries.language.rules import expression_of, index_as_data
-from pytikv.model.schemas import rules
+from pytikv.model.records.terms import Term
+from pytikv.model.schemas import paths, rules
 from pytikv.model.schemas.rule_text import expression_source, index_arguments
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source, call, literal
@@ -51,6 +53,10 @@ def _without(named: Mapping[str, T], name: str) -> dict[str, T]:
     return {key: value for key, value in named.items() if key != name}
 
 
+def _present_term(schema: Schema, term: Term) -> Term:
+    return rules.moved(term, lambda path: paths.resolved(schema.record, path) or path)
+
+
 class AddIndex(SchemaStep):
     """Build an index. It takes the arguments of `Index`. A unique one binds all releases from the start."""
 
@@ -60,13 +66,26 @@ class AddIndex(SchemaStep):
         self.index = checked_index(parts[0] if is_whole else Index(*parts, **options))
 
     @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.BUILD
+
+    @property
     def touches(self) -> frozenset[Subject]:
         fields = [path[0] for path in rules.index_paths(self.index)]
         return self._subjects("index", self.index.name) | self._subjects("field", *fields)
 
+    def in_names_of(self, schema: Schema) -> Self:
+        return self._with(index=self.index.with_terms(functools.partial(_present_term, schema)))
+
     def check(self, schema: Schema) -> None:
         if self.index.name in schema.indexes:
             raise schema.error(f"it has an index {self.index.name!r} already: give the new one another name")
+
+    def enforce(self, schema: Schema) -> Schema:
+        return self.apply(schema)
 
     def apply(self, schema: Schema) -> Schema:
         return schema.replace(indexes={**schema.indexes, self.index.name: self.index})
@@ -104,6 +123,13 @@ class DropIndex(SchemaStep):
         return step
 
     @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.REMOVE
+
+    @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("index", self.name)
 
@@ -130,8 +156,6 @@ class DropIndex(SchemaStep):
 class AddCheck(SchemaStep):
     """Add a check, or replace the one of this name. All rows must pass it."""
 
-    scans = True
-
     def __init__(self, table: str, name: str, condition: object) -> None:
         super().__init__(table)
         if not isinstance(name, str) or not name:
@@ -142,8 +166,18 @@ class AddCheck(SchemaStep):
         """The name of the check that it replaces, which stays in force until the rows are known to pass the new one."""
 
     @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE if self.enforce(schema) == schema else RowWork.SCAN
+
+    @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("check", self.name) | self._subjects("field", *self.condition.fields)
+
+    def in_names_of(self, schema: Schema) -> Self:
+        return self._with(condition=self.condition.with_terms(functools.partial(_present_term, schema)))
 
     def announce(self, schema: Schema) -> Schema:
         return schema.with_announced("checks", self.condition)
@@ -195,6 +229,13 @@ class DropCheck(SchemaStep):
         opposite = AddCheck(self.table, self.name, schemas[self.table].checks[self.name])
         step.opposite, step.frees = opposite, opposite.touches
         return step
+
+    @property
+    def deletes(self) -> Deletion:
+        return "nothing"
+
+    def work(self, schema: Schema) -> RowWork:
+        return RowWork.NONE
 
     @property
     def touches(self) -> frozenset[Subject]:
