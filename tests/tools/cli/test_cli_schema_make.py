@@ -147,3 +147,23 @@ def test_squash_names_the_files_that_can_go(run, module):
 def test_pyproject_may_have_a_bom(tmp_path):
     (tmp_path / "pyproject.toml").write_text('[tool.pytikv]\nfolder = "steps"', encoding="utf-8-sig")
     assert setting("folder") == ("steps", tmp_path)
+
+
+def test_a_protobuf_table_is_left_out_and_the_others_get_their_file(run, module):
+    messages = "from google.protobuf.type_pb2 import EnumValue\nvalues = Table('value', EnumValue, key='name')\n"
+    declare(module, "mail: str; fax: str; city: str = ''")
+    module.write_text(module.read_text() + messages)
+    made = run("schema", "make", "city")
+    assert (made.code, "table 'value' has protobuf messages" in made.err) == (0, True)
+    assert "value" not in (module.parent / "steps/0002_city.py").read_text()
+    assert [run("schema", *words).code for words in (["make", "--check"], ["apply"], ["finish"])] == [0, 0, 0]
+
+
+def test_a_table_of_the_folder_cannot_become_protobuf(run, module):
+    module.write_text(
+        "from dataclasses import make_dataclass\nfrom pytikv.model import Table\n"
+        "from google.protobuf.type_pb2 import EnumValue\nguests = Table('guest', EnumValue, key='name')\n"
+        "rooms = Table('room', make_dataclass('Room', [('id', int)]), key='id')\n"
+    )
+    refused = run("schema", "make", "more")
+    assert (refused.code, "'guest' cannot have migrations" in refused.err) == (1, True)

@@ -24,6 +24,8 @@ from pytikv.model.table import ReflectedTable, Table
 
 logger: Final = logging.getLogger("pytikv")
 
+_LEFT_OUT: Final = "table {!r} has protobuf messages, so it gets no migrations. Change it with pytikv table apply"
+
 
 def make(
     folder: str | os.PathLike[str],
@@ -38,6 +40,8 @@ def make(
     """Write the next migration and return its path, or None if nothing has changed; see `Migrations.make`."""
     check_migration_name(name)
     maker = Maker(folder, tables)
+    for note in maker.notes:
+        logger.warning("%s", note)
     draft = maker.draft(Answers(renames, drops, values))
     if empty:
         require_no_changes(draft)
@@ -70,20 +74,32 @@ def _check_part_names(schema: Schema) -> None:
             raise schema.error(f"a key or an index cannot have {part.field!r}: give the field a name without the '-'")
 
 
+def _declared_table(table: object) -> Table[Any]:
+    if not isinstance(table, Table) or isinstance(table, ReflectedTable):
+        raise WrongType(f"make needs a list of tables that are declared with their classes, not {shown(table)}")
+    return table
+
+
 class Maker:
     """Makes the next migration of a folder, which need not exist yet."""
 
     def __init__(self, folder: str | os.PathLike[str], tables: Iterable[object] | Table[Any]) -> None:
-        self._declared = []
-        for table in tables if isinstance(tables, Iterable) else [tables]:
-            if not isinstance(table, Table) or isinstance(table, ReflectedTable):
-                raise WrongType(f"make needs a list of tables that are declared with their classes, not {shown(table)}")
-            self._declared.append(schema_of(table))
-            _check_part_names(self._declared[-1])
+        given = list(map(_declared_table, tables if isinstance(tables, Iterable) else [tables]))
         self._folder = Path(folder)
         self._migrations = load(folder) if self._folder.exists() else ()
         self._schemas = replay(self._migrations)
         log_warnings(self._migrations)
+        left_out = self._protobuf_tables(given)
+        self.notes = [_LEFT_OUT.format(table.name) for table in left_out]
+        """A warning for each table that gets no migrations."""
+        self._declared = [schema_of(table) for table in given if table not in left_out]
+        for schema in self._declared:
+            _check_part_names(schema)
+
+    def _protobuf_tables(self, tables: list[Table[Any]]) -> list[Table[Any]]:
+        """Return the tables to leave out. `schema_of` refuses one that the folder has, or if there are no others."""
+        found = [one for one in tables if one.rows.records.kind == "protobuf" and one.name not in self._schemas]
+        return found if len(found) < len(tables) else []
 
     @property
     def undeclared(self) -> list[str]:

@@ -32,7 +32,7 @@ def _reasons(record: TableRecord, folder: Position) -> Iterator[tuple[str, str]]
     if record.running is not None:
         yield file_of(record.running.key), "a step is running, or was interrupted"
     if record.adoption:
-        yield record.adoption, "earlier versions of pytikv may still write the table, and its rows are not checked"
+        yield record.adoption, "the adoption of the table is not complete, and its rows are not checked"
     for key, step in record.waiting.items():
         yield file_of(key), f"it has yet to {step}"
     if record.needs_purge:

@@ -188,7 +188,7 @@ class Runner:
 
     async def _begin(self, state: State, task: Task) -> None:
         if task.kind is Kind.END_ADOPTION and self._options.on_plan is None:
-            logger.warning("from now on, pytikv 0.2 to 0.4 can no longer use table %r", task.place.name)
+            logger.warning("from now on, table %r is only for programs that support migrations", task.place.name)
         await self._commit(state, effects.begun(self._folder, state, task, int(await self._db.current_timestamp())))
 
     def _skips_waits(self, state: State, task: Task) -> bool:

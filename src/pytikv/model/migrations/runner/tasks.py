@@ -24,7 +24,7 @@ class Kind(enum.Enum):
     STEP = "{step}"
     SKIP = "skip: {step}"
     ADOPT = "adopt the table {table}"
-    END_ADOPTION = "shut pytikv 0.2 to 0.4 out of the table {table}, and check its rows"
+    END_ADOPTION = "complete the adoption of the table {table}, and check its rows"
     REPAIR = "complete the indexes and references of {table}"
     PURGE = "delete the values of dropped fields from {table}"
     WITHDRAW = "take back the interrupted step on {table}"

@@ -56,7 +56,7 @@ def apply(
 def finish(flags: RunFlags = RunFlags(), pace: PaceFlags = PaceFlags(), workers: WorkerFlags = WorkerFlags()) -> None:
     """After a deployment: backfill, check all rows for new rules, and drop. The old release must not return.
 
-    It asks before it drops a field or a table. After the adoption of a table, it shuts pytikv 0.2 to 0.4 out. After an
+    It asks before it drops a field or a table. It also completes the adoption of a table. After an
     interruption, run it again. The exit code is 1 if a step fails, or if the project's tables would no longer fit.
     """
     _run("finish", flags, workers, vars(pace))
@@ -106,7 +106,8 @@ class _Report:
 
     def begin(self, steps: list[StepStatus]) -> None:
         if adopted := [step.tables[0] for step in steps if step.ends_adoption]:
-            output.warn(f"after this command, pytikv 0.2 to 0.4 can no longer use these tables: {', '.join(adopted)}")
+            names = ", ".join(adopted)
+            output.warn(f"after this command, only programs that support migrations can use these tables: {names}")
         drops = [step.description.removeprefix("drop ") for step in steps if step.deletes_data]
         if drops and not self._flags.yes and not self._flags.dry_run:
             confirm_deletion(" and ".join(drops), self._flags.url)
