@@ -8,12 +8,9 @@ It covers the volume that is being written. Each finished volume has a copy of i
 Other programs limit or cancel the run in the file `ORDERS`. So each file has one writer, and the folder needs no lock.
 
 `backup-job.json` has the same outer format as the manifest, with the content `{"record": RECORD, "parts": [...]}`.
-These are the record and the parts of a job, and the job has one part for each region of the plan. There, `notes.files`
-describes the region's finished files in the same way as the manifest. The ledger of an encrypted backup has only
-counts.
+In a part, `notes.files` describes the files as the manifest does. The ledger of an encrypted backup has only counts.
 
-A continued backup trusts the description of a file if the file has the described size and is older than the ledger. It
-reads and checks all other files. So the ledger may be out of date, damaged or missing.
+A continued backup trusts the description of a file if the file has the described size and is older than the ledger.
 
 `pytikv jobs` writes `backup-orders.json`, which has the ledger's record with another `rate`, or with `is_cancelled`.
 The file applies only to the call of `backup` that began at the record's `resumed_ts`.

@@ -1,4 +1,14 @@
-"""Notices the commits of other programs in the target of a copy, so that the final check need not read all pairs."""
+"""Notices the commits of other programs in the target of a copy, so that the final check need not read all pairs.
+
+In the following cases the follower cannot rely on its watch of the target. The follower then warns, and compares
+**all** pairs of the source and the target when the copy finishes. This comparison takes as long as `verify`.
+
+* The target uses API v1, or runs a version of TiKV that a watch can crash.
+* Garbage collection in the target has passed the position of the watch. This can happen while no follower runs.
+* Other programs have written more than 1,000 keys in the target. If the target runs TiKV before 6.5, the follower's own
+  writes count too, because the follower cannot tell them from the writes of other programs.
+* A follower of pytikv before 0.2.0 has worked on this copy.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,12 @@
 
 A head is the only file of a log that changes, so a copy of the folder may have an old one. But each segment of a run
 continues the one before it, and has its position in its name. So the files show what an old head would say now.
+
+A segment that the head's `runs` do not include is a leftover if its position is not above the head's. Otherwise:
+
+* If a head lists its run, or has it in its name, that run is read up to its last segment, with a warning. If an earlier
+  segment of the run is missing, the log is damaged. An incomplete last segment is left out.
+* If no head knows its run, that head was lost. `verify` fails, `restore` warns, and `--skip-damaged` uses the segment.
 """
 
 from __future__ import annotations

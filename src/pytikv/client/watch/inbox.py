@@ -2,6 +2,16 @@
 
 Versions become `Change` objects only when the reader takes them, a few hundred at a time. So a large backlog does not
 stop the event loop or the housekeeper's thread for long.
+
+The buffer has these costs:
+
+* Sorting a full buffer of 64 MiB with values of 100 bytes blocks the watch's event loop for about 0.5 s.
+* If uncommitted writes alone fill the buffer, the watch tries again every 2 s until their transactions have ended.
+* Besides the buffer, a watch needs memory for the messages that it is receiving, and for about a thousandth of the
+  temporary file's size. With `ordered=False`, it also uses up to a quarter of `buffer_bytes` to remember the keys that
+  it has delivered.
+* While rows trickle in, an ordered watch reads its stream only every 20 to 100 ms, because each wake-up takes the GIL
+  from other calls.
 """
 
 from __future__ import annotations

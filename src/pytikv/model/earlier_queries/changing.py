@@ -6,6 +6,15 @@ query's order, also from the end, which a walk of `queries.writing.stepwise` wou
 Each transaction finds its rows itself and judges their whole records, so a row is changed only if it meets the
 conditions at that moment. An optimistic one conflicts if somebody else writes the row meanwhile, and is repeated. A
 pessimistic one locks the rows and judges their newest versions again.
+
+* The result of both calls is false if no row was changed. So if several workers run `if jobs.update_where(db,
+  {"worker": me}, id=7, worker=None):` at once, at most one worker gets a true result, and so wins the job. If one of
+  the transactions is repeated because its response was lost, the result counts only the rows that its last attempt
+  changed.
+* Both calls need a condition, or the name of a partial index. To change or delete all rows, pass `where=lambda row:
+  True`.
+* A change by `update_where` can move a row to a later position in the index that the call is reading. The call keeps
+  the keys of such rows in memory, so that it does not change a row twice.
 """
 
 from __future__ import annotations

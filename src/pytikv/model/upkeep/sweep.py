@@ -15,6 +15,16 @@ So the number of deleted entries that all sweeps cross together stays in proport
 
 The index only says where to look. Each row is judged again in the transaction that deletes it, so a concurrent
 extension conflicts with the deletion. Any number of sweeps may run at once.
+
+The position is a JSON object with two timestamps. `swept` is the start of the last finished sweep, and `first` that of
+the first sweep since the index was built, from which the hours count. A sweep starts at the beginning if there is no
+position, or if `first` is not between the index's `since` and the present.
+
+A late note lists the entries whose times are at most 10 s after the writer's start timestamp, so a sweep from time t
+reads the notes from t minus 10 s. Its value is a tuple of up to 256 keys, each as bytes, and also gives its shard. In
+its key, `timestamp` is the writer's start, and `hash` the first 8 bytes of the value's SHA-256, as an integer.
+
+`pytikv maintain` stores the sweep position only after a sweep that has deleted rows.
 """
 
 from __future__ import annotations

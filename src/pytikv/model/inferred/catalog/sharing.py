@@ -1,4 +1,18 @@
-"""Keep a strict writer from breaking other programs of its table, whose fields and indexes its class may lack."""
+"""Keep a strict writer from breaking other programs of its table, whose fields and indexes its class may lack.
+
+These writes of a strict client raise `SchemaError`:
+
+* adding a row without a field that has no constant default, unless a newer release with all applied fields has given it
+  one and has written with a strict client;
+* adding a row without an indexed field for which the classes in use have different defaults;
+* a write that would take an index out of use;
+* a put or update without the table's `revision=`, if the class has that field or is a protobuf message.
+
+`accept` allows such a write, at the cost of the other programs, so a script should import the service's class instead.
+`apply` allows it too, unless the field or index belongs to another service. A release that was applied earlier needs
+neither. If it adds rows without a required field, it logs a warning: backfill them before you deploy the newer release
+again. A class that a strict client of pytikv 0.3.0 has used is subject only to the rules about indexes.
+"""
 
 from __future__ import annotations
 

@@ -10,8 +10,12 @@ used only with one of these proofs:
 The last proof needs a pass over the table, which each connection makes once. Older releases may go on writing, so the
 catalog asks them for a *note* of each row that they write, and later queries try only the rows with new notes.
 
-Each query reads the whole table in the first 2 s, if the table has fewer than 256 rows, and on the target of a running
-copy.
+To ask for notes, a reader of version n adds n to `noted` with the value 0. In a second transaction, it sets the value
+to that transaction's start timestamp plus one lease. Until that time, each query reads the whole table. So it does if
+the table has fewer than 256 rows, and on the target of a running copy.
+
+A finished migration removes its version and all lower versions from `noted`. If `noted` is then empty, the migration
+deletes the upgrade notes.
 """
 
 from __future__ import annotations

@@ -3,6 +3,16 @@
 Most unsafe changes make a read raise RowError, and a rollback must go on with the rows that it can read. So this names
 only what gives wrong values in silence, and another codec, whose writes nobody else could read. The catalog row has
 what decides about keys and groups (`Declaration.moved`), and the rows may disprove a misread (`catalog.misread_rows`).
+
+What a program has, and the remedy if its declaration is right:
+
+* another key, codec or number of shards: Copy the rows to a table with another name.
+* a field of a group that it does not declare: Declare the group.
+* another member for a stored value, or a reordered `NamedTuple`: Convert into a new field.
+* swapped protobuf numbers or stored names, or a type that decodes the same bytes as another value: Raise `version` and
+  run `apply`.
+
+With JSON, a field without any value may change between `str` and `bytes`. Above 1,000 rows, run `apply` first.
 """
 
 from __future__ import annotations

@@ -1,7 +1,29 @@
 """What a store remembers about migrations, as values and as JSON. No I/O.
 
 Each table has a record among its own keys, so a restore takes the record back together with the rows. The folder has
-one too, for what outlasts a table. docs/reference/table-format.md describes both.
+one too, for what outlasts a table.
+
+Each managed table has a record, which changes in one transaction with its schema. It is a JSON object whose `format` is
+1, without empty members. A step is named `FILE/DIGEST`, with `.2` and so on for an equal step in the same file.
+
+* `folder`, `table`: the first table that the owning folder creates; the table's own name, which a renamed copy keeps
+* `position`: the `files` that have begun, and how many of them are `applied` and `finished`
+* `done`, `skipped`, `waiting`, `failed`: steps, each with its description or error. The schema announces the waiting
+  ones
+* `running`: the `key` of the step that works on the rows, its timestamp `since`, and the `schema_before` it as text
+* `backfills`: the unfinished jobs of backfills, as `FILE/TABLE.FUNCTION`
+* `withdrawn`: the last file with a corrected or cancelled rule, which stays announced until a later file is finished
+* `adoption`: the file that has adopted the table, until its `finish`
+* `needs_wait`, `needs_purge`: whether programs may still follow the schema before; whether rows may have dropped fields
+
+The folder's record is at `("~migrations", table)`, with the name and prefix of its first table. It has a `position`,
+the file that has `created` each table, and the last record of each `dropped` one. `initial` is the number of files that
+the first `apply` of a new store has yet to finish, and `versions` has checksums of the last folders that were applied.
+A restore of tables does not bring this record. If it is missing, or contradicts the folder by a file that no table has,
+the records of the tables and the files give a new one. A store that has run files keeps their names and steps when they
+are squashed. After a merge, the positions get the folder's order, and a table that has the later branch is ahead of the
+folder. A running call keeps `holder` and `until` under `migrations/KEY` among the keys of jobs, where `KEY` is that
+record's key in hex.
 """
 
 from __future__ import annotations
