@@ -10,6 +10,6 @@ def migrations_or(other: str, cls: type) -> str:
     if kind_of(cls) == "protobuf":
         return other
     return (
-        "give the table migrations: run pytikv schema make and schema apply with its deployed class, and again with "
+        "give the table migrations: run pytikv schema make, apply and finish with its deployed class, and again with "
         f"the new one. Without migrations, {other}"
     )
