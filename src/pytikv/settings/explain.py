@@ -17,6 +17,19 @@ from pytikv.settings.kinds import is_secret
 
 _HIDDEN: Final = "***"
 
+GROUPS: Final = {
+    "Most used": "strict isolation timeout keyspace tls retry metrics tracing slow_log replica_read",
+    "Connections": """api_version tls_server_name token_provider addresses forwarding grpc_concurrency max_connections
+        idle_timeout keepalive_time keepalive_timeout max_message_bytes use_query_region interceptors""",
+    "Time limits": "sla service_class rpc_timeout connect_timeout pd_timeout",
+    "Failing stores": "retry_budget breaker bulkhead adaptive_limit hedge_after_ms hedge_ratio match_labels",
+    "Raw keys": "retry_lost_writes atomic cf ttl cas_delete",
+    "Batches": "batch_put_bytes batch_keys batch_concurrency background_worker_size",
+    "Shared clusters": "priority request_source resource_group resource_control resource_group_tag",
+    "Storage": "sync gc_interval gc_life_time disk_full",
+}
+"""The options of a client by subject, in the order in which `config show` and the reference list them."""
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Explained:
@@ -44,7 +57,7 @@ def explained(config: Any, sources: Mapping[str, str]) -> list[Explained]:
                 value=_HIDDEN if value and is_secret(field.name) and not callable(value) else _plain(value),
                 source=sources.get(field.name, "default"),
                 is_default=field.name not in sources,
-                meaning=_first_sentence(texts.get(field.name, "")),
+                meaning=first_sentence(texts.get(field.name, "")),
                 allowed=str(getattr(field.metadata.get("check"), "allowed", "")),
                 fields={name.removeprefix(begin): at for name, at in sources.items() if name.startswith(begin)},
             )
@@ -52,7 +65,8 @@ def explained(config: Any, sources: Mapping[str, str]) -> list[Explained]:
     return found
 
 
-def _first_sentence(text: str) -> str:
+def first_sentence(text: str) -> str:
+    """Return the first sentence of an option's description."""
     for period in re.finditer(r"\. ", text):
         sentence = text[: period.start() + 1]
         if sentence.count("(") == sentence.count(")"):

@@ -45,7 +45,7 @@ def setting(name: str) -> Setting | None:
     if path is None:
         return None
     try:
-        settings = tomllib.loads(path.read_text("utf-8")).get("tool", {}).get("pytikv", {})
+        settings = tomllib.loads(path.read_text("utf-8-sig")).get("tool", {}).get("pytikv", {})
         value = settings.get(name)
     except (ValueError, AttributeError) as error:
         raise Failure(f"{path} cannot be read: {error}", code=USAGE) from None

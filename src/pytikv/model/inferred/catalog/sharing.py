@@ -1,4 +1,18 @@
-"""Keep a strict writer from breaking other programs of its table, whose fields and indexes its class may lack."""
+"""Keep a strict writer from breaking other programs of its table, whose fields and indexes its class may lack.
+
+These writes of a strict client raise `SchemaError`:
+
+* adding a row without a field that has no constant default, unless a newer release with all applied fields has given it
+  one and has written with a strict client;
+* adding a row without an indexed field for which the classes in use have different defaults;
+* a write that would take an index out of use;
+* a put or update without the table's `revision=`, if the class has that field or is a protobuf message.
+
+`accept` allows such a write, at the cost of the other programs, so a script should import the service's class instead.
+`apply` allows it too, unless the field or index belongs to another service. A release that was applied earlier needs
+neither. If it adds rows without a required field, it logs a warning: backfill them before you deploy the newer release
+again. A class that a strict client of pytikv 0.3.0 has used is subject only to the rules about indexes.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +21,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
@@ -72,14 +87,18 @@ class Sharing:
         review = await self._admission.review(backend)
         for one in review.refused:
             if (self._comparisons.digest, one.change, one.name) in wanted:
-                report(Hazard.STOPPING_WRITE, _stopping(self._declaration.schema.name, one), strict=True)
+                report(
+                    Hazard.STOPPING_WRITE,
+                    _stopping(self._declaration.schema.name, self._declaration.cls, one),
+                    strict=True,
+                )
         if fields := [one.name for one in review.omitted if one in harms]:
             logger.warning(_ROLLED_BACK, self._declaration.schema.name, ", ".join(map(repr, fields)))
         # An index that is not ready needs no review, but it may become ready.
         allowed.update(one for one in wanted if one[1] is not Change.INDEX_ABANDONED)
 
 
-def _stopping(table: str, harm: Difference) -> SchemaError:
+def _stopping(table: str, cls: type, harm: Difference) -> SchemaError:
     if harm.change is Change.INDEX_ABANDONED:
         fault = f"this class cannot maintain the index {harm.name!r}"
         effect = (
@@ -92,8 +111,9 @@ def _stopping(table: str, harm: Difference) -> SchemaError:
     else:
         fault = f"other programs cannot read a new row without the field {harm.name!r}, which has no constant default"
         effect = "adds rows that these programs cannot read"
+    accept = f"run: pytikv table accept {table}.{harm.name} --tables MODULE"
     return SchemaError(
         f"nothing was written to table {table!r}, because {fault}. Write with the class and the indexes of the "
-        f"deployed release. If you accept the step instead, this write {effect}. Only if no program needs "
-        f"{harm.name!r} any more, run: pytikv table accept {table}.{harm.name} --tables MODULE"
+        f"deployed release. A write with this class {effect}. Only if no program needs {harm.name!r} any more, "
+        f"{migrations_or(accept, cls)}"
     )

@@ -1,0 +1,44 @@
+"""Errors that say what to write for the methods that other libraries have.
+
+They are plain AttributeErrors, and neither `hasattr`, `dir` nor a type checker finds such a method.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+_OF_KEYS: Final = frozenset(
+    {"batch_delete", "batch_get", "batch_put", "delete", "get", "insert", "put", "scan", "scan_prefix", "set"}
+)
+
+
+class NeedsTransaction:
+    """Base class of transaction clients, which have no methods for keys."""
+
+    __slots__ = ()
+
+    # Type checkers must not see this method, or they would no longer report unknown attributes.
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            if name not in _OF_KEYS:
+                # The ordinary look-up raises Python's own error again, or that of a property.
+                return object.__getattribute__(self, name)
+            method = "put" if name == "set" else name
+            raise AttributeError(
+                f"{type(self).__name__!r} object has no attribute {name!r}: call txn.{method}(...) in a transaction of "
+                "db.run(function) or db.begin(). For keys without transactions, use a RawClient"
+            )
+
+
+class HasNoSet:
+    """Base class of transactions, whose `put` is called `Set` in client-go and `set` in redis-py."""
+
+    __slots__ = ()
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            if name != "set":
+                return object.__getattribute__(self, name)
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute 'set': write put(key, value)")
