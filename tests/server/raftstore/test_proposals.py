@@ -9,9 +9,11 @@ import random
 import pytest
 
 from pytikv.errors import StorageError
+from pytikv.server.raft.messages import Entry
 from pytikv.server.raft.step import ProposalDropped
 from pytikv.server.raftstore.commit_gate import CommitGate
 from pytikv.server.raftstore.peer import _MAX_ENTRY_BYTES
+from pytikv.server.raftstore.proposals import Proposal, Proposals
 from pytikv.server.raftstore.serving import ProposalLost
 from pytikv.server.services.durable import Tell
 from pytikv.server.services.results import Durable
@@ -78,3 +80,22 @@ def test_the_writes_of_a_message_are_lost_only_if_each_of_them_is(seed: int) -> 
     are_applied = [ticket <= region.applied for region, ticket in writes]
     (outcome,) = told
     assert (outcome is None, isinstance(outcome, ProposalLost)) == (all(are_applied), not any(are_applied))
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_proposal_is_lost_exactly_if_the_log_lacks_it_although_later_terms_use_its_index(seed: int) -> None:
+    rng, proposals = random.Random(seed), Proposals()
+    log: list[tuple[int, int]] = []
+    told: dict[tuple[int, int], bool] = {}
+    proposed = []
+    for term in range(1, 8):
+        entries = [(term, len(log) + at) for at in range(1, rng.randint(3, 9))]
+        # The first entry of a term is the leader's empty one. In some terms another replica leads.
+        if rng.random() < 0.7:
+            proposed += entries[1:]
+            proposals += [Proposal(*one, None, tell=functools.partial(told.__setitem__, one)) for one in entries[1:]]
+        log += entries[: rng.randint(0, len(entries))]
+    log.append((8, len(log) + 1))
+    for term, index in log:
+        proposals.settle(Entry(term=term, index=index))
+    assert told == {one: one in log for one in proposed}

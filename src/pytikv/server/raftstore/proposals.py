@@ -41,14 +41,14 @@ class Proposal:
 
 
 class Proposals(deque[Proposal]):
-    """The proposals of one replica, in the order of the log."""
+    """The proposals of one replica, by term and then by index. A later term may use the same indexes again."""
 
     def take(self, entry: Entry) -> Proposal | None:
         """Return the proposal for `entry`, if this replica has proposed the entry.
 
-        Proposals replaced by other entries are lost.
+        Earlier proposals are lost, whatever their indexes are, because the terms in a log never fall.
         """
-        while self and self[0].index <= entry.index:
+        while self and (self[0].term, self[0].index) <= (entry.term, entry.index):
             proposal = self.popleft()
             if (proposal.index, proposal.term) == (entry.index, entry.term):
                 return proposal
@@ -63,5 +63,9 @@ class Proposals(deque[Proposal]):
 
     def forget(self, last_index: int | None = None) -> None:
         """Give up the proposals up to an index, or all. Their outcome stays unknown."""
-        while self and (last_index is None or self[0].index <= last_index):
-            self.popleft().forget()
+        given_up = [one for one in self if last_index is None or one.index <= last_index]
+        kept = [one for one in self if last_index is not None and one.index > last_index]
+        self.clear()
+        self.extend(kept)
+        for proposal in given_up:
+            proposal.forget()
