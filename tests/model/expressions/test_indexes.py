@@ -274,14 +274,24 @@ def test_queries_that_mean_to_read_a_partial_index_or_can_search_give_no_warning
         by_email.allow_scan(),
         by_email.using("login"),
         by_email.where(spent=0),
-        users.select(c.credit == 5),
-        users.select(c.credit == 5, deleted=None),
         users.select((c.email.lower() == "ann@x") | (c.id == 9), deleted=None),
         users.select(c.id.in_(others.select(id=1).values("id")), deleted=None),
     ]
     assert [query.all(db) for query in queries] == [[ANN]] * len(queries)
     assert users.select(deleted=None).count(db) == 2
     assert others.select(others.c.id.in_(by_email.values("id")), id=1).all(db) == [ANN]
+    assert ANN in users.select(c.credit > 0, deleted=None).all(db)
+
+
+def test_a_narrower_condition_and_a_subquery_that_is_read_whole_scan_a_partial_index_too(db):
+    users = filled(db, unique=[LOGIN], index=[Index("role", where=c.credit > 0)])
+    others = Table("other", User, key="id", index=["spent"])
+    others.put_many(db, USERS)
+    with pytest.warns(UserWarning, match="query by credit, so the query reads all rows of the partial index 'role'"):
+        assert users.select(c.credit == 5).all(db) == [ANN]
+    spent = users.select(email="Ann@X", deleted=None).values("spent")
+    with pytest.warns(UserWarning, match="query by email, so the query reads all rows of the partial index 'login'"):
+        assert ANN in others.select(others.c.spent.in_(spent)).all(db)
 
 
 def test_by_computes_the_parts_of_a_unique_index(db):

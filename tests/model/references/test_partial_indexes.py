@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.model import Index, Migrations, Ref, ReferenceViolation, SchemaError, Table, apply, columns
+from pytikv.model import Has, Index, Migrations, Ref, ReferenceViolation, SchemaError, Table, apply, columns
 
 
 @dataclasses.dataclass
@@ -76,3 +76,11 @@ def test_it_serves_a_program_that_does_not_know_the_children(strict_db, tmp_path
     fill(strict_db, *tables)
     Table("team", Team, key="id").delete(strict_db, 1)
     assert tables[1].select().all(strict_db) == MEMBERS[1:]
+
+
+def test_the_index_finds_the_children_of_the_parents_that_a_query_chooses(strict_db):
+    teams, members = declare(IN_TEAMS)
+    fill(strict_db, teams, members)
+    assert members.select(Has(teams.select(id=2))).all(strict_db) == [Member(2, 2)]
+    others = members.select(~Has(teams.select(id=2))).allow_scan().order_by("id")
+    assert others.all(strict_db) == [Member(1, 1), Member(3)]

@@ -6,6 +6,7 @@ import random
 import pytest
 
 import pytikv
+from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model import Desc, Index, RowError, Table, columns
 from pytikv.model.queries.planning import planner
 from pytikv.model.queries.running import executor, trial
@@ -72,6 +73,18 @@ def test_a_winner_that_overflows_gives_way_and_leaves_no_page_behind(db, tickets
     assert len(trials) == 2
     assert len(ids(tickets.select(owner=20, state="open"), snapshot)) == 139
     assert not snapshot._core._reader.scans_ahead
+
+
+def test_one_large_owner_does_not_make_the_others_read_the_shared_index(db, tickets, monkeypatch):
+    for owner in range(6):
+        tickets.select(owner=owner, state="closed").all(db)
+    assert ids(tickets.select(owner=20, state="closed"), db) == [99]
+    tickets.select(owner=6, state="closed").all(db)
+    scans, scan = [], ParallelReads.scan
+    monkeypatch.setattr(ParallelReads, "scan", lambda reads, spec: scans.append(spec.start) or scan(reads, spec))
+    for owner in range(7, 12):
+        assert ids(tickets.select(owner=owner, state="closed"), db) == []
+    assert [b"closed" in start for start in scans] == [False] * 5
 
 
 @pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"isolation": "serializable"}, {"isolation": "RC"}])

@@ -117,11 +117,11 @@ class Queries(Generic[R]):
 
         return next_results
 
-    def plan(self, query: Query, *, is_subquery: bool = False) -> Plan:
+    def plan(self, query: Query, *, may_be_asked: bool = False) -> Plan:
         """Return the plan by which a query reads its rows. Raises RowError if it cannot run."""
         if query.is_distinct:
             return self.grouping.plan_of_distinct(query)
-        return self.optimizer.plan(query, is_subquery=is_subquery)
+        return self.optimizer.plan(query, may_be_asked=may_be_asked)
 
     def explain(self, txn: object, query: Query, finish: Finish = as_they_are) -> object:
         """Describe a query, and run it unless `txn` is None."""
@@ -145,7 +145,8 @@ class Queries(Generic[R]):
         if query.is_distinct and query.is_sliced:
             return await self.grouping.distinct(reads.txn, query)
         query = query._replace(max_distinct=None)
-        plan = self.optimizer.plan(query, is_subquery=True)
+        # Outside a trial, nothing else can take the place of this read.
+        plan = self.optimizer.plan(query, may_be_asked=reads.meter is not None)
         pages = RowPages(reads.txn, self.rows, plan, query, reads_all=True, reads=reads)
         return await noted(pages, pages.rest())
 

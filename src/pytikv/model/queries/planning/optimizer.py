@@ -69,7 +69,7 @@ class Optimizer(Generic[R]):
         self._planner = planner
         self._key_fields = frozenset(key_fields)
 
-    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, is_subquery: bool = False) -> Plan:
+    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, may_be_asked: bool = False) -> Plan:
         """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
         if not query.is_select or query.anchor:
             return self._planner.plan(query)
@@ -94,7 +94,7 @@ class Optimizer(Generic[R]):
         if plan.index is not None:
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
             # A subquery may be asked about single rows instead, and the others are not the query as it was written.
-            is_as_written = not (is_subquery or query.has_results or left_out)
+            is_as_written = not (may_be_asked or query.has_results or left_out)
             if plan.index.condition is not None and not plan.path.served and is_as_written and not query.scan:
                 self._planner.warn_of_scan(query, plan.index.name, functools.partial(self._can_search, query))
         return plan

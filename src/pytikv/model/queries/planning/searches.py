@@ -257,8 +257,12 @@ class PartialIndexes:
         if kind in self._judged or len(self._judged) >= _MAX_JUDGED:
             return
         self._judged.add(kind)
-        stated = {field for name in self.implied_by(query) for field in self.conditions[name].fields}
-        filtered = sorted({Term.parse(field).field for field in fields} - stated)
+        own = [self.conditions[name] for name in self.implied_by(query)]
+        given = self._expressions(query.conditions, self.fields, is_given=True)
+        others = [
+            one for one in query.conditions if one not in given or not any(implies(its, given[one]) for its in own)
+        ]
+        filtered = sorted({Term.parse(subject.field).field for one in others for subject in one.subjects()})
         if (not filtered and query.where is None) or can_search():
             return
         text = (
@@ -312,4 +316,7 @@ def _whatever_the_anchor(query: Query, fields: Set[str]) -> Sequence[Condition]:
     count = len(query.anchor)
     lists = [one for one in query.conditions[:count] if isinstance(one, OneOf) and one.subject.field in fields]
     not_none = [~one_of(one.subject, [None]) for one in lists if None not in one.values]
+    if not query.is_negated:
+        # The result of a subquery has no None either.
+        not_none += [~one_of(one.subject, [None]) for one in query.conditions if isinstance(one, Bound)]
     return [*not_none, *query.conditions[count:]]

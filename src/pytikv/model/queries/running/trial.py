@@ -16,7 +16,7 @@ The `History` of earlier trials decides when each option starts, and which short
   before one on the status, whose few ranges are shared by all transactions and are full of deleted entries.
 * The options after the last winner start late, and so usually not at all.
 * So does an option whose first response was slow. The store's work on deleted entries shows only as time.
-* A last winner that was short starts alone. If it is short again, the query needs no trial; see `executor`.
+* A short last winner starts alone, unless it has far fewer values. If it is short again, no trial runs; see `executor`.
 * In a serializable transaction, an option with far fewer values than the preferred one starts later still.
 """
 
@@ -135,6 +135,9 @@ class History:
             return None
         # What a transaction conflicts with must not depend on the values of the last query.
         if is_serializable and place != self._preferred:
+            return None
+        # An option with far fewer values wins only for a few large owners, and is the dearer one for all others.
+        if 2 * max(1, len(self._values[place])) <= len(self._values[self._preferred]):
             return None
         return place
 
