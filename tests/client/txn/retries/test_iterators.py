@@ -158,6 +158,7 @@ LEFT_OUT = {
     # These refuse an iterator, or do not pass its items to a transaction.
     *("Adaptive.run keys", "Adaptive.is_pessimistic keys", "Condition.of_chain terms", "context.from_headers headers"),
     *("Has.of_chain terms", "Field older_stored_names", "Migrations.make drops", "Migrations.make tables"),
+    *("Field retired_names", "Record dropped"),
     # It commits by itself, so the retry of a surrounding transaction loses nothing.
     "Table.migrate drop",
 }

@@ -44,6 +44,7 @@ _ROLLED_BACK: Final = frozenset({kvrpcpb.NoAction, kvrpcpb.LockNotExistRollback,
 _FIRST_LOOK_S: Final = 0.001
 _MOST_DOUBLINGS: Final = 12
 _RESERVE_S: Final = 0.05
+_LONGEST_LOOK_S: Final = 1.0
 
 
 class Fate(enum.Enum):
@@ -123,12 +124,13 @@ def longest_pause_s(lock: kvrpcpb.LockInfo, left_s: float, pauses: int) -> float
     return min(left_s, _FIRST_LOOK_S * (1 << min(pauses, _MOST_DOUBLINGS)))
 
 
-def has_time_to_look_again(slept_s: float, left_s: float, trip_s: float) -> bool:
+def has_time_to_look_again(slept_s: float, left_s: float, look_s: float) -> bool:
     """Tell whether a prewrite may be sent again after a pause of at most half the time that its call has left.
 
     One that the deadline cuts off has an unknown outcome, whereas giving up at the lock is definite.
+    `look_s`: how long the lock's status took, which is one or two round trips unless a response was late.
     """
-    return left_s / 2 >= max(4 * trip_s, min(_RESERVE_S, (slept_s + left_s) / 8))
+    return left_s / 2 >= max(1.5 * min(look_s, _LONGEST_LOOK_S), min(_RESERVE_S, (slept_s + left_s) / 8))
 
 
 def expires_in_ms(start_ts: int, ttl_ms: int, now_ts: int) -> int:

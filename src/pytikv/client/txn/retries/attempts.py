@@ -29,7 +29,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries import wording
 from pytikv.client.txn.retries.admission import Admission, Arrival
 from pytikv.client.txn.retries.policy import Policy, early_start, has_time_to_queue, is_nearly_over, last_start
-from pytikv.client.txn.retries.turns import Place, anchors_of
+from pytikv.client.txn.retries.turns import Place
 from pytikv.client.txn.serializable.conflicts import must_wait
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
@@ -171,7 +171,7 @@ class Attempts:
     def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
         """Raise WriteConflict if the attempt should wait for its turn. Otherwise hold the turn during its commit."""
         place = self._place = self._place or Place(self._backend)
-        anchors = anchors_of(writes, stretches) if stretches else writes.anchors
+        anchors = place.turns.anchors_of(writes, stretches) if stretches else writes.anchors
         busy = place.hold(writes, anchors, insists=place.has_turn)
         if busy is not None and not place.has_turn:
             # A call without the time to queue takes its chance, unless a commit that is under way leaves it none.

@@ -1,7 +1,7 @@
 """The lines of one client: for each busy key, the call whose turn it is and those that wait. No I/O and no clock.
 
-A call waits in one line, and holds no key meanwhile. So no two calls wait for each other. Only the first waiter of a
-line watches the holder and the others sleep, so a long line does not make a step slower.
+A call waits in one line, and holds at most smaller keys meanwhile. So no two calls wait for each other. Only the first
+waiter of a line watches the holder and the others sleep, so a long line does not make a step slower.
 
 Any number of threads and tasks may share the lines.
 """
@@ -87,7 +87,7 @@ class Lines:
         """Hold a key if it is free, or else stand in its line until `waits_at` is None again."""
         with self.mutex:
             ticket.rank = ticket.rank or next(self._ranks)
-            ticket.held = (key,)
+            ticket.held = {*ticket.held, key}
             line = self.by_key.setdefault(key, Line(ticket, now))
             if line.holder is ticket:
                 line.since = now

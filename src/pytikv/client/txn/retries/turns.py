@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import math
 import weakref
 from collections.abc import Collection, Sequence
 from typing import Final
@@ -26,10 +27,11 @@ from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, share
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.lines import Lines, Ticket
-from pytikv.client.txn.serializable.anchors import Anchors, anchor_for, anchor_of, changed_ranges
+from pytikv.client.txn.serializable.anchors import Anchors, anchor_for, anchor_of, changed_ranges, overlap
 from pytikv.client.txn.serializable.conflicts import shown_range
-from pytikv.client.txn.serializable.stretches import Stretch
-from pytikv.errors import LockTimeout, ReadConflict, WriteConflict, format_key
+from pytikv.client.txn.serializable.stretches import Range, Stretch
+from pytikv.client.txn.state.buffer import LOCKED
+from pytikv.errors import KeyLocked, LockTimeout, ReadConflict, WriteConflict, format_key
 from pytikv.observe.key_owners import Owner, owner_of, shown_owner
 from pytikv.observe.telemetry import as_step
 from pytikv.rt.shared import SharedFuture
@@ -40,7 +42,9 @@ MAX_TURNS: Final = 64
 MAX_QUEUED: Final = 100_000
 """Further calls retry after pauses."""
 MAX_MOVES: Final = 64
-"""A call that has found another of its keys busy so often stops waiting for them, and locks them."""
+"""A call that has found another of its keys busy so often, or for `PATIENCE_S`, holds each key that it gets."""
+MAX_FREE_READS: Final = 8
+"""After so many losses at rows that it only reads, a call waits for a turn of its own."""
 PATIENCE_S: Final = 1.0
 """A holder loses its turn after this time and two of its attempts."""
 LONGEST_LOCKING_S: Final = 1.0
@@ -55,6 +59,26 @@ class Turns:
         self.queued = weakref.WeakSet[Place]()
         """The calls that wait for a turn or have got one. It is weak, because a program may abandon a loop."""
         self.is_closed = False
+        self._ranges: dict[bytes, Range] = {}
+        """Some anchors at which a call has had a turn, with their ranges."""
+
+    def anchors_of(self, writes: TransactionWrites, stretches: Sequence[Stretch]) -> Anchors:
+        """Return the anchors of an attempt. A range takes that of an overlapping one, if calls take turns there."""
+        ranges = itertools.islice(changed_ranges(stretches, writes.buffer), MAX_TURNS)
+        return {self._anchor_of(bounds): bounds for bounds in ranges}
+
+    def _anchor_of(self, bounds: Range) -> bytes:
+        for anchor, other in list(self._ranges.items()):
+            if anchor not in self.lines.by_key:
+                self._ranges.pop(anchor, None)
+            elif overlap(bounds, other):
+                return anchor
+        return anchor_of(*bounds)
+
+    def note_turn(self, anchor: bytes, bounds: Range) -> None:
+        """Let the ranges that overlap this one share its line, as long as that exists."""
+        if len(self._ranges) < MAX_TURNS or anchor in self._ranges:
+            self._ranges[anchor] = bounds
 
     def close(self) -> None:
         """Release the locks of all retries, because the client closes."""
@@ -65,16 +89,21 @@ class Turns:
             place.release_locks()
 
 
-def anchors_of(writes: TransactionWrites, stretches: Sequence[Stretch]) -> Anchors:
-    """Return the anchors of an attempt that has read these stretches."""
-    ranges = itertools.islice(changed_ranges(stretches, writes.buffer), MAX_TURNS)
-    return {anchor_of(*bounds): bounds for bounds in ranges}
-
-
 def _key_of(error: WriteConflict) -> bytes | None:
     if error.key is None and isinstance(error, ReadConflict) and error.key_range is not None:
         return error.key_range[0]
     return error.key
+
+
+def _in_own_order(order: Sequence[bytes], busy: bytes) -> list[tuple[bytes, float]]:
+    """Return what a pessimistic retry locks up to its busy key, and how long it waits for each.
+
+    In any other order, it could give a deadlock to transactions that keep the program's order.
+    """
+    wait_s = 3 * PATIENCE_S
+    if busy in order:
+        return [(key, wait_s) for key in order[: order.index(busy) + 1]]
+    return [*((key, wait_s) for key in order), (busy, 0 if order else wait_s)]
 
 
 class Place(Ticket):
@@ -90,6 +119,8 @@ class Place(Ticket):
     """The key in whose line the next attempt waits first."""
     _lockable: Sequence[bytes] = ()
     """The keys among `needs` that the next attempt may lock."""
+    _lock_order: Sequence[bytes] = ()
+    """Those that the last attempt has locked itself, in its order."""
     _must_lock = False
     _has_waited = False
     _anchors: Anchors = {}  # noqa: RUF012 (it is replaced, never changed)
@@ -101,7 +132,7 @@ class Place(Ticket):
 
     def __init__(self, backend: TxnBackend) -> None:
         self._backend = backend
-        self._turns = backend.shared.get(Turns) or shared_service(backend, Turns, Turns)
+        self.turns = backend.shared.get(Turns) or shared_service(backend, Turns, Turns)
 
     # --- before the commit --------------------------------------------------------------------------------------------
 
@@ -112,13 +143,13 @@ class Place(Ticket):
         if anchors:
             keys = [*anchors, *keys]
         if self.has_turn:
-            self._used = {*anchors, *writes.buffer.sorted_keys(), *self._read_losses}
+            self._used = {*anchors, *writes.buffer.sorted_keys()}
         self.is_committing = True
-        return self._turns.lines.take(self, keys, self._backend.rt.now(), insists=insists)
+        return self.turns.lines.take(self, keys, self._backend.rt.now(), insists=insists)
 
     def is_hopeless_at(self, key: bytes) -> bool:
         """Tell whether a commit of a busy key would certainly lose."""
-        return self._turns.lines.is_committing_at(key)
+        return self.turns.lines.is_committing_at(key)
 
     # --- after a conflict ---------------------------------------------------------------------------------------------
 
@@ -126,14 +157,17 @@ class Place(Ticket):
         """Choose the keys of the next attempt. Return whether it must pause first, because turns will not help it."""
         key, steady = self._note_keys(_key_of(error), writes)
         is_starving_reader = key in steady and key not in self._written
+        # Readers do not conflict with each other, so they go together whenever the row may have come to rest.
+        self.may_go_free |= is_starving_reader and len(self._read_losses) <= MAX_FREE_READS
         self.attempt_s = attempt_s
         # A call that needs locks keeps them while it learns of further rows that it reads.
         is_helped = key in steady or key in self._written or (bool(self.to_lock) and key in self._read_losses)
         self.needs = sorted({*steady, key}) if key is not None and is_helped else ()
         self._lockable = steady if may_lock and attempt_s < LONGEST_LOCKING_S else ()
         self._must_lock = self.has_turn or is_starving_reader
+        self._lock_order = [one for one, flags in writes.buffer.flagged() if flags & LOCKED and one in steady]
         self._first = key if key in steady else min(steady, default=key)
-        is_full = len(self._turns.queued) >= MAX_QUEUED and not self.has_turn
+        is_full = len(self.turns.queued) >= MAX_QUEUED and not self.has_turn
         if self._first is None or not self.needs or is_full:
             self.give_up_turn()
             return True
@@ -144,17 +178,19 @@ class Place(Ticket):
         if self.to_lock or not self._lockable:
             self._leave()
             return True
-        self._turns.lines.note_loss(self._first)
+        self.turns.lines.note_loss(self._first)
         self._leave(keeps=self._first)
         return False
 
     def _note_keys(self, key: bytes | None, writes: TransactionWrites) -> tuple[bytes | None, list[bytes]]:
         """Return the key of a conflict or its anchor, and the keys that the next attempt will probably need too."""
         reads, stretches = ([], []) if writes.log is None else writes.log.used()
-        self._anchors = anchors_of(writes, stretches)
+        self._anchors = self.turns.anchors_of(writes, stretches)
         written = {*writes.buffer.sorted_keys()[:MAX_TURNS], *self._anchors}
         if key is not None and key in writes.buffer:
             written.add(key)
+        # A large transaction must not forget its earlier conflicts.
+        written.update([one for one in sorted(self._written - written) if one in writes.buffer][:MAX_TURNS])
         # The next attempt may write other keys, as with a new id or a random shard.
         steady = written.intersection(self._written or written)
         self._written = frozenset(written)
@@ -191,8 +227,8 @@ class Place(Ticket):
         # A last attempt fails for good if it is let go in vain.
         self.may_go_free &= not is_last
         self._has_waited = True
-        with self._turns.lines.mutex:
-            self._turns.queued.add(self)
+        with self.turns.lines.mutex:
+            self.turns.queued.add(self)
         return await recorded_work(self._backend, "txn_turn", self._recorded_wait(self._first, until, options))
 
     async def _recorded_wait(self, first: bytes, until: float, options: TxnOptions) -> bool:
@@ -207,32 +243,53 @@ class Place(Ticket):
             return
         self.has_queued = True
         self.locks = engine.RetryLocks(self._backend, options, self.to_lock, until)
-        if self._turns.is_closed or not await self.locks.queue(self.to_lock[0]):
+        if self.turns.is_closed or not await self.locks.queue(self.to_lock[0]):
             self.locks = None
             self.has_turn = self._backend.rt.now() < until
 
     async def _wait_in_lines(self, first: bytes, until: float) -> None:
         """Set `has_turn` and `to_lock`, unless the call is dismissed or its time is over."""
-        lines, now = self._turns.lines, self._backend.rt.now
-        busy: bytes | None = first
-        for move in range(MAX_MOVES + 1):
-            assert busy is not None
-            if not await self._wait_at(busy, until):
-                self.may_go_free = False
-                self._leave()
-                return
-            busy = lines.take(self, self.needs, now(), insists=move == MAX_MOVES)
-            if busy is None or move == MAX_MOVES:
-                break
-            lines.leave(self, now())
+        lines = self.turns.lines
+        has_all = await self._move_between_lines(first, until)
+        if has_all is None:
+            self.may_go_free = False
+            self._leave()
+            return
+        has_all = has_all or await self._collect_keys(until)
         self.has_turn = True
+        for anchor in self._anchors.keys() & self.needs:
+            self.turns.note_turn(anchor, self._anchors[anchor])
         contested = lines.contested(self._lockable)
-        if self._must_lock or contested or busy is not None:
+        if self._must_lock or contested or not has_all:
             self.to_lock = sorted(self._lockable, key=lambda key: (key not in contested, key != first))
+
+    async def _move_between_lines(self, key: bytes, until: float) -> bool | None:
+        """Wait at one busy key after another. Return whether the call holds all. None: it gets no turn."""
+        lines, now = self.turns.lines, self._backend.rt.now
+        moves_until = math.inf
+        for _ in range(MAX_MOVES):
+            if not await self._wait_at(key, until):
+                return None
+            busy = lines.take(self, self.needs, now(), insists=False)
+            if busy is None:
+                return True
+            lines.leave(self, now())
+            key, moves_until = busy, min(moves_until, now() + min(PATIENCE_S, (until - now()) / 4))
+            if now() >= moves_until:
+                break
+        return False
+
+    async def _collect_keys(self, until: float) -> bool:
+        """Wait for the keys in ascending order, and keep them. Return whether the call then holds all."""
+        for key in self.needs:
+            if not await self._wait_at(key, until):
+                self.turns.lines.leave(self, self._backend.rt.now())
+                break
+        return self.turns.lines.take(self, self.needs, self._backend.rt.now(), insists=True) is None
 
     async def _wait_at(self, key: bytes, until: float) -> bool:
         """Wait in one line. Return whether the call holds its key."""
-        lines, rt = self._turns.lines, self._backend.rt
+        lines, rt = self.turns.lines, self._backend.rt
         began = rt.now()
         lines.join(self, key, began)
         self.has_queued |= self.waits_at is not None
@@ -248,7 +305,7 @@ class Place(Ticket):
 
     def _watch_holder(self, key: bytes, began: float, until: float) -> float:
         """Take the turn from a holder that is stuck, if this call is next. Return when to look again."""
-        lines, now = self._turns.lines, self._backend.rt.now()
+        lines, now = self.turns.lines, self._backend.rt.now()
         line = lines.by_key.get(key)
         if line is None or line.waiting[:1] != [self]:
             return until
@@ -268,9 +325,9 @@ class Place(Ticket):
             return now_ts
         # The call may have turned pessimistic since its wait.
         self.release_locks()
-        # A pessimistic transaction locks its further keys in its own order.
-        with contextlib.suppress(LockTimeout):
-            await writes.locks.lock(self.to_lock[:1], engine.LockWish(wait_s=3 * PATIENCE_S), backend.call())
+        with contextlib.suppress(KeyLocked, LockTimeout):
+            for key, wait_s in _in_own_order(self._lock_order, self.to_lock[0]):
+                await writes.locks.lock([key], engine.LockWish(wait_s), backend.call())
         read_ts = await backend.timestamp(end_of_call(backend.rt.now(), backend.config))
         writes.locks.advance_to(read_ts)
         return read_ts
@@ -284,11 +341,11 @@ class Place(Ticket):
 
     def _leave(self, keeps: bytes | None = None, used: Collection[bytes] | None = None) -> None:
         self.release_locks()
-        self._turns.lines.leave(self, self._backend.rt.now(), keeps=keeps, used=used)
+        self.turns.lines.leave(self, self._backend.rt.now(), keeps=keeps, used=used)
         # Most calls have no conflict.
         if self._has_waited:
-            with self._turns.lines.mutex:
-                self._turns.queued.discard(self)
+            with self.turns.lines.mutex:
+                self.turns.queued.discard(self)
         self.has_turn = self.is_committing = False
         self.locks, self.to_lock, self._used = None, (), ()
 

@@ -74,3 +74,8 @@ def anchor_for(key: bytes, anchors: Anchors) -> bytes:
         if start <= key and (not end or key < end):
             return anchor
     return key
+
+
+def overlap(one: Range, other: Range) -> bool:
+    """Tell whether two ranges have a key in common."""
+    return (not other[1] or one[0] < other[1]) and (not one[1] or other[0] < one[1])

@@ -145,7 +145,7 @@ class WriteBuffer:
         return found
 
     def flagged(self) -> Iterable[tuple[bytes, int]]:
-        """Return keys with their flags, in any order. All other keys are plain puts."""
+        """Return keys with their flags, in the order of their first flag. All other keys are plain puts."""
         return self._flags.items()
 
     def flags(self, key: bytes) -> int:

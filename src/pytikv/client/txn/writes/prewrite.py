@@ -60,6 +60,7 @@ from pytikv.client.txn.writes.plan import (
 from pytikv.errors import InvalidArgument, KeyLocked, Outcome, TikvError, TransactionAborted, WriteConflict, format_key
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.types import Timestamp
 
 
 class MustWithdraw(WriteConflict):
@@ -216,15 +217,21 @@ class Prewrite:
         # The program has a key of its own there, so the commit does without this anchor.
         if first.HasField("already_exist") and first.already_exist.key in self.plan.anchors:
             return [mutation for mutation in batch if mutation_key(mutation) != first.already_exist.key]
-        # The store compares a key without a lock with the id, but the retry has read what was written during its wait.
-        if terms.takes_over_locks and terms.start_ts < first.conflict.conflict_commit_ts <= terms.for_update_ts:
+        if terms.takes_over_locks and _needs_late_lock(first, terms):
             request = late_lock_request(terms, batch)
             if request.mutations:
                 errors = (await self.backend.send(KV_PESSIMISTIC_LOCK, region, request, call, self.context)).errors
-            if not errors:
-                return all_locked(batch)
+                if not errors:
+                    return all_locked(batch)
+                if await self._has_resolved(locks_met(errors), call):
+                    return batch
         await self._on_errors(errors, call)
         return batch
+
+    async def _has_resolved(self, locks: Sequence[kvrpcpb.LockInfo], call: Call) -> bool:
+        """Resolve the locks of transactions that have ended or died, and tell whether there were only such."""
+        resolver = LockResolver.of(self.backend)
+        return bool(locks) and not await resolver.resolve_for_write(locks, self.terms.start_ts, call)
 
     async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], call: Call) -> None:
         """Resolve the locks that were met, or wait for them. Raises all other errors."""
@@ -245,6 +252,16 @@ class Prewrite:
             may_withdraw=may_withdraw,
             can_avoid=self.plan.can_avoid,
         )
+
+
+def _needs_late_lock(error: kvrpcpb.KeyError, terms: Terms) -> bool:
+    """Tell whether a request for locks may get past an error of a prewrite that takes over locks."""
+    if error.HasField("locked"):
+        # An old lock may have expired, and only the response to that request has its real TTL.
+        age_ms = Timestamp(terms.for_update_ts).physical_ms - Timestamp(error.locked.lock_version).physical_ms
+        return age_ms > BASE_TTL_MS
+    # The store compares a key without a lock with the id, but the retry has read what was written during its wait.
+    return terms.start_ts < error.conflict.conflict_commit_ts <= terms.for_update_ts
 
 
 def _refused_takeover(backend: TxnBackend, error: kvrpcpb.KeyError, terms: Terms) -> TikvError:
@@ -335,7 +352,7 @@ async def _settle(
         most_s = longest_pause_s(locks[0], wait_ms / 1000, backoffer.uses(kind))
         if locks[0].lock_type == kvrpcpb.PessimisticLock:
             left_s = backoffer.deadline - now
-            if not has_time_to_look_again(backoffer.total_slept_s, left_s, trip_s=now - began):
+            if not has_time_to_look_again(backoffer.total_slept_s, left_s, look_s=now - began):
                 raise backoffer.exhausted(cause)
             kind, most_s = backoff.TXN_LOCK_BRIEF, min(most_s, left_s / 2)
         await backoffer.backoff(kind, cause, at_most_s=most_s)

@@ -95,6 +95,137 @@ async def test_a_large_transaction_locks_its_busy_row_too(sim):
     await sim.assert_nothing_is_left()
 
 
+@in_simulation
+async def test_a_large_transaction_remembers_each_of_its_busy_rows(sim):
+    db, rival, rows = await sim.connect(), await sim.connect(), [b"stock", b"total"]
+
+    async def work(txn):
+        await txn.batch_put({b"%03d" % at: b"" for at in range(100)} | dict.fromkeys(rows, b"0"))
+        return [await overtake(rival, row) for row in rows]
+
+    assert await db.run(work, attempts=5) == [False, False]
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_a_pessimistic_retry_takes_its_locks_in_the_order_of_the_program(sim):
+    locked = []
+
+    async def note_locks(rpc, proceed):
+        if rpc.name == "KvPessimisticLock":
+            locked.extend(key for key in (b"z-first", b"a-second") if bytes(rpc.request).count(key) > (key[0] == 122))
+        return await proceed(rpc)
+
+    db, rival = await sim.connect(interceptors=(note_locks,)), await sim.connect()
+
+    async def work(txn):
+        await txn.get(b"a-second")
+        await overtake(rival, b"a-second")
+        await txn.put(b"z-first", b"")
+        await txn.put(b"a-second", b"0")
+
+    await db.run(work, pessimistic=True, attempts=3)
+    # A request is repeated if it meets a newer version.
+    assert [key for key, _ in itertools.groupby(locked)] == [b"z-first", b"a-second"] * 3
+
+
+@pytest.mark.parametrize(("attempt_s", "timeout"), [(0.2, 5), (1.2, 30)])
+@in_simulation
+async def test_a_call_on_two_rows_gets_past_the_steady_writers_of_each(sim, attempt_s, timeout):
+    db, done = await sim.connect(timeout=timeout), []
+
+    async def work(txn, *rows):
+        for row in rows:
+            await add_one(txn, row)
+        await sim.rt.sleep(attempt_s * (0.8 + 0.4 * sim.rt.rng.random()))
+
+    async def write_steadily(row):
+        while not done:
+            await db.run(work, row)
+
+    async def write_both():
+        await sim.after(1, db.run(work, b"a", b"b"))
+        done.append(True)
+
+    await sim.rt.gather(write_both(), *map(write_steadily, [b"a", b"b"] * 3))
+    await sim.assert_nothing_is_left()
+
+
+@pytest.mark.parametrize("changes", [2, 4])
+@in_simulation
+async def test_the_readers_of_a_row_that_has_come_to_rest_run_together(sim, changes):
+    db, rival = await sim.connect(), await sim.connect()
+
+    async def order(txn, number):
+        await txn.put(b"order/%d" % number, await sim.after(0.2, txn.get(b"row")) or b"")
+
+    async def change_the_row():
+        for _ in range(changes):
+            await sim.after(0.17, rival.run(add_one))
+
+    assert await sim.seconds_of(change_the_row(), *[db.run(order, number) for number in range(40)]) < 3
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_a_slow_answer_about_a_lock_does_not_end_the_wait_for_it(sim):
+    pauses = [4]
+
+    async def answer_late(rpc, proceed):
+        if rpc.name == "KvCheckTxnStatus" and pauses:
+            await sim.rt.sleep(pauses.pop())
+        return await proceed(rpc)
+
+    db, holder = await sim.connect(interceptors=(answer_late,)), await (await sim.connect()).begin(pessimistic=True)
+    await holder.put(b"row", b"")
+    await sim.rt.gather(db.run(add_one, attempts=1), sim.after(5, holder.rollback()))
+    assert await db.snapshot().get(b"row") == b"1"
+
+
+@in_simulation
+async def test_calls_with_overlapping_windows_take_turns(sim):
+    db, attempts = await sim.connect(), []
+
+    async def book(txn, guest):
+        attempts.append(guest)
+        async for _ in txn.scan(b"room/%03d" % guest, b"room/%03d" % (guest + 500)):
+            pass
+        await txn.put(b"room/%03d" % (guest + 100), b"")
+
+    await sim.rt.gather(*[db.run(book, guest) for guest in range(40)])
+    assert len(attempts) <= 3 * 40
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_a_retry_with_locks_resolves_what_a_dead_client_has_left_on_its_other_keys(sim_with_deaths):
+    sim = sim_with_deaths
+    db, rival, attempts = await sim.connect(), await sim.connect(), []
+    keys, doomed = [b"z%02d" % at for at in range(80)], sim.world.process("doomed")
+
+    async def stay_before_commit(rpc, proceed):
+        if rpc.name == "KvCommit":
+            await doomed.sleep(1000)
+        return await proceed(rpc)
+
+    async def leave_locks():
+        dying = await sim.connect(doomed, interceptors=(stay_before_commit,))
+        await dying.run(lambda txn: txn.batch_put(dict.fromkeys(keys, b"")), one_pc=False, async_commit=False)
+
+    async def work(txn):
+        attempts.append(await add_one(txn))
+        await overtake(rival, b"row")
+        if len(attempts) > 2:
+            await txn.batch_put(dict.fromkeys(keys, b"new"))
+
+    doomed.spawn(leave_locks(), name="doomed")
+    await sim.rt.sleep(1)
+    sim.world.crash("doomed")
+    await sim.rt.sleep(30)
+    await db.run(work, attempts=3)
+    assert await db.snapshot().batch_get(keys) == dict.fromkeys(keys, b"new")
+
+
 @pytest.mark.parametrize("others", [[], [b"customer", b"day", b"shop"]])
 @pytest.mark.parametrize("prefix", [b"a", b"z"])
 @in_simulation
