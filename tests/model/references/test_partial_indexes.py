@@ -84,3 +84,27 @@ def test_the_index_finds_the_children_of_the_parents_that_a_query_chooses(strict
     assert members.select(Has(teams.select(id=2))).all(strict_db) == [Member(2, 2)]
     others = members.select(~Has(teams.select(id=2))).allow_scan().order_by("id")
     assert others.all(strict_db) == [Member(1, 1), Member(3)]
+
+
+def before_the_reference():
+    return Table("team", Team, key="id"), Table("member", Member, key="id")
+
+
+@pytest.mark.long
+def test_a_table_with_rows_does_not_get_the_reference_without_a_migration(db):
+    fill(db, *before_the_reference())
+    with pytest.raises(SchemaError, match="Add the reference with a migration, or first with an index of all rows"):
+        apply(db, list(declare(IN_TEAMS)))
+
+
+@pytest.mark.long
+def test_a_migration_adds_the_reference_to_a_table_with_rows(strict_db, tmp_path):
+    migrations, before, after = Migrations(tmp_path), before_the_reference(), declare(IN_TEAMS, "cascade")
+    migrations.make(list(before), "initial")
+    migrations.apply(strict_db)
+    fill(strict_db, *before)
+    migrations.make(list(after), "teams")
+    migrations.apply(strict_db)
+    migrations.finish(strict_db)
+    before[0].delete(strict_db, 1)
+    assert after[1].select().all(strict_db) == MEMBERS[1:]
