@@ -1,6 +1,7 @@
 """The fixed seeds of the simulation, and proof that it notices faults."""
 
 import asyncio
+import collections
 import json
 import re
 from pathlib import Path
@@ -71,12 +72,12 @@ def test_a_seed_repeats_its_run(kind):
 
 @pytest.mark.long
 def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch):
-    def fold_into_the_page(room):
-        page, _ = room._pages.popleft()
+    def fold_into_the_page(room, page, is_void):
         room._page_bytes -= page.size
+        room._folded = room._folded or collections.defaultdict(read_log.Cover)
         page._folded = page.fold(room._folded)
 
-    monkeypatch.setattr(read_log._Room, "_fold_oldest", fold_into_the_page)
+    monkeypatch.setattr(read_log._Room, "_fold", fold_into_the_page)
     outcomes = map(KINDS["conflicts"], starting_at(29, 500))
     failed = next(outcome for outcome in outcomes if not outcome.ok)
     text = failed.describe()

@@ -35,6 +35,12 @@ def no_slow_responses(monkeypatch):
 
 
 @pytest.fixture
+def long_lease(monkeypatch):
+    """A query that renews the lease runs a trial, and a slow machine would need that in the middle of a test."""
+    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 600)
+
+
+@pytest.fixture
 def prefix(new_prefix):
     return new_prefix()
 
@@ -57,6 +63,7 @@ def ids(query, txn):
     return sorted(row.id for row in query.all(txn))
 
 
+@pytest.mark.usefixtures("long_lease")
 def test_a_shape_is_planned_once_and_tried_only_now_and_then(db, tickets, monkeypatch):
     monkeypatch.setattr(trial, "_FULL_TRIAL_EVERY", 10)
     choices, trials = counted(monkeypatch, planner, "PathChoice"), counted(monkeypatch, executor, "Trial")
@@ -65,6 +72,7 @@ def test_a_shape_is_planned_once_and_tried_only_now_and_then(db, tickets, monkey
     assert (len(choices), len(trials)) == (1, 2)
 
 
+@pytest.mark.usefixtures("long_lease")
 def test_a_winner_that_overflows_gives_way_and_leaves_no_page_behind(db, tickets, monkeypatch):
     snapshot, trials = db.snapshot(), counted(monkeypatch, executor, "Trial")
     assert ids(tickets.select(owner=1, state="open"), snapshot) == [3, 4, 5]
@@ -75,6 +83,7 @@ def test_a_winner_that_overflows_gives_way_and_leaves_no_page_behind(db, tickets
     assert not snapshot._core._reader.scans_ahead
 
 
+@pytest.mark.usefixtures("long_lease")
 def test_one_large_owner_does_not_make_the_others_read_the_shared_index(db, tickets, monkeypatch):
     for owner in range(6):
         tickets.select(owner=owner, state="closed").all(db)
