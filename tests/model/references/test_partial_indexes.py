@@ -108,3 +108,11 @@ def test_a_migration_adds_the_reference_to_a_table_with_rows(strict_db, tmp_path
     migrations.finish(strict_db)
     before[0].delete(strict_db, 1)
     assert after[1].select().all(strict_db) == MEMBERS[1:]
+
+
+def test_a_subquery_or_none_finds_the_rows_that_the_index_leaves_out(strict_db):
+    teams, members = declare(IN_TEAMS)
+    fill(strict_db, teams, members)
+    query = members.select(c.team.in_(teams.select(id=2).values("id")) | (c.team == None))  # noqa: E711
+    assert sorted(member.id for member in query.allow_scan().all(strict_db)) == [2, 3]
+    assert query.allow_scan().count(strict_db) == 2

@@ -30,6 +30,8 @@ class Ticket:
     """How long its last attempt took."""
     may_go_free = True
     """Whether it leaves a line whose holder has not used its turn."""
+    stays_for = 0
+    """How many such holders it lets pass first."""
     is_committing = False
     has_met_others = False
     held: Collection[bytes] = ()
@@ -47,12 +49,13 @@ class Ticket:
 class Line:
     """The calls that want one key."""
 
-    __slots__ = ("holder", "is_contested", "since", "waiting")
+    __slots__ = ("holder", "is_contested", "since", "unused_turns", "waiting")
 
     def __init__(self, holder: Ticket, now: float) -> None:
         self.holder = holder
         self.since = now
         self.waiting: list[Ticket] = []
+        self.unused_turns = 0
         self.is_contested = False
         """Whether a holder has lost here in its turn, so that the next ones lock their keys at once."""
 
@@ -159,6 +162,10 @@ def _dismiss_unless_wanted(line: Line, used: Collection[bytes]) -> None:
     first = line.waiting[0]
     if not first.may_go_free or any(key in used for key in first.needs):
         return
+    line.unused_turns += 1
+    if line.unused_turns <= first.stays_for:
+        return
+    line.unused_turns = 0
     free = [ticket for ticket in line.waiting if ticket.may_go_free]
     for ticket in free:
         ticket.wake()

@@ -27,10 +27,9 @@ from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, share
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.lines import Lines, Ticket
-from pytikv.client.txn.serializable.anchors import Anchors, anchor_for, anchor_of, changed_ranges, overlap
+from pytikv.client.txn.serializable.anchors import Anchors, anchor_for, anchor_of, are_alike, changed_ranges
 from pytikv.client.txn.serializable.conflicts import shown_range
 from pytikv.client.txn.serializable.stretches import Range, Stretch
-from pytikv.client.txn.state.buffer import LOCKED
 from pytikv.errors import KeyLocked, LockTimeout, ReadConflict, WriteConflict, format_key
 from pytikv.observe.key_owners import Owner, owner_of, shown_owner
 from pytikv.observe.telemetry import as_step
@@ -43,8 +42,6 @@ MAX_QUEUED: Final = 100_000
 """Further calls retry after pauses."""
 MAX_MOVES: Final = 64
 """A call that has found another of its keys busy so often, or for `PATIENCE_S`, holds each key that it gets."""
-MAX_FREE_READS: Final = 8
-"""After so many losses at rows that it only reads, a call waits for a turn of its own."""
 PATIENCE_S: Final = 1.0
 """A holder loses its turn after this time and two of its attempts."""
 LONGEST_LOCKING_S: Final = 1.0
@@ -63,7 +60,7 @@ class Turns:
         """Some anchors at which a call has had a turn, with their ranges."""
 
     def anchors_of(self, writes: TransactionWrites, stretches: Sequence[Stretch]) -> Anchors:
-        """Return the anchors of an attempt. A range takes that of an overlapping one, if calls take turns there."""
+        """Return the anchors of an attempt. A range takes that of a similar one, if calls take turns there."""
         ranges = itertools.islice(changed_ranges(stretches, writes.buffer), MAX_TURNS)
         return {self._anchor_of(bounds): bounds for bounds in ranges}
 
@@ -71,12 +68,12 @@ class Turns:
         for anchor, other in list(self._ranges.items()):
             if anchor not in self.lines.by_key:
                 self._ranges.pop(anchor, None)
-            elif overlap(bounds, other):
+            elif are_alike(bounds, other):
                 return anchor
         return anchor_of(*bounds)
 
     def note_turn(self, anchor: bytes, bounds: Range) -> None:
-        """Let the ranges that overlap this one share its line, as long as that exists."""
+        """Let the ranges that are like this one share its line, as long as that exists."""
         if len(self._ranges) < MAX_TURNS or anchor in self._ranges:
             self._ranges[anchor] = bounds
 
@@ -120,7 +117,7 @@ class Place(Ticket):
     _lockable: Sequence[bytes] = ()
     """The keys among `needs` that the next attempt may lock."""
     _lock_order: Sequence[bytes] = ()
-    """Those that the last attempt has locked itself, in its order."""
+    """Those that the last attempt has waited for and locked itself, in its order."""
     _must_lock = False
     _has_waited = False
     _anchors: Anchors = {}  # noqa: RUF012 (it is replaced, never changed)
@@ -158,14 +155,16 @@ class Place(Ticket):
         key, steady = self._note_keys(_key_of(error), writes)
         is_starving_reader = key in steady and key not in self._written
         # Readers do not conflict with each other, so they go together whenever the row may have come to rest.
-        self.may_go_free |= is_starving_reader and len(self._read_losses) <= MAX_FREE_READS
+        # They wait longer after each loss, so that some get through although it never rests.
+        self.may_go_free |= is_starving_reader
+        self.stays_for = len(self._read_losses) // 2 if is_starving_reader else 0
         self.attempt_s = attempt_s
         # A call that needs locks keeps them while it learns of further rows that it reads.
         is_helped = key in steady or key in self._written or (bool(self.to_lock) and key in self._read_losses)
         self.needs = sorted({*steady, key}) if key is not None and is_helped else ()
         self._lockable = steady if may_lock and attempt_s < LONGEST_LOCKING_S else ()
         self._must_lock = self.has_turn or is_starving_reader
-        self._lock_order = [one for one, flags in writes.buffer.flagged() if flags & LOCKED and one in steady]
+        self._lock_order = [] if writes.locks is None else [one for one in writes.locks.awaited() if one in steady]
         self._first = key if key in steady else min(steady, default=key)
         is_full = len(self.turns.queued) >= MAX_QUEUED and not self.has_turn
         if self._first is None or not self.needs or is_full:

@@ -76,6 +76,11 @@ def anchor_for(key: bytes, anchors: Anchors) -> bytes:
     return key
 
 
-def overlap(one: Range, other: Range) -> bool:
-    """Tell whether two ranges have a key in common."""
-    return (not other[1] or one[0] < other[1]) and (not one[1] or other[0] < one[1])
+def are_alike(one: Range, other: Range) -> bool:
+    """Tell whether two ranges overlap, and neither reaches beyond the other at both ends.
+
+    A wide range is not like those inside it, because these need not conflict with each other.
+    """
+    (first_start, first_end), (second_start, second_end) = sorted([one, other])
+    is_inside = first_start < second_start and bool(second_end) and (not first_end or second_end < first_end)
+    return not is_inside and (not first_end or second_start < first_end)

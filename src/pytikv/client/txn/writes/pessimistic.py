@@ -63,6 +63,8 @@ class PessimisticLocks(LockRequests):
         self._values: dict[bytes, bytes] = {}
         """The stored values of locked user keys, as far as they were read and fit into `CACHE_BYTES`."""
         self._cache_left = CACHE_BYTES if options.cache else 0
+        self._taken_at_once: set[bytes] = set()
+        """User keys for which the program did not want to wait."""
         self._in_doubt: dict[bytes, None] = {}
         """User keys of calls without a response. In force-lock mode, the store may have locked them at any later
         for_update_ts, so only the end of the transaction can release them for sure. Also the missing keys of
@@ -151,7 +153,8 @@ class PessimisticLocks(LockRequests):
             self._check_absent(found, wish)
             if self._has_ended:
                 raise InvalidArgument("the transaction ended while it locked keys")
-            for key in keys:
+            # This is the order in which the stores are asked.
+            for key in sorted(keys):
                 self._note(key, found.get(key), wish)
         except BaseException as error:
             if not isinstance(error, TransactionError):
@@ -184,6 +187,13 @@ class PessimisticLocks(LockRequests):
         elif wish.must_not_exist:
             flags |= LOCKED_ABSENT
         self._buffer.mark(key, add=flags)
+        if wish.wait_s == 0:
+            self._taken_at_once.add(key)
+
+    def awaited(self) -> list[bytes]:
+        """Return the keys with exclusive locks for which the program was ready to wait, in its order."""
+        exclusive = (key for key, flags in self._buffer.flagged() if flags & LOCKED and not flags & LOCKED_SHARED)
+        return [key for key in exclusive if key not in self._taken_at_once]
 
     def is_unchanged_since(self, key: bytes, ts: int) -> bool:
         """Return whether a key is locked, and the store has confirmed that it has no version after `ts`."""

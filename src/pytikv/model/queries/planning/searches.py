@@ -317,6 +317,7 @@ def _whatever_the_anchor(query: Query, fields: Set[str]) -> Sequence[Condition]:
     lists = [one for one in query.conditions[:count] if isinstance(one, OneOf) and one.subject.field in fields]
     not_none = [~one_of(one.subject, [None]) for one in lists if None not in one.values]
     if not query.is_negated:
-        # The result of a subquery has no None either.
-        not_none += [~one_of(one.subject, [None]) for one in query.conditions if isinstance(one, Bound)]
+        # The result of a subquery has no None either, but a list that was joined with it may.
+        results = [one for one in query.conditions if isinstance(one, Bound) and None not in one.values]
+        not_none += [~one_of(one.subject, [None]) for one in results]
     return [*not_none, *query.conditions[count:]]

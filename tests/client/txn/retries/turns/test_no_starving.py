@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import itertools
 import random
+import random
 
 import pytest
 
 import pytikv
 from pytikv.model.patterns import GroupCommit
 from pytikv.testing.sim import Link, World
+from pytikv.client.txn.serializable.anchors import are_alike
 from tests.support.crowds import TRIP_S, Counted, Simulation, add_one, in_simulation, take_seat
 from tests.support.rivals import as_rival
 
@@ -151,7 +153,7 @@ async def test_a_call_on_two_rows_gets_past_the_steady_writers_of_each(sim, atte
     await sim.assert_nothing_is_left()
 
 
-@pytest.mark.parametrize("changes", [2, 4])
+@pytest.mark.parametrize("changes", [2, 4, 15])
 @in_simulation
 async def test_the_readers_of_a_row_that_has_come_to_rest_run_together(sim, changes):
     db, rival = await sim.connect(), await sim.connect()
@@ -163,7 +165,7 @@ async def test_the_readers_of_a_row_that_has_come_to_rest_run_together(sim, chan
         for _ in range(changes):
             await sim.after(0.17, rival.run(add_one))
 
-    assert await sim.seconds_of(change_the_row(), *[db.run(order, number) for number in range(40)]) < 3
+    assert await sim.seconds_of(change_the_row(), *[db.run(order, number) for number in range(40)]) < 3 + 0.2 * changes
     await sim.assert_nothing_is_left()
 
 
@@ -195,6 +197,46 @@ async def test_calls_with_overlapping_windows_take_turns(sim):
     await sim.rt.gather(*[db.run(book, guest) for guest in range(40)])
     assert len(attempts) <= 3 * 40
     await sim.assert_nothing_is_left()
+
+
+@in_simulation
+async def test_the_retry_of_a_sweep_does_not_put_the_tenants_within_it_in_one_line(sim):
+    db, rival, attempts = await sim.connect(), await sim.connect(), []
+
+    async def fill(txn, start, end, seconds):
+        async for _ in txn.scan(start, end):
+            pass
+        await sim.after(seconds, txn.put(start + b"row", b""))
+
+    async def sweep(txn):
+        attempts.append(txn)
+        if len(attempts) == 1:
+            await rival.run(lambda other: other.put(b"t/999/", b""))
+        await fill(txn, b"t/", b"t0", 0.3)
+
+    def book(tenant):
+        return sim.after(0.15 + tenant / 150, db.run(fill, b"t/%03d/" % tenant, b"t/%03d0" % tenant, 0.2))
+
+    assert await sim.seconds_of(db.run(sweep), *map(book, range(30))) < 3
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_ranges_are_alike_if_they_overlap_and_neither_surrounds_the_other(seed):
+    rng = random.Random(seed)
+    for _ in range(100):
+        (a, b), (c, d) = [sorted(rng.sample(range(6), 2)) for _ in range(2)]
+        ranges = [(bytes([start]), b"" if end == 5 else bytes([end])) for start, end in [(a, b), (c, d)]]
+        assert are_alike(*ranges) == (a < d and c < b and not (a < c < d < b or c < a < b < d))
+
+
+@in_simulation
+async def test_a_retry_takes_the_keys_of_one_lock_request_in_ascending_order_and_skips_those_without_a_wait(sim):
+    db = await sim.connect()
+    async with db.begin(pessimistic=True) as txn:
+        await txn.lock_keys([b"z"])
+        await txn.batch_get_for_update([b"b", b"a"])
+        await txn.get_for_update(b"job", wait=0)
+        assert txn._writes.locks.awaited() == [b"z", b"a", b"b"]
 
 
 @in_simulation
