@@ -159,9 +159,11 @@ def test_the_guess_of_a_second_release_only_warns_once_a_later_file_is_finished(
     assert shop.states(db)[3:] == ["finished", "applied"]
 
 
-def test_the_empty_file_of_a_later_conversion_holds_up_no_drop_for_an_ended_one(shop, db):
-    shop.write(2, "", BACKFILL, RAISE).deploy(db)
-    shop.write(3).write(4, "", 'Backfill("order", look)', "def look(row): pass").deploy(db)
-    with pytest.raises(SchemaError, match="First deploy the release with 0005_step"):
-        shop.write(5).write(6, "", 'DropTable("order")').apply(db)
-    assert shop.write(6, "", 'DropField("user", "credit")').deploy(db)[0] == "drop the field user.credit"
+def test_the_empty_file_of_another_conversion_is_not_taken_for_the_second_release(shop, db):
+    other = "", 'Backfill("order", look)', "def look(row): pass"
+    shop.write(2, *other).write(3, "", BACKFILL, RAISE).deploy(db)
+    shop.write(4).write(5, *other).deploy(db)
+    with pytest.raises(SchemaError, match="First deploy the release with 0006_step"):
+        shop.write(6).write(7, "", 'DropField("user", "credit")').apply(db)
+    shop.release(6).deploy(db)
+    assert shop.deploy(db)[0] == "drop the field user.credit"

@@ -2,6 +2,7 @@
 
 import dataclasses
 import itertools
+import random
 
 import pytest
 
@@ -88,9 +89,9 @@ def test_files_deploy_together_whenever_one_file_would(folder, strict_db, seed):
             commits.append(team.merge(folder, commits[-1]))
         old, new, files = commits[deployed - 1], commits[deployed:], load(folder.folder)
         is_one_release = deploys_as_one_file(folder.release(deployed), db, old, new[-1])
-        must_wait = passes_a_function(new, files[deployed:])
+        must_wait = passes_a_function(new, files[deployed:]) or may_skip_a_reader(commits, files, count)
         if refusal := refusal_of(folder, db):
-            assert must_wait or may_skip_a_reader(commits, files, count) or not is_one_release, refusal
+            assert must_wait or not is_one_release, refusal
             for number in range(deployed + 1, len(commits) + 1):
                 folder.release(number).apply(db)
                 production.finish(folder.release(number), [commits[number - 1]])
@@ -99,3 +100,19 @@ def test_files_deploy_together_whenever_one_file_would(folder, strict_db, seed):
             production.serve(old, new[-1])
             production.finish(folder, new)
         assert set(folder.states(db)) == {"finished"}
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("seed", range(6))
+def test_no_earlier_history_lets_a_drop_pass_an_empty_file(shop, db, seed):
+    rng = random.Random(seed)
+    steps = ["", 'Backfill("order", look)'] * 2
+    rng.shuffle(steps)
+    steps.insert(rng.randrange(2), 'Backfill("user", look)')
+    for number, step in enumerate(steps, 2):
+        shop.write(number, "", step, "def look(row): pass")
+    shop.apply(db, stopped=True)
+    shop.write(7).write(8, "", 'DropField("user", "credit")')
+    assert "First deploy the release with 0007_step" in refusal_of(shop, db)
+    shop.squash(f"{rng.randint(2, 6):04}_step")
+    assert "First deploy the release with 0007_step" in refusal_of(shop, db)

@@ -162,12 +162,13 @@ def test_a_run_is_not_left_out_in_silence(shop, db, new_place, caplog):
         assert (texts(shop.apply(new))[-1], len(rows(new)), shop.deploy(db)) == ("run seed on user", 2, [])
 
 
-def test_the_second_release_of_a_squashed_conversion_cannot_be_skipped(shop, db):
-    shop.write(2, NOTE, BACKFILL, RAISE).deploy(db)
-    squashed = squash(shop.write(3).write(4, "", 'DropField("user", "credit")'), "0002_step")
-    with pytest.raises(SchemaError, match="First deploy the release with 0003_step"):
+@pytest.mark.parametrize("between", ['AddIndex("order", "id")', 'Backfill("order", look)'])
+def test_the_second_release_of_a_squashed_conversion_cannot_be_skipped(shop, db, between):
+    shop.write(2, NOTE, BACKFILL, RAISE).write(3, "", between, "def look(row): pass").deploy(db)
+    squashed = squash(shop.write(4).write(5, "", 'DropField("user", "credit")'), "0002_step")
+    with pytest.raises(SchemaError, match="First deploy the release with 0004_step"):
         squashed.apply(db)
-    squashed.release(2).deploy(db)
+    squashed.release(3).deploy(db)
     assert squashed.deploy(db)[0] == "drop the field user.credit"
 
 

@@ -154,14 +154,8 @@ def awaited_releases(folder: Folder, state: State, passed: Sequence[Task]) -> se
 
 
 def _after_squash(folder: Folder, state: State) -> list[_Release]:
-    """An empty file behind no function may belong to one that was squashed."""
-    if not folder.migrations[0].replaced:
-        return []
-    functions = [task.file for task in folder.tasks if task.file and task.is_data and task.is_after]
-    unfinished = range(
-        max(state.folder.position.finished, state.folder.initial), min(functions, default=len(folder.names))
-    )
-    return [_Release(file, is_likely=True) for file in unfinished if folder.migrations[file].is_empty]
+    """Any empty file may belong to a function that was squashed."""
+    return _empty_files(folder, state, 0) if folder.migrations[0].replaced else []
 
 
 def _second_releases(folder: Folder, state: State, function: Task) -> list[_Release]:
@@ -172,21 +166,24 @@ def _second_releases(folder: Folder, state: State, function: Task) -> list[_Rele
     """
     if not (function.is_data and function.is_after):
         return []
-    finished = max(state.folder.position.finished, state.folder.initial)
-    found = _empty_files(folder, function.file)
+    found = _empty_files(folder, state, function.file)
     guess = next(_files_on_targets(folder, function), None)
-    if guess is not None and all(guess < one.file for one in found):
-        found.insert(0, _Release(guess, is_likely=finished <= function.file + 1))
-    return [one for one in found if one.file >= finished]
+    if guess is None or _has_ended(state, guess):
+        return found
+    if any(one.is_empty for one in folder.migrations[function.file : guess]):
+        return found
+    return [_Release(guess, is_likely=not _has_ended(state, function.file + 1)), *found]
 
 
-def _empty_files(folder: Folder, file: int) -> list[_Release]:
-    """Return the empty files behind a function. Once it has had one, those behind another function are for that."""
+def _empty_files(folder: Folder, state: State, file: int) -> list[_Release]:
+    """Return the unfinished empty files behind one. Nothing declares for which function each is, so all count."""
     empty = [later for later in range(file + 1, len(folder.names)) if folder.migrations[later].is_empty]
-    if not empty:
-        return []
-    others = [task.file for task in folder.tasks if task.is_data and task.is_after and task.file > empty[0]]
-    return [_Release(later, is_likely=not others or later < others[0]) for later in empty]
+    return [_Release(later, is_likely=True) for later in empty if not _has_ended(state, later)]
+
+
+def _has_ended(state: State, file: int) -> bool:
+    """Tell whether no release from before a file can be running."""
+    return file < max(state.folder.position.finished, state.folder.initial)
 
 
 def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
