@@ -89,6 +89,48 @@ def test_a_later_file_that_undoes_the_change_needs_no_stop(folder, strict_db):
     assert old.get(strict_db, 1).x is None
 
 
+@pytest.mark.parametrize("is_stopped", [True, False])
+def test_a_later_file_that_allows_other_values_does_not_lift_the_stop(folder, strict_db, caplog, is_stopped):
+    old, narrow, new = (trips({"x": hint}) for hint in (Literal["a", "b"], Literal["a"], Literal["a", "c"]))
+    folder.make([old], "initial")
+    folder.apply(strict_db)
+    put(old, strict_db, {"x": "b"})
+    path = folder.make([narrow], "narrow")
+    folder.make([new], "other")
+    if is_stopped:
+        with pytest.raises(SchemaError, match=r"0002_narrow cannot be applied.*could not read all rows"):
+            folder.apply(strict_db)
+    else:
+        path.write_text(path.read_text().replace("stopped = True", ""))
+        folder.apply(strict_db)
+        assert "Row does not fit a stored row of table 'trip'" in caplog.text
+    put(old, strict_db, {"x": "a"})
+    folder.deploy(strict_db)
+    assert new.get(strict_db, 1).x == "a"
+
+
+@pytest.mark.parametrize("toggled", [f"b{second}{third}" for second in "bcd" for third in "bde"])
+def test_apply_passes_generated_types_only_if_the_last_release_reads_the_row(folder, strict_db, toggled):
+    members, name, used = {"a", "b", "c"}, "x", []
+    old = new = trips({name: Literal["a", "b", "c"]})
+    folder.make([old], "initial")
+    folder.apply(strict_db)
+    put(old, strict_db, {"x": "b"})
+    for member in toggled:
+        members ^= {member}
+        used.append("b" in members)
+        new = trips({name: Literal[tuple(sorted(members))]})
+        folder.make([new], "type")
+    try:
+        folder.apply(strict_db)
+    except SchemaError:
+        # The next file has not undone the first, or the last has repeated it.
+        assert not all(used[1:])
+    else:
+        assert getattr(new.get(strict_db, 1), name) == "b"
+        folder.finish(strict_db)
+
+
 def test_expired_rows_need_no_stop(folder, strict_db):
     old, new = (trips({"end": datetime.datetime, "x": hint}, expires="end") for hint in (int | None, int))
     folder.make([old], "initial")

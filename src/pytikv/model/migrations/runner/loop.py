@@ -29,7 +29,7 @@ from pytikv.model.migrations.runner.losses import refuse_repeated_drops
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.status import StepStatus, steps_of
-from pytikv.model.migrations.runner.stops import refuse_without_stop
+from pytikv.model.migrations.runner.stops import due_narrowings, refuse_without_stop
 from pytikv.model.migrations.runner.store import StateChanged, commit, folder_and_state, read_state, write_state
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.runner.work import NO_ROWS, Work
@@ -140,8 +140,7 @@ class Runner:
 
     async def try_classes(self) -> None:
         """Warn if the program's classes misread the first rows of their tables."""
-        pending = [task for task in self._folder.tasks if self._state.is_pending(task)]
-        narrowed = [task.place for task in pending if task.step and task.step.narrowed_field]
+        narrowed = [task.place for task in due_narrowings(self._folder, self._state, range(len(self._folder.names)))]
         await warn_of_classes(self._db, self._folder.places, narrowed)
 
     async def _advance(self, state: State, tasks: Sequence[Task]) -> FunctionCall | None:

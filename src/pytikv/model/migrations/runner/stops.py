@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 import functools
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.transitions import is_empty
@@ -16,6 +16,7 @@ from pytikv.model.migrations.runner.scans import Scan
 from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.steps.fields import AlterField
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.stored_rows import StoredRow
@@ -47,8 +48,8 @@ async def _refuse_any_row(db: AsyncTransactionClient, folder: Folder, state: Sta
 
 async def _refuse_unreadable(db: AsyncTransactionClient, folder: Folder, state: State, file: int, pace: Pace) -> None:
     due = [task for task in pending_tasks(folder, state, len(folder.names)) if task.kind is not Kind.SKIP]
-    for at, task in enumerate(due):
-        if task.file == file and (faults := await _unreadable_rows(db, state, due[: at + 1], pace)):
+    for task in due_narrowings(folder, state, [file]):
+        if faults := await _unreadable_rows(db, state, due[: due.index(task) + 1], pace):
             raise SchemaError(
                 f"{folder.names[file]} cannot be applied, because its release could not read all rows of table "
                 f"{task.place.name!r}: {faults.rstrip('.')}. First correct these rows, as by a Backfill in an earlier "
@@ -56,13 +57,27 @@ async def _refuse_unreadable(db: AsyncTransactionClient, folder: Folder, state: 
             )
 
 
+def due_narrowings(folder: Folder, state: State, files: Container[int]) -> list[Task]:
+    """Return the pending steps of some files that exclude values. A skipped one leaves that to the type after it."""
+    pending = {task.key: task for task in pending_tasks(folder, state, len(folder.names))}
+    narrowings = [task for task in folder.tasks if task.file in files and task.step and task.step.narrowed_field]
+    found = []
+    for narrowing in narrowings:
+        task: Task | None = narrowing
+        while task is not None and pending.get(task.key) != task:
+            task = folder.canceller_of(task)
+        if task is not None and isinstance(task.step, AlterField):
+            found.append(task)
+    return found
+
+
 async def _unreadable_rows(db: AsyncTransactionClient, state: State, tasks: Sequence[Task], pace: Pace) -> str:
     """Describe the stored rows that the last of some tasks excludes, or return an empty text."""
     task = tasks[-1]
-    if task.step is None or not task.step.narrowed_field or task.place not in state.existing:
+    if not isinstance(task.step, AlterField) or task.place not in state.existing:
         return ""
     schema, now = schemas_after(state, tasks)[task.place.name], (await db.current_timestamp()).datetime
-    test = functools.partial(_ReadableRows, schema, schema.present_name(task.step.narrowed_field), now)
+    test = functools.partial(_ReadableRows, schema, schema.present_name(task.step.path[0]), now)
     return await Scan(db, schema, test, pace, None).faults_in([prefix_range(task.place.rows_head)])
 
 
