@@ -119,6 +119,11 @@ def test_apply_passes_generated_types_only_if_the_last_release_reads_the_row(fol
     for member in toggled:
         members ^= {member}
         used.append("b" in members)
+        if len(used) == 2:
+            folder.make(
+                [trips({f"{name}x": new.cls.__annotations__[name]})], "name", renames={f"trip.{name}": f"{name}x"}
+            )
+            name += "x"
         new = trips({name: Literal[tuple(sorted(members))]})
         folder.make([new], "type")
     try:
@@ -129,6 +134,25 @@ def test_apply_passes_generated_types_only_if_the_last_release_reads_the_row(fol
     else:
         assert getattr(new.get(strict_db, 1), name) == "b"
         folder.finish(strict_db)
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_undoing_a_narrower_type_follows_the_field_through_a_rename(shop, db, is_applied):
+    shop.write(2, 'AddField("user", "x", int | None)').deploy(db)
+    shop.write(3, "", 'AlterField("user", "x", int), SetMissing("user", "x", 0)', f"stopped = {not is_applied}")
+    shop.write(4, 'RenameField("user", "x", "y")')
+    if is_applied:
+        shop.apply(db)
+    shop.write(5, "", 'AlterField("user", "y", int | None)').deploy(db)
+    assert (column(db, "y"), shop.states(db)) == ([None] * 5, ["finished"] * 5)
+
+
+def test_another_field_of_the_former_name_undoes_nothing(shop, db):
+    shop.write(2, 'AddField("user", "x", int | None, missing=1)').deploy(db)
+    shop.write(3, "", 'AlterField("user", "x", int)').write(4, 'RenameField("user", "x", "y")')
+    shop.write(5, 'AddField("user", "x", int, missing=2)', 'AlterField("user", "x", int | None)')
+    shop.apply(db, stopped=True)
+    assert shop.status(db)[2].steps[0].state == "done"
 
 
 def test_expired_rows_need_no_stop(folder, strict_db):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import itertools
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
@@ -103,8 +104,7 @@ class Folder:
 
     def canceller_of(self, task: Task) -> Task | None:
         """Return the first step of a later file that makes a step needless."""
-        later = (one for one in self.tasks if one.file > task.file)
-        found = next((one for one in later if one.step and task.step and one.step.cancels(task.step)), None)
+        found = self._first_opposite(task)
         # A field that is not dropped after all needs the steps that its drop has made needless.
         if found is not None and isinstance(found.step, DropField) and self.canceller_of(found):
             return None
@@ -113,6 +113,16 @@ class Folder:
             if any(needs_rule_gone(one, task) and not self.canceller_of(one) for one in between):
                 return None
         return found
+
+    def _first_opposite(self, task: Task) -> Task | None:
+        step = task.step
+        for later in itertools.dropwhile(lambda one: one.key != task.key, self.tasks):
+            if step is None or later.step is None:
+                continue
+            if later.file > task.file and later.step.cancels(step):
+                return later
+            step = later.step.renames_in(step)
+        return None
 
     def end_of_adoption(self, file: int, place: Place) -> Task:
         """Return the task that the adoption of a table leaves to `finish`."""

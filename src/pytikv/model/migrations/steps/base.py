@@ -131,6 +131,10 @@ class MigrationStep(abc.ABC):
         """Tell whether a store that has not finished a step of an earlier file can skip it, because of this one."""
         return False
 
+    def renames_in(self, earlier: MigrationStep) -> MigrationStep:
+        """Return an earlier step with the name by which the steps behind this one would undo it."""
+        return earlier
+
     def prepares(self, function: MigrationStep) -> bool:
         """Tell whether a later function on its table would do something else without this step, and get no error."""
         return False

@@ -43,6 +43,10 @@ class FieldStep(SchemaStep):
             path = paths.present_names(schema.record, self.path)
         else:
             path = (*paths.present_names(schema.record, self.path[:-1]), self.path[-1])
+        return self.at(path)
+
+    def at(self, path: tuple[str, ...]) -> Self:
+        """Return the step for a field that has been renamed."""
         return self._with(path=path, name=".".join(path))
 
     def _call(self, *arguments: Source, **keywords: Source) -> Source:

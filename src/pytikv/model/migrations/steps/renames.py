@@ -7,7 +7,7 @@ from typing import Any
 
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, Subject
-from pytikv.model.migrations.steps.fields import FieldStep, check_free
+from pytikv.model.migrations.steps.fields import AlterField, FieldStep, SetMissing, check_free
 from pytikv.model.schemas import paths
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source, literal
@@ -46,6 +46,15 @@ class RenameField(FieldStep):
 
     def prepares(self, function: MigrationStep) -> bool:
         return True
+
+    def renames_in(self, earlier: MigrationStep) -> MigrationStep:
+        depth = len(self.path)
+        if isinstance(earlier, (AlterField, SetMissing)) and (earlier.table, earlier.path[:depth]) == (
+            self.table,
+            self.path,
+        ):
+            return earlier.at((*self.path[:-1], self.new_name, *earlier.path[depth:]))
+        return earlier
 
     def cancels(self, earlier: MigrationStep) -> bool:
         back = (self.table, (*self.path[:-1], self.new_name), self.path[-1])
