@@ -28,7 +28,7 @@ def function_syntax(function: types.FunctionType, source: bytes) -> list[Any]:
 
 
 class CallSyntax(NamedTuple):
-    """A call by the last part of its name. `literals` has None for each argument that is computed."""
+    """A call by its name as written. `literals` has None for each argument that is computed."""
 
     name: str
     literals: dict[int | str, str | None]
@@ -42,7 +42,7 @@ def calls_in(source: bytes) -> list[CallSyntax]:
         given: dict[int | str, ast.expr] = dict(enumerate(call.args))
         given.update((one.arg or "**", one.value) for one in call.keywords)
         literals = {key: str(one.value) if isinstance(one, ast.Constant) else None for key, one in given.items()}
-        found.append(CallSyntax(ast.unparse(call.func).rpartition(".")[2], literals))
+        found.append(CallSyntax(ast.unparse(call.func), literals))
     return found
 
 

@@ -46,6 +46,8 @@ class Migration:
     """The files for which it stands, if `squash` has written it. Later files name the last as their parent."""
     warnings: tuple[str, ...] = ()
     """What the file sets without any effect."""
+    has_fixed_prefixes: bool = False
+    """Whether its text shows where its tables are, so that each run of it gives the same ones."""
 
     @property
     def steps(self) -> tuple[MigrationStep, ...]:
@@ -126,7 +128,7 @@ def _read_all(paths: Sequence[Path]) -> list[Migration]:
     sources = {path: ModuleSource(str(path), path.read_bytes()) for path in paths}
     with loading_lock():
         found = [_read(path, source) for path, source in sources.items()]
-        computed = [one for one in found if not has_fixed_prefixes(sources[one.path].source, one.steps)]
+        computed = [one for one in found if not one.has_fixed_prefixes]
         if not computed:
             return found
         places = [_present_places(one.path, sources[one.path]) for one in computed]
@@ -166,9 +168,13 @@ def _read(path: Path, source: ModuleSource, *, again: bool = False) -> Migration
         raise SchemaError(f"{path} must list its steps in `before` and `after`")
     before, after = _steps(path, names, "before"), _steps(path, names, "after")
     warnings = tuple(f"{path}: {text}" for text in _without_effect(names, [*before, *after]))
-    migration = migration_of(path, names["parent"], before, after)
-    is_stopped = names.get("stopped") is True
-    return dataclasses.replace(migration, is_stopped=is_stopped, replaced=_replaced(path, names), warnings=warnings)
+    return dataclasses.replace(
+        migration_of(path, names["parent"], before, after),
+        is_stopped=names.get("stopped") is True,
+        replaced=_replaced(path, names),
+        warnings=warnings,
+        has_fixed_prefixes=has_fixed_prefixes(source.source, names, [*before, *after]),
+    )
 
 
 def _replaced(path: Path, names: Mapping[str, Any]) -> tuple[str, ...]:

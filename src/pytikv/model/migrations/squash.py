@@ -11,7 +11,6 @@ from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.migrations.drafting.file_text import squash_text
 from pytikv.model.migrations.files import Migration, load, read_text, replay, save
-from pytikv.model.migrations.prefixes import has_fixed_prefixes
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.planning import plan
 from pytikv.model.migrations.runner.records import FolderRecord
@@ -66,7 +65,7 @@ def _count_up_to(migrations: Sequence[Migration], name: object) -> int:
 
 
 def _refuse_computed_prefix(migration: Migration) -> None:
-    if not has_fixed_prefixes(migration.path.read_bytes(), migration.steps):
+    if not migration.has_fixed_prefixes:
         raise SchemaError(
             f"{migration.name} may compute the name or the prefix of a table, and the new file would fix the present "
             "value. Give each CreateTable literal ones while you squash. Then undo that edit, and let the new file "

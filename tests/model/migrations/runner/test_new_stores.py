@@ -107,6 +107,28 @@ def test_one_loop_migrates_several_tenants(folder, db, monkeypatch):
         assert users(prefix=tenant.encode(), index=["email"]).select(email=tenant).count(db) == 1
 
 
+HELPER = """
+import os, types
+plain = CreateTable
+def create(*arguments, **options):
+    return plain(*arguments, prefix=os.environ["TENANT"].encode(), **options)
+"""
+
+
+@pytest.mark.parametrize("first", ["north/", ""])
+@pytest.mark.parametrize(
+    ("name", "code"),
+    [("CreateTable", "CreateTable = create"), ("own.CreateTable", "own = types.SimpleNamespace(CreateTable=create)")],
+)
+def test_a_prefix_from_a_helper_is_a_computed_one(folder, db, monkeypatch, first, name, code):
+    folder.write(1, USER.replace("CreateTable", name) % "", code=HELPER + code).write(2, 'AddIndex("user", "email")')
+    for tenant in (first, "south/"):
+        monkeypatch.setenv("TENANT", tenant)
+        with pytest.raises(SchemaError, match="may compute the name or the prefix"):
+            folder.squash("0002_step")
+        assert len(folder.apply(db)) == 2
+
+
 def test_a_file_runs_once_while_its_prefix_stays(folder, db, monkeypatch, capsys):
     monkeypatch.setenv("TENANT", "north/")
     folder.write(1, USER % ", prefix=PREFIX", code=TENANT).write(2, code="print('loaded')").deploy(db)

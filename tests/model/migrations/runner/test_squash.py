@@ -185,6 +185,14 @@ def test_a_computed_prefix_is_not_fixed(folder, db, prefix):
     assert (folder.deploy(db), folder.states(db)) == ([], ["finished"])
 
 
+def test_the_prefix_of_a_parent_from_a_helper_is_not_fixed(folder):
+    refer = "def refer(): return AddReference('order', 'user', 'user', **{'parent_' + 'prefix': b'north/'})"
+    folder.write(1, USER % ", prefix=b'north/'" + ", " + ORDER % "").write(2, "refer()", code=refer)
+    with pytest.raises(SchemaError, match="0002_step may compute the name or the prefix"):
+        folder.squash("0002_step")
+    assert folder.write(2, "AddReference('order', 'user', 'user', parent_prefix=b'north/')").squash("0002_step")
+
+
 def test_a_later_file_must_not_name_a_replaced_step(shop):
     shop.write(2, "", BACKFILL, RAISE).write(3, 'Cancel("0002_step", "add_one")')
     with pytest.raises(SchemaError, match=r"0003_step cannot cancel.*Squash up to that file"):
