@@ -1,11 +1,12 @@
 """A `Run` step does the same with each caller, and is recorded only if its function has done its work."""
 
 import asyncio
+import dataclasses
 
 import pytest
 
 import pytikv
-from pytikv.model import SchemaError
+from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
 from tests.model.migrations.runner.shop import USER
 
 pytestmark = pytest.mark.long(after=1)
@@ -55,3 +56,21 @@ def test_a_function_of_an_asyncio_caller_gets_a_strict_client(folder, function):
 def test_a_function_whose_code_does_not_run_fails(shop, db, code):
     with pytest.raises(SchemaError, match="so its code has not run"):
         shop.write(2, 'Run(f, "user")', code=code).apply(db)
+
+
+def test_rules_and_backfills_see_a_nested_field_whose_name_is_not_ascii(folder, db):
+    name = "stra\N{LATIN SMALL LETTER SHARP S}e"
+    home = dataclasses.make_dataclass("Home", [("city", str), (name, str)])
+    cls = dataclasses.make_dataclass("Guest", [("id", int), ("home", home)])
+    street = getattr(columns(cls).home, name)
+    guests = Table("guest", cls, key="id", unique=[Index(street, name="street")], checks={"named": street != ""})
+    folder.make([guests], "initial")
+    folder.apply(db)
+    guests.put(db, cls(1, home("wien", "Ring")))
+    assert guests.select(street == "Ring").count(db) == 1
+    for value, error in (("Ring", UniqueViolation), ("", RowError)):
+        with pytest.raises(error):
+            guests.put(db, cls(2, home("graz", value)))
+    folder.write(2, "", 'Backfill("guest", move)', "def move(row): return {'home': row['home'] | {'city': 'Linz'}}")
+    folder.deploy(db)
+    assert guests.get(db, 1).home == home("Linz", "Ring")
