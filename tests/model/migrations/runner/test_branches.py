@@ -2,16 +2,19 @@
 
 import pytest
 
+from pytikv.backup import backup, restore
 from pytikv.model import SchemaError
+from pytikv.model.catalog import leases
 from pytikv.model.migrations.files import load, replay
 from pytikv.model.storage.dispatch import in_client
 from pytikv.tools.doctor.migrations import unfinished_migrations
 from tests.model.migrations.runner.pull_requests import TABLES, Team
-from tests.model.migrations.runner.shop import BACKFILL, RAISE, column, rows, stored_schema, texts, users
+from tests.model.migrations.runner.shop import BACKFILL, RAISE, Order, column, orders, rows, stored_schema, texts, users
 
 pytestmark = pytest.mark.long(after=1)
 
 HOTFIX = 'AddField("order", "note", str | None), AddIndex("order", "note")'
+LOOK = 'Backfill("order", look)'
 
 
 def merge(folder, branch, base):
@@ -50,6 +53,53 @@ def test_the_folder_of_a_branch_can_finish_its_own_file_after_the_merge(shop, db
     assert (shop.deploy(db), column(db)) == (["drop the table order"], [1, 2, 3, 4, 5])
 
 
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_the_files_of_the_other_branch_are_not_new_again(shop, db, is_interrupted):
+    orders().put(db, Order(1, 1))
+    feature = shop.release(1).write(2, "", LOOK, "stopped = True\ndef look(row): pass", name="feature")
+    feature.write(3, name="feature").apply(db, stopped=True)
+    feature.write(4, "", 'DropTable("order")', name="feature").apply(db)
+    merge(shop.write(2, 'AddIndex("user", "email")', BACKFILL, RAISE), feature, 1)
+    if is_interrupted:
+        with pytest.raises(ZeroDivisionError):
+            shop.apply(db, on_progress=lambda *_: 1 / 0)
+    shop.apply(db)
+    assert texts(shop.finish(db)) == ["backfill user with add_one", "drop the table order"]
+    assert shop.states(db) == ["finished"] * 5
+
+
+def test_a_branch_that_needs_two_deployments_gets_advice_that_works(shop, db):
+    feature = shop.release(1).write(2, HOTFIX, name="feature")
+    feature.deploy(db)
+    first = shop.write(2, "", BACKFILL, RAISE).release(2)
+    with pytest.raises(SchemaError, match=r"First deploy the release with 0002_step.*Merge 0002_feature into it"):
+        merge(shop.write(3, 'AddIndex("user", "credit")'), feature, 1).apply(db)
+    merge(first, feature, 1).deploy(db)
+    assert (shop.deploy(db), column(db)) == (["build the index credit of user"], [1, 2, 3, 4, 5])
+
+
+def test_an_empty_file_that_the_store_lacks_still_holds_up_a_drop_of_the_other_branch(shop, db):
+    shop.write(2, "", LOOK, "def look(row): pass").deploy(db)
+    feature = shop.release(2).write(3, HOTFIX, name="feature")
+    feature.deploy(db)
+    feature.write(4, "", 'DropTable("order")', name="feature")
+    with pytest.raises(SchemaError, match="First deploy the release with 0003_step"):
+        merge(shop.write(3), feature, 2).apply(db)
+
+
+@pytest.mark.own_server("it shortens the leases")
+def test_a_restored_table_counts_the_other_branch_as_done_before(shop, db, tmp_path, monkeypatch):
+    monkeypatch.setattr(leases, "LEASE_S", 0.02)
+    feature = shop.release(1).write(2, 'AddField("user", "note", str | None)', name="feature")
+    feature.deploy(db)
+    backup(db, tmp_path / "saved", kind="txn")
+    feature.write(3, 'DropField("user", "credit")', name="feature").deploy(db)
+    restore(tmp_path / "saved", db, tables=["user"], replace=True)
+    with pytest.raises(SchemaError, match="a second time"):
+        merge(shop.write(2, HOTFIX), feature, 1).apply(db)
+    assert column(db) == [0, 1, 2, 3, 4]
+
+
 def test_branches_on_the_same_table_are_refused_in_two_sentences(shop, db):
     feature = shop.release(1).write(2, 'AddField("order", "other", str | None)', name="feature")
     feature.deploy(db)
@@ -58,14 +108,26 @@ def test_branches_on_the_same_table_are_refused_in_two_sentences(shop, db):
     assert str(raised.value).count(". ") == 1
 
 
+def start(folder, commit, db):
+    folder.release(1).apply(db)
+    for table in TABLES:
+        declared = commit.declared(table)
+        declared.put(db, declared.cls(**commit.row(table, 1)))
+
+
+def is_refused(folder, db):
+    try:
+        folder.apply(db, dry_run=True)
+    except SchemaError:
+        return True
+    return False
+
+
 @pytest.mark.parametrize("seed", range(5))
-def test_generated_branches_give_the_same_tables_in_either_order(folder, strict_db, seed):
+def test_generated_branches_give_the_same_tables_in_either_order(folder, strict_db, new_place, seed):
     team, db = Team(seed), strict_db
     team.first.make(folder)
-    folder.apply(db)
-    for table in TABLES:
-        declared = team.first.declared(table)
-        declared.put(db, declared.cls(**team.first.row(table, 1)))
+    start(folder, team.first, db)
     branch, last, visits = folder.release(1), {}, dict.fromkeys(TABLES, 0)
     for own, table in zip((folder, branch), TABLES, strict=True):
         last[table] = team.first
@@ -75,6 +137,10 @@ def test_generated_branches_give_the_same_tables_in_either_order(folder, strict_
 
     applied = branch.release(team.rng.randint(2, len(load(branch.folder))))
     applied.apply(db, stopped=True)
+    # What the store has of the other branch is no reason for a refusal.
+    with new_place().connect() as other:
+        start(folder, team.first, other)
+        assert is_refused(merge(folder.release(None), applied, 1), db) == is_refused(folder, other)
     merge(folder, branch, 1).apply(db, stopped=True)
     assert (set(folder.states(db)), applied.apply(db)) == ({"finished"}, [])
     for table in TABLES:

@@ -41,7 +41,7 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         yield from doubted_drops(folder, state, pending)
         yield from _functions_behind_drops(folder, state, pending)
         yield from _functions_after_restore(folder, state, tasks)
-    for task in repeated_drops(state, tasks):
+    for task in repeated_drops(folder, state, tasks):
         yield f"`{task}` of {folder.names[task.file]} runs again, and deletes what a restore has brought back"
     yield from _repeated_backfills(folder, state)
     for task in tasks:
@@ -74,7 +74,7 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
 
 def _functions_behind_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
     drops = [task for task in pending if task.is_drop and task.loss]
-    functions = [task for task in pending if task.is_data and task.file >= state.folder.position.applied]
+    functions = [task for task in pending if task.is_data and not state.is_applied(folder, task.file)]
     for drop, function in itertools.product(drops, functions):
         if drop.file < function.file and drop.place in state.existing.intersection(function.places):
             yield (
@@ -86,7 +86,7 @@ def _functions_behind_drops(folder: Folder, state: State, pending: Sequence[Task
 def _functions_after_restore(folder: Folder, state: State, planned: Sequence[Task]) -> Iterator[str]:
     """The store does not know whether the programs were rolled back together with the table."""
     for task in planned:
-        is_repeated = task.is_after and task.file < state.folder.position.finished and task.place in state.existing
+        is_repeated = task.is_after and state.is_finished(folder, task.file) and task.place in state.existing
         if task.kind is Kind.STEP and task.is_data and is_repeated:
             name = folder.names[task.file]
             yield (

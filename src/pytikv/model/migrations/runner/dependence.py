@@ -52,9 +52,9 @@ def _steps_among(tasks: Iterable[Task]) -> list[Task]:
     return [task for task in tasks if task.step is not None and task.places]
 
 
-def with_checks_dropped_early(state: State, pending: Sequence[Task]) -> list[Task]:
+def with_checks_dropped_early(folder: Folder, state: State, pending: Sequence[Task]) -> list[Task]:
     """Move the drop of a check to `before` if a new file drops one of its fields, as `make` does within one file."""
-    drops = [task for task in pending if task.is_drop and task.file >= state.folder.position.applied]
+    drops = [task for task in pending if task.is_drop and not state.is_applied(folder, task.file)]
 
     def is_in_the_way(task: Task) -> bool:
         if task.kind is not Kind.STEP or not isinstance(task.step, DropCheck):

@@ -70,17 +70,16 @@ def _needs_field_gone(step: FieldStep, drop: DropField) -> bool:
 
 def refuse_losses(folder: Folder, state: State, due: Sequence[Task]) -> None:
     """Raise SchemaError if a rolling deployment of these pending tasks could lose data."""
-    _, applied, finished = state.folder.position
-    functions = [(at, task) for at, task in enumerate(due) if task.is_data and task.file >= applied]
+    functions = [(at, task) for at, task in enumerate(due) if task.is_data and not state.is_applied(folder, task.file)]
     for at, task in enumerate(due):
-        if not (task.is_drop or task.loss) or task.file < finished or task.place not in state.existing:
+        if not (task.is_drop or task.loss) or state.is_finished(folder, task.file) or task.place not in state.existing:
             continue
         for position, function in functions:
             if task.place in function.places and position < at and task.is_drop:
                 raise _drop_behind_function(folder, function, task)
             if task.place in function.places and position > at and _needs_own_release(folder, task, function):
                 raise _function_behind_loss(folder, state, task, function)
-        if task.is_drop and task.file >= applied:
+        if task.is_drop and not state.is_applied(folder, task.file):
             _refuse_skipped_release(folder, state, task)
 
 
@@ -129,7 +128,7 @@ def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
 def doubted_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
     """Describe the new drops that may come too early for a conversion, although that has probably ended long ago."""
     for drop in pending:
-        if drop.is_drop and drop.file >= state.folder.position.applied and drop.place in state.existing:
+        if drop.is_drop and not state.is_applied(folder, drop.file) and drop.place in state.existing:
             for release, text in itertools.islice(_skipped_releases(folder, state, drop), 1):
                 name = folder.names[release.file]
                 yield f"finish will {drop}. {text}. If so, first deploy and finish the release with {name}"
@@ -168,22 +167,22 @@ def _second_releases(folder: Folder, state: State, function: Task) -> list[_Rele
         return []
     found = _empty_files(folder, state, function.file)
     guess = next(_files_on_targets(folder, function), None)
-    if guess is None or _has_ended(state, guess):
+    if guess is None or _has_ended(folder, state, guess):
         return found
     if any(one.is_empty for one in folder.migrations[function.file : guess]):
         return found
-    return [_Release(guess, is_likely=not _has_ended(state, function.file + 1)), *found]
+    return [_Release(guess, is_likely=not _has_ended(folder, state, function.file + 1)), *found]
 
 
 def _empty_files(folder: Folder, state: State, file: int) -> list[_Release]:
     """Return the unfinished empty files behind one. Nothing declares for which function each is, so all count."""
     empty = [later for later in range(file + 1, len(folder.names)) if folder.migrations[later].is_empty]
-    return [_Release(later, is_likely=True) for later in empty if not _has_ended(state, later)]
+    return [_Release(later, is_likely=True) for later in empty if not _has_ended(folder, state, later)]
 
 
-def _has_ended(state: State, file: int) -> bool:
+def _has_ended(folder: Folder, state: State, file: int) -> bool:
     """Tell whether no release from before a file can be running."""
-    return file < max(state.folder.position.finished, state.folder.initial)
+    return file < state.folder.initial or state.is_finished(folder, file)
 
 
 def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
@@ -200,28 +199,28 @@ def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
             targets |= task.step.touches
 
 
-def repeated_drops(state: State, tasks: Sequence[Task]) -> list[Task]:
+def repeated_drops(folder: Folder, state: State, tasks: Sequence[Task]) -> list[Task]:
     """Return the planned drops that the store has done before, on tables that a restore has taken back."""
-    return [task for task in tasks if task.is_drop and task.place in state.existing and _was_done(state, task)]
+    return [task for task in tasks if task.is_drop and task.place in state.existing and _was_done(folder, state, task)]
 
 
-def _was_done(state: State, task: Task) -> bool:
+def _was_done(folder: Folder, state: State, task: Task) -> bool:
     if task.is_after:
-        return task.file < state.folder.position.finished
+        return state.is_finished(folder, task.file)
     # If the table has applied the file too, the step was added to it afterwards.
     record = state.records.get(task.place)
-    return (record.position.applied if record else 0) <= task.file < state.folder.position.applied
+    return (record.position.applied if record else 0) <= task.file and state.is_applied(folder, task.file)
 
 
 def refuse_repeated_drops(folder: Folder, state: State, tasks: Sequence[Task]) -> None:
     """Raise SchemaError if `apply` would delete restored data. The restore may be meant to bring it back."""
-    if repeated_drops(state, tasks):
+    if repeated_drops(folder, state, tasks):
         raise SchemaError(_how_to_keep_restored(folder, state))
 
 
 def _how_to_keep_restored(folder: Folder, state: State) -> str:
     # The advised --stopped also runs the drops that this call would leave out.
-    drops = repeated_drops(state, [task for task in folder.tasks if state.is_pending(task)])
+    drops = repeated_drops(folder, state, [task for task in folder.tasks if state.is_pending(task)])
     steps = " and ".join(f"{task} ({folder.names[task.file]})" for task in drops)
     tables = dict.fromkeys(task.place.name for task in drops)
     copies = " and ".join(f"`pytikv restore FOLDER --table {name} --as {name}_kept`" for name in tables)
@@ -237,7 +236,7 @@ def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> Schema
     """Return the error for a file that depends on an unfinished step."""
     name, step, caution = folder.names[waiting.file], waiting.step, ""
     # The usual advice, to run finish, would delete the restored data.
-    if repeated_drops(state, [waiting]):
+    if repeated_drops(folder, state, [waiting]):
         text = _how_to_keep_restored(folder, state)
         if isinstance(step, DropField):
             text += f". To keep only this field without a stop, give cancels={name!r} to the later AddField"
@@ -257,6 +256,8 @@ def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> Schema
 
 
 def _ways_past(folder: Folder, state: State, file: int) -> str:
-    if file < state.folder.position.applied:
+    if state.is_applied(folder, file):
         return f"When the release with {folder.names[file]} runs everywhere, run pytikv schema finish. {_STOPPED}"
-    return f"First deploy the release with {folder.names[file]}, with its apply and finish. {_STOPPED}"
+    merged = ", ".join(name for name in folder.names[file:] if name in state.folder.merged)
+    also = f"Merge {merged} into it, which the store already has. " if merged else ""
+    return f"First deploy the release with {folder.names[file]}, with its apply and finish. {also}{_STOPPED}"

@@ -34,10 +34,10 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
     pending = pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip))
     finishes = applies
     if command == "apply":
-        pending = with_checks_dropped_early(state, pending)
+        pending = with_checks_dropped_early(folder, state, pending)
         finishes = _files_to_finish(folder, state, pending)
 
-    tasks = with_losses_last(state, list(_in_order(state, pending, applies, finishes)))
+    tasks = with_losses_last(state, list(_in_order(folder, state, pending, applies, finishes)))
     for task in tasks:
         _refuse_partial(folder, state, task)
     if announced(folder, state) != state:
@@ -92,7 +92,7 @@ def _creation(folder: Folder, state: State, task: Task) -> list[Task]:
     return [task]
 
 
-def _in_order(state: State, pending: Sequence[Task], applies: int, finishes: int) -> Iterator[Task]:
+def _in_order(folder: Folder, state: State, pending: Sequence[Task], applies: int, finishes: int) -> Iterator[Task]:
     applied, finished = _reached_by_all(state)
     for file in range(applies):
         own = [task for task in pending if task.file == file]
@@ -100,7 +100,7 @@ def _in_order(state: State, pending: Sequence[Task], applies: int, finishes: int
         if file >= applied or any(not task.is_after for task in own):
             yield Task(Kind.MARK_APPLIED, file)
         for task in own:
-            if task.is_after and (file < finishes or task.kind is Kind.SKIP or _is_repeated(state, task)):
+            if task.is_after and (file < finishes or task.kind is Kind.SKIP or _is_repeated(folder, state, task)):
                 yield task
         if file < finishes and (file >= finished or own):
             yield Task(Kind.MARK_FINISHED, file)
@@ -131,9 +131,11 @@ def _restored_drop_in_the_way(folder: Folder, state: State, due: Sequence[Task],
     The first `count` files are finished anyway. Raises SchemaError if any other step is in the way.
     """
     _, applied, finished = state.folder.position
-    opening = {*range(_reached_by_all(state)[0], len(folder.names)), *(one.file for one in due if not one.is_after)}
+    merged = {file for file in range(applied, len(folder.names)) if state.is_applied(folder, file)}
+    opening = set(range(_reached_by_all(state)[0], len(folder.names))) - merged
+    opening.update(one.file for one in due if not one.is_after)
     due = [
-        dataclasses.replace(task, is_after=False) if task.file < count or _is_repeated(state, task) else task
+        dataclasses.replace(task, is_after=False) if task.file < count or _is_repeated(folder, state, task) else task
         for task in due
     ]
     # An error must name a drop if there is one, because its advice to finish would delete values.
@@ -144,9 +146,9 @@ def _restored_drop_in_the_way(folder: Folder, state: State, due: Sequence[Task],
     return max((task for task, _ in found), key=lambda task: task.file, default=None)
 
 
-def _is_repeated(state: State, task: Task) -> bool:
+def _is_repeated(folder: Folder, state: State, task: Task) -> bool:
     """Tell whether a restore has undone a step that the running release relies on. It may be meant to undo a drop."""
-    return task.file < state.folder.position.finished and not task.is_drop
+    return state.is_finished(folder, task.file) and not task.is_drop
 
 
 def _refuse_partial(folder: Folder, state: State, task: Task) -> None:

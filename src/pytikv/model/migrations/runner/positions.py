@@ -32,7 +32,16 @@ def in_folder_order(folder: Folder, state: State) -> State:
         position = _reordered(folder, record.position, tables, own)
         if position != record.position:
             state = state.with_record(place, position=position).replace(reordered=state.reordered | {place})
-    return state.with_folder(position=_reordered(folder, state.folder.position, tables, ()))
+    return state.replace(folder=_reordered_folder(folder, state.folder, tables))
+
+
+def _reordered_folder(folder: Folder, record: FolderRecord, tables: Mapping[str, set[str]]) -> FolderRecord:
+    (files, applied, finished), position = record.position, _reordered(folder, record.position, tables, ())
+    known = {**dict.fromkeys(files[:applied], False), **record.merged, **dict.fromkeys(files[:finished], True)}
+    merged = {
+        file: is_finished for file, is_finished in known.items() if file not in position.files[: position.finished]
+    }
+    return record.replace(position=position, merged=merged)
 
 
 def _agrees(folder: Folder, position: Position) -> bool:

@@ -22,8 +22,8 @@ the first `apply` of a new store has yet to finish, and `versions` has checksums
 A restore of tables does not bring this record. If it is missing, or contradicts the folder by a file that no table has,
 the records of the tables and the files give a new one. A store that has run files keeps their names and steps when they
 are squashed. After a merge, the positions get the folder's order, and a table that has the later branch is ahead of the
-folder. A running call keeps `holder` and `until` under `migrations/KEY` among the keys of jobs, where `KEY` is that
-record's key in hex.
+folder, whose position lists those files as `merged`. A running call keeps `holder` and `until` under `migrations/KEY`
+among the keys of jobs, where `KEY` is that record's key in hex.
 """
 
 from __future__ import annotations
@@ -142,6 +142,8 @@ class FolderRecord:
         created: The file that has created each table.
         dropped: The last record of each table that a step has dropped.
         versions: The `Folder.version` of the last folders that were applied.
+        merged: The files that are applied although a merge has put them behind the position, each with whether it is
+            finished too.
     """
 
     position: Position = dataclasses.field(default_factory=Position)
@@ -149,6 +151,7 @@ class FolderRecord:
     created: Mapping[str, str] = dataclasses.field(default_factory=dict)
     dropped: Mapping[str, TableRecord] = dataclasses.field(default_factory=dict)
     versions: tuple[str, ...] = ()
+    merged: Mapping[str, bool] = dataclasses.field(default_factory=dict, compare=False)
 
     def replace(self, **changes: Any) -> Self:
         """Return a record with other attributes."""
@@ -157,14 +160,19 @@ class FolderRecord:
     def to_json(self) -> dict[str, Any]:
         """Return the members to store."""
         dropped = {name: record.to_json() for name, record in self.dropped.items()}
-        return without_empty({**vars(self), "position": self.position._asdict(), "dropped": dropped})
+        finished = self.position.files[: self.position.finished]
+        merged = {file: is_finished for file, is_finished in self.merged.items() if file not in finished}
+        # Only within the position does pytikv 0.5 accept a member that it does not know.
+        position = self.position._asdict() | without_empty({"merged": merged})
+        return without_empty({**vars(self), "position": position, "dropped": dropped, "merged": None})
 
     @classmethod
     def from_json(cls, held: Mapping[str, Any]) -> Self:
         """The reverse of `to_json`."""
         dropped = {name: TableRecord.from_json(one) for name, one in held.get("dropped", {}).items()}
         versions = tuple(held.get("versions", ()))
-        return cls(**{**held, "position": _position(held["position"]), "dropped": dropped, "versions": versions})
+        record = cls(**{**held, "position": _position(held["position"]), "dropped": dropped, "versions": versions})
+        return record.replace(merged=dict(held["position"].get("merged", {})))
 
 
 def _position(held: Mapping[str, Any]) -> Position:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pytikv.model.migrations.runner.records import FolderRecord, TableRecord, file_of
-from pytikv.model.migrations.runner.tasks import Task
+from pytikv.model.migrations.runner.tasks import Folder, Task
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.place import Place
 
@@ -36,6 +36,14 @@ class State:
     empty: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
     reordered: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
     replaced: tuple[str, ...] = dataclasses.field(default=(), compare=False)
+
+    def is_applied(self, folder: Folder, file: int) -> bool:
+        """Tell whether the store has applied a file. After a merge, it may lack earlier ones."""
+        return file < self.folder.position.applied or folder.names[file] in self.folder.merged
+
+    def is_finished(self, folder: Folder, file: int) -> bool:
+        """Like `is_applied`, for `finish`."""
+        return file < self.folder.position.finished or self.folder.merged.get(folder.names[file], False)
 
     def history_of(self, place: Place) -> TableRecord | None:
         """Return the record of a table, also if a step has dropped the table."""

@@ -28,9 +28,9 @@ _STOP = "stop all programs that use the tables, and run apply with --stopped (st
 
 async def refuse_without_stop(db: AsyncTransactionClient, folder: Folder, state: State, pace: Pace) -> None:
     """Raise SchemaError if a file that is not applied yet needs a stop in this store. Writes nothing."""
-    for file in range(max(state.folder.position.applied, state.folder.initial), len(folder.names)):
+    for file in range(state.folder.initial, len(folder.names)):
         migration = folder.migrations[file]
-        if not migration.is_stopped:
+        if not migration.is_stopped or state.is_applied(folder, file):
             continue
         if any(step.narrowed_field for step in migration.steps):
             await _refuse_unreadable(db, folder, state, file, pace)
