@@ -110,3 +110,28 @@ def test_a_reference_waits_until_its_parent_no_longer_expires(library, db, child
     library.write(2, loans, "", CODE).deploy(db)
     with pytest.raises(SchemaError, match="First deploy the release with 0003_step"):
         library.write(3, "", 'AlterTable("loan", expires=None)').write(4, child).apply(db)
+
+
+@pytest.mark.parametrize(
+    ("rule", "field"),
+    [
+        (CHECK, "state"),
+        ('DropReference("book", "shelf")', "shelf"),
+        ('AddIndex("book", c.size["high"], name="high")', "size.high"),
+    ],
+)
+def test_a_rule_of_a_deployed_release_is_finished_before_its_field_is_renamed(library, db, rule, field):
+    library.write(2, "", rule, CODE).apply(db)
+    library.write(3, 'RenameField("book", "size.wide", "broad")').apply(db)
+    with pytest.raises(SchemaError, match=r"0004_step cannot be applied.*0002_step runs everywhere.*schema finish"):
+        library.write(4, f'RenameField("book", "{field}", "other")').apply(db)
+    library.finish(db)
+    library.deploy(db)
+    assert stored_schema(db, "book") == replay(load(library.folder))["book"]
+
+
+def test_a_rename_passes_a_rule_that_no_deployed_release_has_under_the_old_name(library, db):
+    library.write(2, "", CHECK, CODE).write(3, 'AddIndex("book", "count"), RenameField("book", "state", "phase")')
+    library.apply(db)
+    library.write(4, 'RenameField("book", "count", "total")').deploy(db)
+    assert library.states(db) == ["finished"] * 4
