@@ -27,13 +27,33 @@ def with_runs(folder, seeded, count):
     return folder.write(count, last, 'AddCheck("user", "some", c.credit >= 0), DropIndex("user", "f3")')
 
 
-def test_a_table_without_rows_needs_no_job(folder, strict_db, monkeypatch):
+@pytest.mark.parametrize("seeded", [0, 1])
+def test_the_steps_between_two_runs_share_a_commit(folder, strict_db, monkeypatch, seeded):
     commits, commit = [], loop.commit
     monkeypatch.setattr(loop, "commit", lambda *arguments: commits.append(1) or commit(*arguments))
-    with_runs(folder, 0, 20).apply(strict_db)
-    assert (len(commits) < 15, folder.deploy(strict_db)) == (True, [])
+    with_runs(folder, seeded, 20).apply(strict_db)
+    assert len(commits) < 15 + 15 * seeded
+    assert folder.deploy(strict_db) == []
     users().put(strict_db, User(1, "a"))
     assert users(unique=["email"]).by(strict_db, email="a").id == 1
+
+
+FIND = """
+from tests.model.migrations.runner.shop import users
+def find(db): assert users(index=["email"]).select(email="1@shop").count(db) == 1
+"""
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("last", ['Run(find, "user")', ""])
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_the_first_rows_are_indexed_before_the_next_run_and_at_the_end(folder, db, last, is_interrupted):
+    folder.write(1, USER % "", 'Run(seed, "user")', SEED % 2).write(2, 'AddIndex("user", "email")', last, FIND)
+    if is_interrupted:
+        with pytest.raises(ZeroDivisionError):
+            folder.apply(db, on_progress=lambda step, _: 1 / ("index" not in step.description))
+    folder.apply(db)
+    assert (users(index=["email"]).select(email="0@shop").count(db), folder.deploy(db)) == (1, [])
 
 
 @pytest.mark.long

@@ -34,6 +34,7 @@ from pytikv.model.migrations.runner.store import StateChanged, commit, folder_an
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.runner.work import NO_ROWS, Work
 from pytikv.model.migrations.steps.data import Backfill, Run
+from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
@@ -146,8 +147,10 @@ class Runner:
     async def _advance(self, state: State, tasks: Sequence[Task]) -> FunctionCall | None:
         task = tasks[0]
         await self._check_adoptions(state, tasks)
-        if not effects.has_work(state, task):
+        if not self._has_work(state, task):
             await self._complete_first(state, tasks)
+        elif await self._build_postponed(state):
+            return None
         elif task.kind in (Kind.STEP, Kind.END_ADOPTION) and not state.is_running(task):
             await self._begin(state, task)
         elif task.kind is Kind.END_CREATION:
@@ -160,6 +163,27 @@ class Runner:
             with self._leases_for(state, task):
                 await self._work(state, task)
         return None
+
+    def _has_work(self, state: State, task: Task) -> bool:
+        """A store that is being created postpones the build of an index, unless its rows may refuse that index."""
+        if not effects.has_work(state, task):
+            return False
+        is_plain = isinstance(task.step, AddIndex) and not task.step.index.is_unique and not state.is_running(task)
+        return not (is_plain and self._skips_waits(state, task) and self._folder.canceller_of(task) is None)
+
+    async def _build_postponed(self, state: State) -> bool:
+        """Build these indexes, since any work may read them. Return whether there were some."""
+        for place in state.incomplete if effects.is_being_created(self._folder, state) else ():
+            task = Task(Kind.REPAIR, 0, (place,))
+            work = Work(self._db, state, task, self._options.pace, None)
+            try:
+                with self._leases_for(state, task):
+                    if state.records[place].running is None and await work.build_missing():
+                        return True
+            except SchemaError:
+                await self._require(state)
+                raise
+        return False
 
     async def _check_adoptions(self, state: State, tasks: Sequence[Task]) -> None:
         for task in tasks:
@@ -178,7 +202,7 @@ class Runner:
     async def _complete_first(self, state: State, tasks: Sequence[Task]) -> None:
         new, done = state, list[Task]()
         for task in tasks:
-            if effects.has_work(new, task):
+            if self._has_work(new, task):
                 break
             new = effects.completed(self._folder, new, task)
             done.append(task)

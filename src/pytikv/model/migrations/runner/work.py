@@ -15,7 +15,7 @@ from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.jobs.stored import forget_job, forget_jobs
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.managed.constraints import Constraints
@@ -118,6 +118,13 @@ class Work:
             await self._keep_only(self._before)
         for label in (scan_label(self._schema.place), link_label(self._schema.place)):
             await forget_job(for_deleting(self._db), label.name)
+
+    async def build_missing(self) -> bool:
+        """Build the indexes of the schema that are not ready. Return whether there were any."""
+        states = (await self._catalog_row(self._schema.place)).indexes
+        missing = [name for name in self._schema.indexes if states.get(name) != READY]
+        await self._build(missing)
+        return bool(missing)
 
     async def _repair(self) -> Progress:
         progress = await self._build(self._schema.indexes)
