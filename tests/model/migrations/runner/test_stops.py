@@ -1,6 +1,7 @@
 """A file can require a stop, and `apply` enforces that wherever the new release could not read a row."""
 
 import datetime
+import enum
 import weakref
 from typing import Literal
 
@@ -153,6 +154,21 @@ def test_another_field_of_the_former_name_undoes_nothing(shop, db):
     shop.write(5, 'AddField("user", "x", int, missing=2)', 'AlterField("user", "x", int | None)')
     shop.apply(db, stopped=True)
     assert shop.status(db)[2].steps[0].state == "done"
+
+
+def test_a_new_member_with_the_number_of_a_removed_one_undoes_nothing(folder, strict_db):
+    kinds = [enum.Enum("Kind", names) for names in ("BUS SHIP", "BUS", "BUS TRAIN")]
+    old, narrow, new = (trips({"x": kind}) for kind in kinds)
+    folder.make([old], "initial")
+    folder.apply(strict_db)
+    put(old, strict_db, {"x": kinds[0](2)})
+    folder.make([narrow], "narrow")
+    folder.make([new], "other")
+    with pytest.raises(SchemaError, match="0002_narrow"):
+        folder.apply(strict_db)
+    with pytest.raises(SchemaError, match="0002_narrow failed"):
+        folder.apply(strict_db, stopped=True)
+    assert old.get(strict_db, 1).x.name == "SHIP"
 
 
 def test_expired_rows_need_no_stop(folder, strict_db):

@@ -17,7 +17,7 @@ from pytikv.model.schemas.fields import Dropped, Field, Record, records_in
 from pytikv.model.schemas.hints import with_implied_missing
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source, call, literal
-from pytikv.model.schemas.subtypes import conflict, includes, joined
+from pytikv.model.schemas.subtypes import conflict, includes, joined, renames_members
 from pytikv.model.schemas.type_text import field_options, type_source, type_text
 from pytikv.model.schemas.types import ANY, Type, outline
 
@@ -187,6 +187,8 @@ class AlterField(FieldStep):
 
     narrows = False
     """Whether it allows no new value, once it is `placed`. Only then can the later steps do without it."""
+    replaced: Type
+    """The type before it, likewise."""
 
     def __init__(self, table: str, name: str, type: object, *, may_be_absent: bool = False) -> None:
         super().__init__(table, name)
@@ -195,8 +197,8 @@ class AlterField(FieldStep):
 
     def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
         step = super().placed(migration, schemas)
-        old = self.field_in(schemas[self.table]).type
-        step.narrows = includes(old, self.type)
+        step.replaced = self.field_in(schemas[self.table]).type
+        step.narrows = includes(step.replaced, self.type)
         if self.work(schemas[self.table]) is RowWork.SCAN:
             step.narrowed_field = self.path[0]
         return step
@@ -255,7 +257,10 @@ class AlterField(FieldStep):
         if isinstance(earlier, SetMissing):
             # It depends on the narrowing before it.
             return not self.narrows
-        return isinstance(earlier, AlterField) and earlier.narrows and not includes(earlier.type, self.type)
+        if not isinstance(earlier, AlterField) or not earlier.narrows:
+            return False
+        # A number that gets another name must first be gone from the rows.
+        return not includes(earlier.type, self.type) and not renames_members(earlier.replaced, self.type)
 
     def content(self) -> Any:
         return [self.name, self.type, self.may_be_absent]
