@@ -171,6 +171,15 @@ def test_a_new_member_with_the_number_of_a_removed_one_undoes_nothing(folder, st
     assert old.get(strict_db, 1).x.name == "SHIP"
 
 
+def test_a_narrower_type_without_the_option_waits_for_the_backfill_that_its_rows_need(shop, db):
+    shop.write(2, 'AddField("user", "x", int | None)').deploy(db)
+    shop.write(3, "", 'Backfill("user", fill)', "def fill(row): return {'x': 1}")
+    with pytest.raises(SchemaError, match=r"0004_step cannot be applied.*a Backfill in an earlier release"):
+        shop.write(4, "", 'AlterField("user", "x", int)').apply(db)
+    shop.release(3).deploy(db)
+    assert len(shop.write(5, "", BACKFILL, RAISE).deploy(db)) == 2
+
+
 def test_expired_rows_need_no_stop(folder, strict_db):
     old, new = (trips({"end": datetime.datetime, "x": hint}, expires="end") for hint in (int | None, int))
     folder.make([old], "initial")

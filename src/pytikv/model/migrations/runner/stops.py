@@ -30,12 +30,21 @@ async def refuse_without_stop(db: AsyncTransactionClient, folder: Folder, state:
     """Raise SchemaError if a file that is not applied yet needs a stop in this store. Writes nothing."""
     for file in range(state.folder.initial, len(folder.names)):
         migration = folder.migrations[file]
-        if not migration.is_stopped or state.is_applied(folder, file):
+        if state.is_applied(folder, file):
             continue
-        if any(step.narrowed_field for step in migration.steps):
+        if not any(step.narrowed_field for step in migration.steps):
+            if migration.is_stopped:
+                await _refuse_any_row(db, folder, state, file)
+        elif migration.is_stopped or _follows_function(folder, state, file):
             await _refuse_unreadable(db, folder, state, file, pace)
-        else:
-            await _refuse_any_row(db, folder, state, file)
+
+
+def _follows_function(folder: Folder, state: State, file: int) -> bool:
+    """The files of pytikv 0.5 have no `stopped`, but that version let none pass a function that prepares its rows."""
+    narrowed = {task.place for task in due_narrowings(folder, state, [file])}
+    return any(
+        task.is_data and task.is_after and narrowed & set(task.places) for task in pending_tasks(folder, state, file)
+    )
 
 
 async def _refuse_any_row(db: AsyncTransactionClient, folder: Folder, state: State, file: int) -> None:
