@@ -9,7 +9,7 @@ import pytest
 
 from pytikv.model import SchemaError, Table
 from tests.model.migrations.make.folders import record
-from tests.model.migrations.runner.shop import BACKFILL, RAISE, column, pairs, users
+from tests.model.migrations.runner.shop import BACKFILL, ORDER, RAISE, USER, column, fill, pairs, users
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -178,6 +178,19 @@ def test_a_narrower_type_without_the_option_waits_for_the_backfill_that_its_rows
         shop.write(4, "", 'AlterField("user", "x", int)').apply(db)
     shop.release(3).deploy(db)
     assert len(shop.write(5, "", BACKFILL, RAISE).deploy(db)) == 2
+
+
+def test_each_tenant_needs_the_stop_although_all_share_the_first_table(folder, db, monkeypatch):
+    tables = ORDER % "" + ", " + USER % ", prefix=os.environ['TENANT'].encode()"
+    folder.write(1, tables, code="import os")
+    for tenant in ("south/", "north/"):
+        monkeypatch.setenv("TENANT", tenant)
+        folder.apply(db)
+    fill(db, prefix=b"south/")
+    folder.write(2, "", BACKFILL, f"stopped = True{RAISE}").apply(db)
+    monkeypatch.setenv("TENANT", "south/")
+    with pytest.raises(SchemaError, match="0002_step has stopped = True"):
+        folder.apply(db)
 
 
 def test_expired_rows_need_no_stop(folder, strict_db):

@@ -30,13 +30,20 @@ async def refuse_without_stop(db: AsyncTransactionClient, folder: Folder, state:
     """Raise SchemaError if a file that is not applied yet needs a stop in this store. Writes nothing."""
     for file in range(state.folder.initial, len(folder.names)):
         migration = folder.migrations[file]
-        if state.is_applied(folder, file):
+        if _is_applied_to_all(folder, state, file):
             continue
         if not any(step.narrowed_field for step in migration.steps):
             if migration.is_stopped:
                 await _refuse_any_row(db, folder, state, file)
         elif migration.is_stopped or _follows_function(folder, state, file):
             await _refuse_unreadable(db, folder, state, file, pace)
+
+
+def _is_applied_to_all(folder: Folder, state: State, file: int) -> bool:
+    """A table is behind the folder after a restore, or if another tenant shares the folder's first table."""
+    behind = {place for place, record in state.records.items() if record.position.applied <= file}
+    own = (task for task in folder.tasks if task.file == file) if behind else ()
+    return state.is_applied(folder, file) and all(behind.isdisjoint(task.places) for task in own)
 
 
 def _follows_function(folder: Folder, state: State, file: int) -> bool:
