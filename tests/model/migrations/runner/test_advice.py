@@ -69,3 +69,17 @@ def test_a_list_of_steps_with_an_unknown_name_gets_a_warning(shop, db, caplog):
         shop.write(2, code=f"{RAISE}afer = [{BACKFILL}]")
         call()
         assert "`afer` has steps that never run" in caplog.text
+
+
+def test_a_backfill_for_a_failed_step_never_gets_the_names_of_a_later_file(shop, db):
+    check = 'AddCheck("user", "some", c.credit > 0)'
+    shop.write(2, "", check).write(3, 'RenameField("user", "credit", "points")').apply(db)
+    advice = "in `before` of a new file, because 0003_step has already renamed"
+    with pytest.raises(SchemaError, match=f"0002_step failed.*{advice}"):
+        shop.finish(db)
+    shop.write(2, "", f"{BACKFILL}, {check}", RAISE)
+    for call in (shop.apply, shop.finish):
+        with pytest.raises(SchemaError, match=advice):
+            call(db)
+    shop.write(2, "", check).write(4, BACKFILL, code=RAISE.replace("credit", "points")).deploy(db)
+    assert column(db, "points") == [1, 2, 3, 4, 5]

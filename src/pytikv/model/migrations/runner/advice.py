@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from pytikv.model.catalog.closed_tables import LET_COMPLETE
 from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner.history import place_for_function
 from pytikv.model.migrations.runner.losses import doubted_drops, repeated_drops
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
@@ -150,16 +151,18 @@ def within_step(error: str) -> str:
     return error.replace(MIGRATE, own_table).replace(f": {LET_COMPLETE}", ". ")
 
 
-def after_failure(state: State, task: Task) -> str:
+def after_failure(folder: Folder, state: State, task: Task) -> str:
     """Return what to do about a step that has failed and was taken back."""
     advice = "Correct the rows or the step, and run the command again"
     if task.kind is not Kind.STEP:
         return advice
     if not task.is_data:
+        place = place_for_function(folder, state, task) or (
+            "before this step, in the same file, and a store that has finished that file then needs --skip for it"
+        )
         return (
-            "Correct the rows, and run the command again. A Backfill that corrects them must stand before this step, "
-            "in the same file, and a store that has finished that file then needs --skip for it. Edit the step itself "
-            "only if no store has finished it, and otherwise undo it in a new file"
+            f"Correct the rows, and run the command again. A Backfill that corrects them must stand {place}. Edit the "
+            "step itself only if no store has finished it, and otherwise undo it in a new file"
         )
     advice += f". After an edit, a store that has finished the step needs apply with --skip {skip_name(task)}"
     return f"{advice}. The backfill {_PASSED_ROWS}" if _has_changed_rows(state, task) else advice

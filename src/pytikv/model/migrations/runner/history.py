@@ -8,6 +8,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.records import Position, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
+from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.storage.place import Place
 
@@ -65,6 +66,7 @@ def check_history(folder: Folder, state: State, skip: Collection[str] = ()) -> N
                 if not is_later_use(folder, state, task):
                     _check_skipped(folder, state, task, edit, skip)
             _check_backfills(tasks, history)
+            _check_names(folder, state, own, skip)
 
 
 def _check_owner(folder: Folder, place: Place, record: TableRecord) -> None:
@@ -194,6 +196,23 @@ def _position_of(state: State, place: Place) -> Position:
 
 def _is_cancelled(folder: Folder, task: Task) -> bool:
     return task.is_data and folder.canceller_of(task) is not None
+
+
+def place_for_function(folder: Folder, state: State, task: Task) -> str:
+    """Tell where a function belongs if a later file has renamed fields of a pending step's table. Empty: none has."""
+    for later in folder.tasks:
+        is_rename = later.file > task.file and isinstance(later.step, RenameField) and later.place in task.places
+        if is_rename and not state.is_pending(later) and later.place not in state.passed_by(task):
+            return f"in `before` of a new file, because {folder.names[later.file]} has already renamed a field"
+    return ""
+
+
+def _check_names(folder: Folder, state: State, tasks: list[Task], skip: Collection[str]) -> None:
+    """Raise SchemaError for a function that was added too late to get the names of its own step."""
+    for task in tasks:
+        is_due = task.is_data and state.is_pending(task) and skip_name(task) not in skip
+        if is_due and not _is_cancelled(folder, task) and (place := place_for_function(folder, state, task)):
+            raise SchemaError(f"`{task}` of {folder.names[task.file]} must stand {place}. Give it the new names")
 
 
 def _check_backfills(tasks: list[Task], record: TableRecord) -> None:

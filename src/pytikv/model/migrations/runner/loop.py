@@ -310,7 +310,7 @@ class Runner:
         failed = await self._withdraw(state, task, reason[:_ERROR_LENGTH])
         if self._options.command != "finish" and is_cancelled(self._folder, failed, task, len(self._folder.names)):
             return
-        advice = after_failure(failed, task)
+        advice = after_failure(self._folder, failed, task)
         if is_refusal and not isinstance(error, JobCancelled):
             raise SchemaError(f"{name} failed to {task}: {reason} {advice}") from error
         error.add_note(f"{name} failed to {task}. {advice}.")
