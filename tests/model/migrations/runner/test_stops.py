@@ -1,6 +1,7 @@
 """A file can require a stop, and `apply` enforces that wherever the new release could not read a row."""
 
 import datetime
+import enum
 import weakref
 from typing import Literal
 
@@ -8,7 +9,7 @@ import pytest
 
 from pytikv.model import SchemaError, Table
 from tests.model.migrations.make.folders import record
-from tests.model.migrations.runner.shop import BACKFILL, RAISE, column, pairs, users
+from tests.model.migrations.runner.shop import BACKFILL, ORDER, RAISE, USER, column, fill, pairs, users
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -87,6 +88,109 @@ def test_a_later_file_that_undoes_the_change_needs_no_stop(folder, strict_db):
     folder.make([old], "undo")
     folder.deploy(strict_db)
     assert old.get(strict_db, 1).x is None
+
+
+@pytest.mark.parametrize("is_stopped", [True, False])
+def test_a_later_file_that_allows_other_values_does_not_lift_the_stop(folder, strict_db, caplog, is_stopped):
+    old, narrow, new = (trips({"x": hint}) for hint in (Literal["a", "b"], Literal["a"], Literal["a", "c"]))
+    folder.make([old], "initial")
+    folder.apply(strict_db)
+    put(old, strict_db, {"x": "b"})
+    path = folder.make([narrow], "narrow")
+    folder.make([new], "other")
+    if is_stopped:
+        with pytest.raises(SchemaError, match=r"0002_narrow cannot be applied.*could not read all rows"):
+            folder.apply(strict_db)
+    else:
+        path.write_text(path.read_text().replace("stopped = True", ""))
+        folder.apply(strict_db)
+        assert "Row does not fit a stored row of table 'trip'" in caplog.text
+    put(old, strict_db, {"x": "a"})
+    folder.deploy(strict_db)
+    assert new.get(strict_db, 1).x == "a"
+
+
+@pytest.mark.parametrize("toggled", [f"b{second}{third}" for second in "bcd" for third in "bde"])
+def test_apply_passes_generated_types_only_if_the_last_release_reads_the_row(folder, strict_db, toggled):
+    members, name, used = {"a", "b", "c"}, "x", []
+    old = new = trips({name: Literal["a", "b", "c"]})
+    folder.make([old], "initial")
+    folder.apply(strict_db)
+    put(old, strict_db, {"x": "b"})
+    for member in toggled:
+        members ^= {member}
+        used.append("b" in members)
+        if len(used) == 2:
+            folder.make(
+                [trips({f"{name}x": new.cls.__annotations__[name]})], "name", renames={f"trip.{name}": f"{name}x"}
+            )
+            name += "x"
+        new = trips({name: Literal[tuple(sorted(members))]})
+        folder.make([new], "type")
+    try:
+        folder.apply(strict_db)
+    except SchemaError:
+        # The next file has not undone the first, or the last has repeated it.
+        assert not all(used[1:])
+    else:
+        assert getattr(new.get(strict_db, 1), name) == "b"
+        folder.finish(strict_db)
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_undoing_a_narrower_type_follows_the_field_through_a_rename(shop, db, is_applied):
+    shop.write(2, 'AddField("user", "x", int | None)').deploy(db)
+    shop.write(3, "", 'AlterField("user", "x", int), SetMissing("user", "x", 0)', f"stopped = {not is_applied}")
+    shop.write(4, 'RenameField("user", "x", "y")')
+    if is_applied:
+        shop.apply(db)
+    shop.write(5, "", 'AlterField("user", "y", int | None)').deploy(db)
+    assert (column(db, "y"), shop.states(db)) == ([None] * 5, ["finished"] * 5)
+
+
+def test_another_field_of_the_former_name_undoes_nothing(shop, db):
+    shop.write(2, 'AddField("user", "x", int | None, missing=1)').deploy(db)
+    shop.write(3, "", 'AlterField("user", "x", int)').write(4, 'RenameField("user", "x", "y")')
+    shop.write(5, 'AddField("user", "x", int, missing=2)', 'AlterField("user", "x", int | None)')
+    shop.apply(db, stopped=True)
+    assert shop.status(db)[2].steps[0].state == "done"
+
+
+def test_a_new_member_with_the_number_of_a_removed_one_undoes_nothing(folder, strict_db):
+    kinds = [enum.Enum("Kind", names) for names in ("BUS SHIP", "BUS", "BUS TRAIN")]
+    old, narrow, new = (trips({"x": kind}) for kind in kinds)
+    folder.make([old], "initial")
+    folder.apply(strict_db)
+    put(old, strict_db, {"x": kinds[0](2)})
+    folder.make([narrow], "narrow")
+    folder.make([new], "other")
+    with pytest.raises(SchemaError, match="0002_narrow"):
+        folder.apply(strict_db)
+    with pytest.raises(SchemaError, match="0002_narrow failed"):
+        folder.apply(strict_db, stopped=True)
+    assert old.get(strict_db, 1).x.name == "SHIP"
+
+
+def test_a_narrower_type_without_the_option_waits_for_the_backfill_that_its_rows_need(shop, db):
+    shop.write(2, 'AddField("user", "x", int | None)').deploy(db)
+    shop.write(3, "", 'Backfill("user", fill)', "def fill(row): return {'x': 1}")
+    with pytest.raises(SchemaError, match=r"0004_step cannot be applied.*a Backfill in an earlier release"):
+        shop.write(4, "", 'AlterField("user", "x", int)').apply(db)
+    shop.release(3).deploy(db)
+    assert len(shop.write(5, "", BACKFILL, RAISE).deploy(db)) == 2
+
+
+def test_each_tenant_needs_the_stop_although_all_share_the_first_table(folder, db, monkeypatch):
+    tables = ORDER % "" + ", " + USER % ", prefix=os.environ['TENANT'].encode()"
+    folder.write(1, tables, code="import os")
+    for tenant in ("south/", "north/"):
+        monkeypatch.setenv("TENANT", tenant)
+        folder.apply(db)
+    fill(db, prefix=b"south/")
+    folder.write(2, "", BACKFILL, f"stopped = True{RAISE}").apply(db)
+    monkeypatch.setenv("TENANT", "south/")
+    with pytest.raises(SchemaError, match="0002_step has stopped = True"):
+        folder.apply(db)
 
 
 def test_expired_rows_need_no_stop(folder, strict_db):

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from pytikv.model.catalog.closed_tables import LET_COMPLETE
 from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.runner.history import place_for_function
 from pytikv.model.migrations.runner.losses import doubted_drops, repeated_drops
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
@@ -41,7 +42,7 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         yield from doubted_drops(folder, state, pending)
         yield from _functions_behind_drops(folder, state, pending)
         yield from _functions_after_restore(folder, state, tasks)
-    for task in repeated_drops(state, tasks):
+    for task in repeated_drops(folder, state, tasks):
         yield f"`{task}` of {folder.names[task.file]} runs again, and deletes what a restore has brought back"
     yield from _repeated_backfills(folder, state)
     for task in tasks:
@@ -74,7 +75,7 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
 
 def _functions_behind_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
     drops = [task for task in pending if task.is_drop and task.loss]
-    functions = [task for task in pending if task.is_data and task.file >= state.folder.position.applied]
+    functions = [task for task in pending if task.is_data and not state.is_applied(folder, task.file)]
     for drop, function in itertools.product(drops, functions):
         if drop.file < function.file and drop.place in state.existing.intersection(function.places):
             yield (
@@ -86,7 +87,7 @@ def _functions_behind_drops(folder: Folder, state: State, pending: Sequence[Task
 def _functions_after_restore(folder: Folder, state: State, planned: Sequence[Task]) -> Iterator[str]:
     """The store does not know whether the programs were rolled back together with the table."""
     for task in planned:
-        is_repeated = task.is_after and task.file < state.folder.position.finished and task.place in state.existing
+        is_repeated = task.is_after and state.is_finished(folder, task.file) and task.place in state.existing
         if task.kind is Kind.STEP and task.is_data and is_repeated:
             name = folder.names[task.file]
             yield (
@@ -150,16 +151,18 @@ def within_step(error: str) -> str:
     return error.replace(MIGRATE, own_table).replace(f": {LET_COMPLETE}", ". ")
 
 
-def after_failure(state: State, task: Task) -> str:
+def after_failure(folder: Folder, state: State, task: Task) -> str:
     """Return what to do about a step that has failed and was taken back."""
     advice = "Correct the rows or the step, and run the command again"
     if task.kind is not Kind.STEP:
         return advice
     if not task.is_data:
+        place = place_for_function(folder, state, task) or (
+            "before this step, in the same file, and a store that has finished that file then needs --skip for it"
+        )
         return (
-            "Correct the rows, and run the command again. A Backfill that corrects them must stand before this step, "
-            "in the same file, and a store that has finished that file then needs --skip for it. Edit the step itself "
-            "only if no store has finished it, and otherwise undo it in a new file"
+            f"Correct the rows, and run the command again. A Backfill that corrects them must stand {place}. Edit the "
+            "step itself only if no store has finished it, and otherwise undo it in a new file"
         )
     advice += f". After an edit, a store that has finished the step needs apply with --skip {skip_name(task)}"
     return f"{advice}. The backfill {_PASSED_ROWS}" if _has_changed_rows(state, task) else advice

@@ -29,11 +29,12 @@ from pytikv.model.migrations.runner.losses import refuse_repeated_drops
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.status import StepStatus, steps_of
-from pytikv.model.migrations.runner.stops import refuse_without_stop
+from pytikv.model.migrations.runner.stops import due_narrowings, refuse_without_stop
 from pytikv.model.migrations.runner.store import StateChanged, commit, folder_and_state, read_state, write_state
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.runner.work import NO_ROWS, Work
 from pytikv.model.migrations.steps.data import Backfill, Run
+from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
@@ -140,15 +141,16 @@ class Runner:
 
     async def try_classes(self) -> None:
         """Warn if the program's classes misread the first rows of their tables."""
-        pending = [task for task in self._folder.tasks if self._state.is_pending(task)]
-        narrowed = [task.place for task in pending if task.step and task.step.narrowed_field]
+        narrowed = [task.place for task in due_narrowings(self._folder, self._state, range(len(self._folder.names)))]
         await warn_of_classes(self._db, self._folder.places, narrowed)
 
     async def _advance(self, state: State, tasks: Sequence[Task]) -> FunctionCall | None:
         task = tasks[0]
         await self._check_adoptions(state, tasks)
-        if not effects.has_work(state, task):
+        if not self._has_work(state, task):
             await self._complete_first(state, tasks)
+        elif await self._build_postponed(state):
+            return None
         elif task.kind in (Kind.STEP, Kind.END_ADOPTION) and not state.is_running(task):
             await self._begin(state, task)
         elif task.kind is Kind.END_CREATION:
@@ -161,6 +163,27 @@ class Runner:
             with self._leases_for(state, task):
                 await self._work(state, task)
         return None
+
+    def _has_work(self, state: State, task: Task) -> bool:
+        """A store that is being created postpones the build of an index, unless its rows may refuse that index."""
+        if not effects.has_work(state, task):
+            return False
+        is_plain = isinstance(task.step, AddIndex) and not task.step.index.is_unique and not state.is_running(task)
+        return not (is_plain and self._skips_waits(state, task) and self._folder.canceller_of(task) is None)
+
+    async def _build_postponed(self, state: State) -> bool:
+        """Build these indexes, since any work may read them. Return whether there were some."""
+        for place in state.incomplete if effects.is_being_created(self._folder, state) else ():
+            task = Task(Kind.REPAIR, 0, (place,))
+            work = Work(self._db, state, task, self._options.pace, None)
+            try:
+                with self._leases_for(state, task):
+                    if state.records[place].running is None and await work.build_missing():
+                        return True
+            except SchemaError:
+                await self._require(state)
+                raise
+        return False
 
     async def _check_adoptions(self, state: State, tasks: Sequence[Task]) -> None:
         for task in tasks:
@@ -179,7 +202,7 @@ class Runner:
     async def _complete_first(self, state: State, tasks: Sequence[Task]) -> None:
         new, done = state, list[Task]()
         for task in tasks:
-            if effects.has_work(new, task):
+            if self._has_work(new, task):
                 break
             new = effects.completed(self._folder, new, task)
             done.append(task)
@@ -287,7 +310,7 @@ class Runner:
         failed = await self._withdraw(state, task, reason[:_ERROR_LENGTH])
         if self._options.command != "finish" and is_cancelled(self._folder, failed, task, len(self._folder.names)):
             return
-        advice = after_failure(failed, task)
+        advice = after_failure(self._folder, failed, task)
         if is_refusal and not isinstance(error, JobCancelled):
             raise SchemaError(f"{name} failed to {task}: {reason} {advice}") from error
         error.add_note(f"{name} failed to {task}. {advice}.")

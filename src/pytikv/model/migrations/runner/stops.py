@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 import functools
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.transitions import is_empty
@@ -16,6 +16,7 @@ from pytikv.model.migrations.runner.scans import Scan
 from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.steps.fields import AlterField
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.stored_rows import StoredRow
@@ -27,14 +28,30 @@ _STOP = "stop all programs that use the tables, and run apply with --stopped (st
 
 async def refuse_without_stop(db: AsyncTransactionClient, folder: Folder, state: State, pace: Pace) -> None:
     """Raise SchemaError if a file that is not applied yet needs a stop in this store. Writes nothing."""
-    for file in range(max(state.folder.position.applied, state.folder.initial), len(folder.names)):
+    for file in range(state.folder.initial, len(folder.names)):
         migration = folder.migrations[file]
-        if not migration.is_stopped:
+        if _is_applied_to_all(folder, state, file):
             continue
-        if any(step.narrowed_field for step in migration.steps):
+        if not any(step.narrowed_field for step in migration.steps):
+            if migration.is_stopped:
+                await _refuse_any_row(db, folder, state, file)
+        elif migration.is_stopped or _follows_function(folder, state, file):
             await _refuse_unreadable(db, folder, state, file, pace)
-        else:
-            await _refuse_any_row(db, folder, state, file)
+
+
+def _is_applied_to_all(folder: Folder, state: State, file: int) -> bool:
+    """A table is behind the folder after a restore, or if another tenant shares the folder's first table."""
+    behind = {place for place, record in state.records.items() if record.position.applied <= file}
+    own = (task for task in folder.tasks if task.file == file) if behind else ()
+    return state.is_applied(folder, file) and all(behind.isdisjoint(task.places) for task in own)
+
+
+def _follows_function(folder: Folder, state: State, file: int) -> bool:
+    """The files of pytikv 0.5 have no `stopped`, but that version let none pass a function that prepares its rows."""
+    narrowed = {task.place for task in due_narrowings(folder, state, [file])}
+    return any(
+        task.is_data and task.is_after and narrowed & set(task.places) for task in pending_tasks(folder, state, file)
+    )
 
 
 async def _refuse_any_row(db: AsyncTransactionClient, folder: Folder, state: State, file: int) -> None:
@@ -47,8 +64,8 @@ async def _refuse_any_row(db: AsyncTransactionClient, folder: Folder, state: Sta
 
 async def _refuse_unreadable(db: AsyncTransactionClient, folder: Folder, state: State, file: int, pace: Pace) -> None:
     due = [task for task in pending_tasks(folder, state, len(folder.names)) if task.kind is not Kind.SKIP]
-    for at, task in enumerate(due):
-        if task.file == file and (faults := await _unreadable_rows(db, state, due[: at + 1], pace)):
+    for task in due_narrowings(folder, state, [file]):
+        if faults := await _unreadable_rows(db, state, due[: due.index(task) + 1], pace):
             raise SchemaError(
                 f"{folder.names[file]} cannot be applied, because its release could not read all rows of table "
                 f"{task.place.name!r}: {faults.rstrip('.')}. First correct these rows, as by a Backfill in an earlier "
@@ -56,13 +73,27 @@ async def _refuse_unreadable(db: AsyncTransactionClient, folder: Folder, state: 
             )
 
 
+def due_narrowings(folder: Folder, state: State, files: Container[int]) -> list[Task]:
+    """Return the pending steps of some files that exclude values. A skipped one leaves that to the type after it."""
+    pending = {task.key: task for task in pending_tasks(folder, state, len(folder.names))}
+    narrowings = [task for task in folder.tasks if task.file in files and task.step and task.step.narrowed_field]
+    found = []
+    for narrowing in narrowings:
+        task: Task | None = narrowing
+        while task is not None and pending.get(task.key) != task:
+            task = folder.canceller_of(task)
+        if task is not None and isinstance(task.step, AlterField):
+            found.append(task)
+    return found
+
+
 async def _unreadable_rows(db: AsyncTransactionClient, state: State, tasks: Sequence[Task], pace: Pace) -> str:
     """Describe the stored rows that the last of some tasks excludes, or return an empty text."""
     task = tasks[-1]
-    if task.step is None or not task.step.narrowed_field or task.place not in state.existing:
+    if not isinstance(task.step, AlterField) or task.place not in state.existing:
         return ""
     schema, now = schemas_after(state, tasks)[task.place.name], (await db.current_timestamp()).datetime
-    test = functools.partial(_ReadableRows, schema, schema.present_name(task.step.narrowed_field), now)
+    test = functools.partial(_ReadableRows, schema, schema.present_name(task.step.path[0]), now)
     return await Scan(db, schema, test, pace, None).faults_in([prefix_range(task.place.rows_head)])
 
 
