@@ -331,6 +331,28 @@ def test_a_strict_write_finds_a_region_that_was_merged(model, write: str) -> Non
     assert [request.context.is_retry_request for _, _, request in model.calls] == [False, False]
 
 
+@pytest.mark.parametrize("is_merged", [True, False])
+def test_a_strict_range_delete_goes_on_only_if_its_region_was_merged(model, is_merged: bool) -> None:
+    kv = model.client(atomic=True, retry_lost_writes=False)
+    kv.put(b"k", b"v")
+
+    def remove_peer(address, name, request):
+        if name != "RawDeleteRange":
+            return None
+        model.fault = lambda *_: None
+        model.regions[0].id += is_merged
+        return error_of("region_not_found", "region 1 not found")
+
+    model.fault = remove_peer
+    if is_merged:
+        kv.delete_prefix(b"k")
+        assert kv.get(b"k") is None
+    else:
+        with pytest.raises(ConnectionFailed) as caught:
+            kv.delete_prefix(b"k")
+        assert caught.value.outcome is Outcome.UNDETERMINED
+
+
 @pytest.mark.parametrize("seed", range(40))
 def test_only_the_time_of_its_own_attempt_makes_a_refusal_doubtful(model, seed: int) -> None:
     rng = random.Random(seed)

@@ -42,6 +42,7 @@ from pytikv.client.connections.rpcs import (
     RAW_BATCH_PUT,
     RAW_COMPARE_AND_SWAP,
     RAW_DELETE,
+    RAW_DELETE_RANGE,
     RAW_PUT,
     RAW_SCAN,
 )
@@ -67,7 +68,7 @@ _UNREACHABLE_S: Final = 0.5
 _READS_OF_MANY: Final = (RAW_BATCH_GET, RAW_SCAN, KV_BATCH_GET, KV_SCAN)
 _MAY_COMMIT: Final = (KV_PREWRITE, KV_COMMIT)
 # A store makes one Raft command of each of these.
-_RAW_WRITES: Final = (RAW_PUT, RAW_DELETE, RAW_BATCH_PUT, RAW_BATCH_DELETE, RAW_COMPARE_AND_SWAP)
+_RAW_WRITES: Final = (RAW_PUT, RAW_DELETE, RAW_BATCH_PUT, RAW_BATCH_DELETE, RAW_DELETE_RANGE, RAW_COMPARE_AND_SWAP)
 _MISMATCH: Final = ("tls", "protocol")
 
 
