@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.calls.current import current_context, current_deadline
-from pytikv.jobs import releases, worker
+from pytikv.jobs import crews, releases, worker
 from tests.jobs.counting import Increment, counters, fill, process_pool, run
 from tests.support.executors import Elsewhere
 
@@ -51,6 +51,35 @@ def test_the_parcel_travels_once_to_each_process(served, monkeypatch, count):
     assert counters(served) == [1] * 60
     assert len(executor.shown) > 30
     assert sorted(executor.deliveries) == list(range(count))
+
+
+class LongTurn(Processes):
+    """Process 0 takes the parcel that process 1 has asked for, and its turn lasts until process 1 has worked."""
+
+    def __init__(self, monkeypatch):
+        super().__init__(monkeypatch, 2)
+        self.held, self.outcome, self.idle_turns = Future(), None, 0
+
+    def submit(self, function, /, parcel, *args):
+        is_long = function is worker.pytikv_turn and parcel.content[2] and self.outcome is None
+        self.at = 0 if is_long or function is worker.try_parcel or self.held.done() else 1
+        future = self.run(function, parcel, *args)
+        if is_long:
+            self.outcome = future.result()
+            return self.held
+        if self.at == 1 and self.outcome is not None:
+            self.idle_turns += 1
+            if self.idle_turns == 50 or not isinstance(future.result(), worker.Missing):
+                self.held.set_result(self.outcome)
+        return future
+
+
+def test_a_process_does_not_stay_idle_while_another_works_with_its_parcel(served, monkeypatch):
+    monkeypatch.setattr(crews, "_DELIVERY_S", 0.001)
+    executor = LongTurn(monkeypatch)
+    run(served, executor=executor)
+    assert counters(served) == [1] * 60
+    assert 0 < executor.idle_turns < 50
 
 
 @dataclasses.dataclass

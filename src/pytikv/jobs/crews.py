@@ -255,8 +255,8 @@ class _ThreadPool(_Pool):
 class _ProcessPool(_Pool):
     """Sends the parcel once for each process that lacks it.
 
-    An executor chooses the worker of a task. A process that lacks the parcel returns its turns at once, so it is
-    usually the one that is free for the next.
+    An executor chooses the worker of a task, so the parcel may reach another process. One that still returns turns
+    which were sent well after the parcel gets it again.
     """
 
     def __init__(self, rt: Runtime, executor: Executor, parcel: worker.Parcel, writes: bool) -> None:
@@ -264,7 +264,7 @@ class _ProcessPool(_Pool):
         self._parcel = parcel
         self._context = current_context()
         self._lacking: set[str] = set()
-        self._on_their_way: set[str] = set()
+        self._due_at: dict[str, float] = {}
         self._has_old_workers = False
 
     async def try_parcel(self) -> None:
@@ -276,7 +276,8 @@ class _ProcessPool(_Pool):
         if self._has_old_workers:
             return await self._send(self._parcel, order)
         if self._lacking:
-            return await self._deliver(self._lacking.pop(), order)
+            self._due_at[self._lacking.pop()] = self._rt.now() + _DELIVERY_S
+            return await self._send(self._parcel, order)
         try:
             return await self._send(worker.emptied(self._parcel), order)
         except InvalidArgument:
@@ -284,19 +285,12 @@ class _ProcessPool(_Pool):
             self._note_old_worker()
             return None
 
-    async def _deliver(self, process: str, order: Order) -> Ended | None:
-        self._on_their_way.add(process)
-        try:
-            return await self._send(self._parcel, order)
-        finally:
-            self._on_their_way.discard(process)
-
     async def _send(self, parcel: worker.Parcel, order: Order) -> Ended | None:
-        sealed = worker.Sealed(order, self._context)
+        sealed, sent_at = worker.Sealed(order, self._context), self._rt.now()
         ended = await self.result(lambda: self._executor.submit(worker.pytikv_turn, parcel, sealed), order.seconds)
         if not isinstance(ended, worker.Missing):
             return ended
-        if ended.process in self._on_their_way:
+        if sent_at < self._due_at.get(ended.process, sent_at):
             # Until its parcel arrives, that process would return turns as fast as they come.
             await self._rt.sleep(_DELIVERY_S)
         else:
