@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
-import functools
 import json
-import os
 import queue
 import ssl
+import tempfile
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -23,8 +22,11 @@ from pytikv.errors import ConnectionFailed, Outcome, TikvError
 from pytikv.k8s import OperatorClient, Secret, secret_tls
 from pytikv.k8s.locate import reach
 from pytikv.rt.aio import AioRuntime
+from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
+from pytikv.tools.doctor.site import open_site
+from pytikv.tools.doctor.tls import certificates
 from tests.support.kube.certificates import Authority
 from tests.support.kube.serving import StreamServer
 from tests.support.serving import Serving
@@ -146,39 +148,82 @@ class Objects:
         return 404, {"reason": "NotFound"}
 
 
-def test_the_files_of_long_commands_follow_the_secret(api_at, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_key_is_on_the_disk_while_a_client_is_open(api_at, tmp_path: Path, monkeypatch) -> None:
+    (temporary := tmp_path / "temporary").mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(temporary))
+    api_at(Objects(Authority()))
+    with contextlib.closing(reach("shop", "orders")) as route:
+        load_client_tls(route.tls).context()
+        assert list(temporary.iterdir()) == []
+        assert "PRIVATE" not in repr(route.tls) + repr(route.tls.read())
+
+
+def test_the_connections_of_long_commands_follow_the_secret(api_at, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secret_tls, "_LOOK_AGAIN_S", 0.01)
-    objects = Objects(Authority())
+    objects = Objects(Authority("old"))
     api_at(objects)
 
-    def is_renewed(path: Path) -> bool:
-        return objects.pair.cert in path.read_bytes()
-
-    async def main() -> Path:
+    async def main() -> None:
         async with (
             contextlib.AsyncExitStack() as stack,
             plain_target(rt := AioRuntime(), Target("k8s", namespace="shop", name="orders"), ClientConfig()) as plain,
         ):
             stack.push_async_callback(rt.close)
-            path = Path(plain.config.tls.cert)
-            objects.pair = objects.authority.issue("renewed")
-            await asyncio.to_thread(until, functools.partial(is_renewed, path))
-            assert os.stat(path).st_mode & 0o077 == 0
-        return path
+            tls = load_client_tls(plain.config.replace(gc_interval=None).tls)
+            assert tls.context() is tls.context()
+            objects.authority = Authority("renewed")
+            await asyncio.to_thread(until, lambda: "renewed" in str(tls.context().get_ca_certs()))
 
-    assert not asyncio.run(main()).parent.exists()
+    asyncio.run(main())
 
 
-def test_a_secret_that_cannot_be_used_does_not_replace_the_files(api_at, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_secret_that_cannot_be_used_does_not_replace_the_old_one(api_at, caplog: pytest.LogCaptureFixture) -> None:
     objects = Objects(Authority())
     api_at(objects)
     with contextlib.closing(reach("shop", "orders")) as route:
-        before = Path(route.tls.cert).read_bytes()
+        before = route.tls.read()
         objects.pair = objects.pair._replace(key=objects.authority.issue("other").key)
         read = route.secret.read_soon()
         until(read.done)
-        assert Path(route.tls.cert).read_bytes() == before
+        assert route.tls.read() == before
     assert "TLS key tls.key does not belong to cert tls.crt" in caplog.text
+
+
+def test_a_renewal_is_loaded_once_the_temporary_folder_works_again(api_at, tmp_path: Path, monkeypatch) -> None:
+    objects = Objects(Authority())
+    api_at(objects)
+    with contextlib.closing(reach("shop", "orders")) as route:
+        tls = load_client_tls(route.tls)
+        before = tls.context()
+        objects.pair = objects.authority.issue("renewed")
+        until(route.secret.read_soon().done)
+        monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "later"))
+        assert tls.context() is before
+        (tmp_path / "later").mkdir()
+        assert tls.context() is not before
+
+
+@pytest.mark.long
+def test_the_doctor_connects_with_the_secret_and_reads_its_expiry(api_at, tmp_path: Path) -> None:
+    authority = Authority()
+    cert, key = authority.issue("server", ["127.0.0.1"]).write(tmp_path, "server")
+
+    async def main() -> Any:
+        async with (
+            contextlib.AsyncExitStack() as stack,
+            plain_target(rt := AioRuntime(), Target("k8s", namespace="shop", name="orders"), ClientConfig()) as plain,
+        ):
+            stack.push_async_callback(rt.close)
+            site = await open_site(*plain)
+            try:
+                assert (site.raw_error, site.txn_error) == ("", "")
+                return await certificates(site, rt.now() + 30)
+            finally:
+                await site.close()
+
+    with Serving(tls=pytikv.TLS(cert=str(cert), key=str(key))) as server:
+        api_at(Objects(authority, server.url.removeprefix("tikv://")))
+        assert asyncio.run(main()).own_expires_at is not None
 
 
 @pytest.mark.long

@@ -20,6 +20,7 @@ from pytikv.errors import ConfigError, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime
+from pytikv.rt.tls import HeldTls
 from pytikv.settings.client_config import ClientConfig, GatheredConfig, check_config, gather_config
 from pytikv.types import KeyRange
 
@@ -83,7 +84,7 @@ def _anchored(place: Target) -> Target:
 
 def _with_anchored_tls(config: ClientConfig) -> ClientConfig:
     """Make the paths of TLS files absolute. They are read again when they change, and after a fork."""
-    if (tls := config.tls) is None:
+    if (tls := config.tls) is None or isinstance(tls, HeldTls):
         return config
     relative = {name: path for name, path in dataclasses.asdict(tls).items() if path and not os.path.isabs(path)}
     # Unlike `abspath`, this keeps the meaning of `..` after a link.

@@ -30,7 +30,7 @@ class Route(Protocol):
 
     @property
     def tls(self) -> TLS | None:
-        """Files with the certificates from Kubernetes, renewed until `close`. None for a cluster without TLS."""
+        """The certificates from Kubernetes, renewed until `close`. None for a cluster without TLS."""
         ...
 
     def runtime(self, rt: Runtime) -> Runtime:
@@ -80,7 +80,7 @@ class Plain(NamedTuple):
 
 @contextlib.asynccontextmanager
 async def plain_target(rt: Runtime, target: Target, config: ClientConfig) -> AsyncIterator[Plain]:
-    """Replace a `k8s://` target by PD's addresses and TLS files, for code that also connects without a client.
+    """Replace a `k8s://` target by PD's addresses and its certificates, for code that also connects without a client.
 
     Raises the errors of `find_route`.
     """

@@ -19,7 +19,7 @@ from pytikv.k8s.errors import Forbidden, NotFound, NotInstalled, is_temporary, n
 from pytikv.k8s.kubeconfig import Access, find_access
 from pytikv.k8s.port_forward import PortForwarder
 from pytikv.k8s.routed import Routed
-from pytikv.k8s.secret_tls import SecretFiles, SecretNames
+from pytikv.k8s.secret_tls import SecretNames, SecretTls
 from pytikv.k8s.v1 import TidbCluster
 from pytikv.k8s.v2 import Cluster
 from pytikv.rt.clock import monotonic
@@ -47,13 +47,13 @@ class KubernetesRoute:
     """How to connect to a cluster in Kubernetes (a `pytikv.client.kubernetes.Route`)."""
 
     endpoints: tuple[str, ...]
-    secret: SecretFiles | None
+    secret: SecretTls | None
     forwarder: PortForwarder | None
     is_in_pod: bool
 
     @property
     def tls(self) -> TLS | None:
-        return None if self.secret is None else self.secret.files
+        return None if self.secret is None else self.secret.tls
 
     def runtime(self, rt: Runtime) -> Runtime:
         if self.secret is None and self.forwarder is None and self.is_in_pod:
@@ -112,7 +112,7 @@ def _route(client: OperatorClient, access: Access, name: str, port_forward: bool
             raise ConfigError(f"cluster {name!r} uses PD in another Kubernetes cluster, which no port-forward reaches")
         secret = None
         if wants_tls and found.secrets is not None and found.endpoints:
-            secret = SecretFiles(client, found.secrets)
+            secret = SecretTls(client, found.secrets)
     except BaseException:
         client.close()
         raise

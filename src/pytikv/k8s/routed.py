@@ -16,7 +16,7 @@ from pytikv.client.connections.redirected import Locate, Redirected
 from pytikv.errors import ConfigError, TikvError
 from pytikv.k8s.errors import Forbidden
 from pytikv.k8s.port_forward import PortForwarder
-from pytikv.k8s.secret_tls import SecretFiles
+from pytikv.k8s.secret_tls import SecretTls
 from pytikv.rt.interface import Runtime, StreamProtocol, Transport
 from pytikv.rt.tls import TlsContext
 
@@ -30,9 +30,7 @@ class Routed(Redirected):
     The error for an unknown host name recommends a port-forward.
     """
 
-    def __init__(
-        self, rt: Runtime, locate: Locate, secret: SecretFiles | None, forwarder: PortForwarder | None
-    ) -> None:
+    def __init__(self, rt: Runtime, locate: Locate, secret: SecretTls | None, forwarder: PortForwarder | None) -> None:
         super().__init__(rt, locate)
         self._secret = secret
         self._forwarder = forwarder

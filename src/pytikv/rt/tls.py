@@ -2,7 +2,7 @@
 
 Each new connection checks the inode, size, modification and change time of the files and loads them again if something
 changed, so a renewed certificate needs no restart. A check costs one `stat` for each file, microseconds compared with a
-handshake. Open connections keep their old certificate.
+handshake. Open connections keep their old certificate. `HeldTls` is renewed in the same way, but from memory.
 
 If changed files cannot be used, for example because the new key is still missing, the last good context stays in use
 and one warning is logged. The files are loaded again after their next change.
@@ -17,6 +17,7 @@ import dataclasses
 import logging
 import os
 import threading
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol
 
 from pytikv.errors import ConfigError
@@ -39,6 +40,30 @@ class TLS:
     ca: str | None = None
     cert: str | None = None
     key: str | None = None
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Pems:
+    """The contents of the three files of a `TLS`."""
+
+    ca: bytes
+    cert: bytes
+    key: bytes = dataclasses.field(repr=False)
+
+
+class HeldTls(TLS):
+    """Certificates in the memory of this process. `read` returns the latest, and must not block.
+
+    The paths only name them in messages. Files exist just while the ssl module loads them, so a process that is killed
+    leaves no key behind.
+    """
+
+    __slots__ = ("read",)
+    read: Callable[[], Pems]
+
+    def __init__(self, read: Callable[[], Pems]) -> None:
+        super().__init__("ca.crt", "tls.crt", "tls.key")
+        object.__setattr__(self, "read", read)
 
 
 class TlsContext(Protocol):
@@ -76,13 +101,30 @@ class FileTlsContext:
                     self._context = self._build()
                 except ConfigError as error:
                     logger.warning("the changed TLS files cannot be used, so the old ones stay in use: %s", error)
+                except OSError as error:
+                    # The certificates are not at fault, so the next connection tries again.
+                    logger.warning("the renewed certificates cannot be loaded yet: %s", error)
+                    return self._context
                 self._seen = seen
             return self._context
 
-    def _fingerprint(self) -> Fingerprint:
+    def _fingerprint(self) -> Fingerprint | Pems:
+        if isinstance(self._files, HeldTls):
+            return self._files.read()
         return tuple(_stat(path) for path in (self._files.ca, self._files.cert, self._files.key))
 
     def _build(self) -> ssl.SSLContext:
+        if not isinstance(self._files, HeldTls):
+            return self._load(self._files)
+        import tempfile
+
+        with tempfile.TemporaryDirectory(prefix="pytikv-") as folder:
+            try:
+                return self._load(_written(self._files, folder))
+            except ConfigError as error:
+                raise ConfigError(str(error).replace(folder + os.sep, "")) from None
+
+    def _load(self, files: TLS) -> ssl.SSLContext:
         import ssl
 
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if self._server_side else ssl.PROTOCOL_TLS_CLIENT)
@@ -90,8 +132,8 @@ class FileTlsContext:
         context.set_alpn_protocols(_ALPN)
         # An intermediate authority in the CA file is trusted without its root, as by TiKV and by Go.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        _load_ca(context, self._files.ca, system=not self._server_side)
-        _load_pair(context, self._files.cert, self._files.key)
+        _load_ca(context, files.ca, system=not self._server_side)
+        _load_pair(context, files.cert, files.key)
         if self._server_side and self._require_client_cert:
             context.verify_mode = ssl.CERT_REQUIRED
         return context
@@ -125,6 +167,24 @@ def load_server_tls(files: TLS, require_client_cert: bool = False) -> FileTlsCon
     if require_client_cert and files.ca is None:
         raise ConfigError("requiring client certificates needs ca, to verify them")
     return FileTlsContext(files, server_side=True, require_client_cert=require_client_cert, server_name=None)
+
+
+def read_certificate(files: TLS) -> bytes:
+    """Return this side's certificate in PEM, or nothing if there is none. Blocks."""
+    if isinstance(files, HeldTls):
+        return files.read().cert
+    if files.cert is None:
+        return b""
+    with open(files.cert, "rb") as file:
+        return file.read()
+
+
+def _written(held: HeldTls, folder: str) -> TLS:
+    paths = [os.path.join(folder, str(name)) for name in (held.ca, held.cert, held.key)]
+    for path, data in zip(paths, dataclasses.astuple(held.read()), strict=True):
+        with open(path, "wb") as file:
+            file.write(data)
+    return TLS(*paths)
 
 
 def _stat(path: str | None) -> tuple[int, int, int, int] | None:

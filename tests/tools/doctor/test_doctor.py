@@ -348,7 +348,9 @@ def test_the_certificate_of_the_client(tmp_path: Path, days: float, severity: st
     (tmp_path / "client").mkdir()
     cert, key = certificate(tmp_path, 90)
     own, own_key = certificate(tmp_path / "client", days)
-    assert expiry_of(str(own)) == x509.load_pem_x509_certificate(own.read_bytes()).not_valid_after_utc.timestamp()
+    assert (
+        expiry_of(own.read_bytes()) == x509.load_pem_x509_certificate(own.read_bytes()).not_valid_after_utc.timestamp()
+    )
     with Serving(tls=pytikv.TLS(cert=str(cert), key=str(key))) as server:
         seen = Seen(f"{server.url}?ca={cert}&cert={own}&key={own_key}")
     assert seen.severity("tls") == severity, seen.words("tls")

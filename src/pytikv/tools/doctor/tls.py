@@ -7,10 +7,9 @@ import datetime
 import re
 import socket
 import ssl
-from pathlib import Path
 from typing import Any, Final
 
-from pytikv.rt.tls import TLS, load_client_tls
+from pytikv.rt.tls import TLS, load_client_tls, read_certificate
 from pytikv.settings.url import is_loopback, split_endpoint
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.site import CannotCheck, Site
@@ -38,16 +37,16 @@ async def certificates(site: Site, deadline: float) -> ev.Certificates:
     asked = await site.rt.gather(*(site.rt.run_blocking(_certificate, site, tls, one, timeout_s) for one in addresses))
     found = tuple(one for one in asked if one is not None)
     now = site.rt.time()
-    own = None if tls.cert is None else await site.rt.run_blocking(expiry_of, tls.cert)
+    own = expiry_of(await site.rt.run_blocking(read_certificate, tls))
     # An expired certificate may be the reason why no server responds.
     if not found and (own is None or own > now):
         raise CannotCheck("no server could be reached")
     return ev.Certificates(True, now, found, own_expires_at=own)
 
 
-def expiry_of(path: str) -> float | None:
-    """Return when the first certificate in a PEM file expires, which the ssl module tells only of a peer. Blocks."""
-    pem = _PEM.search(Path(path).read_bytes())
+def expiry_of(content: bytes) -> float | None:
+    """Return when the first certificate in a PEM file expires, which the ssl module tells only of a peer."""
+    pem = _PEM.search(content)
     validity = None if pem is None else _VALIDITY.search(base64.b64decode(pem[1]))
     if validity is None:
         return None
