@@ -7,8 +7,17 @@ from typing import Any
 
 import pytest
 
-from pytikv.errors import InvalidArgument
-from pytikv.k8s import AlreadyExists, ApiError, Cluster, OperatorClient, PDGroup, TidbCluster, TiKVGroup
+from pytikv.errors import ConfigError, InvalidArgument
+from pytikv.k8s import (
+    AlreadyExists,
+    ApiError,
+    Cluster,
+    OperatorClient,
+    PDGroup,
+    TidbCluster,
+    TiKVGroup,
+    kubeconfig_file,
+)
 from pytikv.k8s.plan import image_tag, store_config
 from tests.support.kube.api_server import ApiServer
 from tests.support.kube.fake_kubelet import add_service
@@ -133,6 +142,44 @@ def test_overrides_are_merged_into_the_objects_and_their_configurations(k8s: Ope
     k8s.create_tikv_cluster("two", api_version=2, operator="v2", overrides=patches)
     of_group = k8s.resources(TiKVGroup).get("two").spec.template.spec.config
     assert of_group == spec.tikv.config == {"storage": {"api-version": 2, "enable-ttl": True}, **config}
+
+
+def of_stores(generation: str, storage: str | None = None, **fields: Any) -> dict[str, Any]:
+    """Return the overrides that change the volume or other fields of the stores."""
+    if generation == "v1":
+        return {"spec": {"tikv": fields | ({"requests": {"storage": storage}} if storage else {})}}
+    volumes = [{"name": "data", "storage": storage, "mounts": [{"type": "data"}]}]
+    return {"TiKVGroup": {"spec": {"template": {"spec": fields | ({"volumes": volumes} if storage else {})}}}}
+
+
+@pytest.mark.parametrize("generation", ["v1", "v2"])
+def test_overrides_lose_no_setting_that_the_options_need(k8s: OperatorClient, generation: Any) -> None:
+    def created(name: str, overrides: Any, **options: Any) -> Any:
+        k8s.create_tikv_cluster(name, operator=generation, api_version=2, overrides=overrides, **options)
+        if generation == "v1":
+            return k8s.resources(TidbCluster).get(name).spec.tikv.config
+        return k8s.resources(TiKVGroup).get(name).spec.template.spec.config
+
+    api = {"api-version": 2, "enable-ttl": True}
+    as_text = of_stores(generation, config="[log]\nlevel = 'warn'")
+    assert created("a", as_text, tikv_config="log.format = 'json'") == {
+        "storage": api,
+        "log": {"format": "json", "level": "warn"},
+    }
+    assert created("b", of_stores(generation, config=None)) == {"storage": api}
+    assert created("c", of_stores(generation, "5Gi")) == {"storage": {**api, "reserve-space": "512MiB"}}
+    assert created("d", of_stores(generation, "1Ti"), storage="1Gi") == {"storage": api}
+    with pytest.raises(InvalidArgument, match="api_version is 2"):
+        created("e", of_stores(generation, config="storage.api-version = 1"))
+
+
+@pytest.mark.parametrize(("text", "count"), [("# nothing\n", 0), ("spec: {}\n---\nspec: {paused: true}\n---\n", 2)])
+def test_a_file_of_overrides_has_one_document(tmp_path: Path, text: str, count: int) -> None:
+    (path := tmp_path / "overrides.yaml").write_text(text)
+    with pytest.raises(ConfigError, match=f"one document, but it has {count}"):
+        kubeconfig_file.load_document(path)
+    path.write_text("---\nspec: {}\n---\n")
+    assert kubeconfig_file.load_document(path) == {"spec": {}}
 
 
 @pytest.mark.parametrize(

@@ -191,6 +191,7 @@ class AsyncOperatorClient:
             raise ConfigError(f"TiDB Operator {operator} is not installed in this Kubernetes cluster")
         check_name(name, "the cluster's name", chosen.name_limit)
         volume_bytes(pd_storage, "pd_storage")
+        store_config(tikv_config, storage, api_version)  # checks these options before the overrides change them
         plan = Plan(
             name=name,
             version=image_tag(version),
@@ -201,7 +202,8 @@ class AsyncOperatorClient:
             storage_class=storage_class,
             tls=tls,
             pd_config=pd_config,
-            tikv_config=store_config(tikv_config, storage, api_version),
+            tikv_config=tikv_config,
+            api_version=api_version,
             overrides={} if overrides is None else checked_overrides(overrides),
         )
         for other in operators:

@@ -10,6 +10,7 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from pytikv.errors import InvalidArgument
 from pytikv.k8s.fields import config_text
 
 _OWNERS: Final = ("spec.pd", "spec.tikv", "spec.tidb", "spec.template.spec")
@@ -41,6 +42,18 @@ def write_configs(raw: Mapping[str, Any], current: Mapping[str, Any] | None = No
             before = setting(current, f"{path}.config") or {}
             config = merged(tomllib.loads(before) if isinstance(before, str) else before, config)
         owner["config"] = config_text(config, f"{path}.config")
+    return made
+
+
+def configs_as_objects(patch: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a patch with its configurations as objects, which are merged. Text would replace a configuration."""
+    made = copy.deepcopy(dict(patch))
+    for path in _OWNERS:
+        config = setting(made, f"{path}.config")
+        if isinstance(config, str):
+            setting(made, path)["config"] = read_config(config, f"{path}.config")
+        elif config is not None and not isinstance(config, Mapping):
+            raise InvalidArgument(f"{path}.config must be TOML text or a mapping, not {type(config).__name__}")
     return made
 
 

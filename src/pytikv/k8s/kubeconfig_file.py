@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -115,7 +116,7 @@ _Loader.add_constructor("tag:yaml.org,2002:binary", _binary_text)
 def load(path: Path) -> Kubeconfig:
     """Return the content of a file, with absolute paths. Raises ConfigError."""
     try:
-        file = msgspec.convert(_without_empty(load_document(path) or {}), Kubeconfig)
+        file = msgspec.convert(_without_empty(_load(path, _first_document) or {}), Kubeconfig)
     except RecursionError as error:
         raise ConfigError(f"{path} is not YAML: {_problem(error)}") from None
     except msgspec.ValidationError as error:
@@ -131,22 +132,34 @@ def load(path: Path) -> Kubeconfig:
 
 
 def load_document(path: Path) -> Any:
-    """Return the first document of any YAML or JSON file, as kubectl reads it. Raises ConfigError."""
+    """Return the only document of any YAML or JSON file. Raises ConfigError."""
+    documents = _load(path, lambda found: [one for one in found if one is not None])
+    if len(documents) != 1:
+        raise ConfigError(f"{path} must have one document, but it has {len(documents)}")
+    return documents[0]
+
+
+def _first_document(documents: Iterator[Any]) -> Any:
+    """Return what kubectl reads of a kubeconfig."""
+    return next(documents, None)
+
+
+def _load(path: Path, choose: Callable[[Iterator[Any]], Any]) -> Any:
     try:
-        return _parse(path.read_bytes())
+        return _parse(path.read_bytes(), choose)
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from None
     except (yaml.YAMLError, RecursionError) as error:
         raise ConfigError(f"{path} is not YAML: {_problem(error)}") from None
 
 
-def _parse(data: bytes) -> Any:
+def _parse(data: bytes, choose: Callable[[Iterator[Any]], Any]) -> Any:
     # JSON comes first, because it may be indented with tabs, which YAML forbids.
     with contextlib.suppress(ValueError):
-        return json.loads(data)
+        return choose(iter([json.loads(data)]))
     documents: Any = yaml.load_all(data, _Loader)
     with contextlib.closing(documents):
-        return next(documents, None)
+        return choose(documents)
 
 
 def _problem(error: Exception) -> str:

@@ -50,7 +50,7 @@ class OperatorV1(Operator):
         spec.enable_dynamic_configuration = True
         if plan.tls:
             spec.tls_cluster.enabled = True
-        cluster = overridden(TidbCluster.named(plan.name, spec=spec), plan.overrides)
+        cluster = overridden(TidbCluster.named(plan.name, spec=spec), plan.overrides, plan)
         old: list[str] = []
         # Creating a cluster needs no rights for claims.
         with contextlib.suppress(TikvError):

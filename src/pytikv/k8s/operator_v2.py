@@ -48,7 +48,7 @@ class OperatorV2(Operator):
             raise InvalidArgument(
                 f"with TiDB Operator v2, overrides has one patch each under Cluster, PDGroup and TiKVGroup, not {key!r}"
             )
-        await self._create_all([overridden(one, plan.overrides.get(one.kind, {})) for one in objects])
+        await self._create_all([overridden(one, plan.overrides.get(one.kind, {}), plan) for one in objects])
 
     async def _create_all(self, objects: Sequence[Resource]) -> None:
         """Create all objects or none. The server checks all of them before the operator sees the first."""

@@ -10,7 +10,8 @@ from typing import Any, Final, TypeVar
 
 from pytikv.errors import InvalidArgument
 from pytikv.k8s.checks import check_quantity
-from pytikv.k8s.configs import merged, read_config, setting, write_configs
+from pytikv.k8s.configs import configs_as_objects, merged, read_config, setting, write_configs
+from pytikv.k8s.fields import config_text
 from pytikv.k8s.resource import Resource
 
 DEFAULT_VERSION: Final = "v8.5.7"
@@ -19,6 +20,7 @@ _MIN_VOLUME_BYTES: Final = 100 * 10**6
 _DEFAULT_RESERVE_BYTES: Final = 5 << 30  # TiKV's storage.reserve-space
 _DEFAULT_REPLICAS: Final = 3  # PD's replication.max-replicas
 _IDENTITY: Final = ("apiVersion", "kind", "metadata.name", "metadata.namespace")
+_STORES: Final = {"TidbCluster": "spec.tikv", "TiKVGroup": "spec.template.spec"}
 
 R = TypeVar("R", bound=Resource)
 Settings = str | Mapping[str, Any] | None
@@ -38,6 +40,7 @@ class Plan:
     tls: bool
     pd_config: Settings
     tikv_config: Settings
+    api_version: int | None
     overrides: Mapping[str, Any]
 
 
@@ -58,19 +61,38 @@ def _as_dict(value: object) -> dict[Any, Any]:
     return dict(value)
 
 
-def overridden(resource: R, patch: object) -> R:
-    """Return a new object after a merge patch. Configurations are merged as by `patch`. Raises InvalidArgument."""
+def overridden(resource: R, patch: object, plan: Plan) -> R:
+    """Return a new object after a merge patch, which also merges configurations. Raises InvalidArgument."""
     if not isinstance(patch, Mapping):
         raise InvalidArgument(f"overrides for {resource.kind} must be a mapping, not {type(patch).__name__}")
     for key in patch.keys() - {"apiVersion", "kind", "metadata", "spec"}:
         raise InvalidArgument(f"overrides for {resource.kind} may change metadata and spec, not {key!r}")
-    raw = merged(resource.raw, write_configs(patch, resource.raw))
+    raw = merged(resource.raw, write_configs(configs_as_objects(patch), resource.raw))
     for path in _IDENTITY:
         if setting(raw, path) != setting(resource.raw, path):
             raise InvalidArgument(f"overrides for {resource.kind} must not change {path}")
     if "template" in resource.raw["spec"] and setting(raw, "spec.cluster") != resource.raw["spec"]["cluster"]:
         raise InvalidArgument(f"overrides for {resource.kind} must not change spec.cluster")
+    if resource.kind in _STORES and isinstance(stores := setting(raw, _STORES[resource.kind]), dict):
+        _complete_stores(stores, plan)
     return type(resource)(raw)
+
+
+def _complete_stores(stores: dict[str, Any], plan: Plan) -> None:
+    """Add what `store_config` finds missing. This comes last, so that no patch can drop it or make it wrong."""
+    config = store_config(stores.get("config"), _data_size(stores) or plan.storage, plan.api_version)
+    if config:
+        stores["config"] = config_text(config, "tikv_config")
+
+
+def _data_size(stores: Mapping[str, Any]) -> str:
+    """Return the size of the stores' data volume with either operator, or an empty text."""
+    size, volumes = setting(stores, "requests.storage"), stores.get("volumes")
+    for volume in volumes if isinstance(volumes, list) else ():
+        mounts = setting(volume, "mounts")
+        if isinstance(mounts, list) and any(setting(mount, "type") == "data" for mount in mounts):
+            size = setting(volume, "storage")
+    return str(size or "")
 
 
 def checked_count(count: int, what: str) -> int:
