@@ -4,12 +4,13 @@ import asyncio
 import dataclasses
 import re
 
+import pydantic
 import pytest
 from google.protobuf.type_pb2 import EnumValue
 
 import pytikv
 from pytikv import ConfigError, UnsupportedByServer, WrongType
-from pytikv.model import Index, RowError, SchemaError, Table, columns
+from pytikv.model import Index, Migrations, RowError, SchemaError, Table, columns
 from pytikv.model.bulk import load
 
 MEMORY = "embedded://:memory:"
@@ -120,3 +121,39 @@ def test_a_protobuf_table_is_not_told_of_migrations(strict_db):
     Table("value", EnumValue, key="name").put(strict_db, EnumValue(name="a", number=1))
     with pytest.raises(SchemaError, match=r"To build it, run table\.build_index"):
         Table("value", EnumValue, key="name", index=["number"]).select(number=1).all(strict_db)
+
+
+class Plain(pydantic.BaseModel):
+    id: int
+    email: str
+
+
+class Lowered(Plain):
+    @pydantic.field_validator("email")
+    @classmethod
+    def lower(cls, email):
+        return email.lower()
+
+
+@pytest.mark.parametrize("index", [["email"], []])
+def test_changed_code_is_not_told_of_migrations_which_would_not_notice_it(strict_db, index):
+    Table("photo", Plain, key="id", index=index).put(strict_db, Plain(id=1, email="A"))
+    with pytest.raises((SchemaError, RowError), match="pytikv table accept") as caught:
+        Table("photo", Lowered, key="id", index=index).get(strict_db, 1)
+    assert "migrations" not in str(caught.value)
+
+
+@pytest.mark.parametrize("has_written", [True, False])
+def test_the_advice_for_an_index_over_a_new_field_works(strict_db, tmp_path, has_written):
+    old, new = changed(EMAIL), changed(EMAIL, TAKEN, index=["taken"])
+    load(strict_db, old, [{"id": 1, "email": "a"}])
+    if has_written:
+        load(strict_db, new, [{"id": 2, "email": "b", "taken": 5}])
+    with pytest.raises(SchemaError, match=r"make, apply and finish with this class\. "):
+        new.select(taken=0).all(strict_db)
+    migrations = Migrations(tmp_path)
+    migrations.make([new], "initial")
+    migrations.apply(strict_db)
+    migrations.finish(strict_db)
+    assert [one.id for one in new.select(taken=0).all(strict_db)] == [1]
+    assert old.get(strict_db, 1).email == "a"

@@ -315,7 +315,10 @@ class Catalog:
     def _not_ready(self, row: CatalogRow, index: str, status: IndexStatus) -> SchemaError:
         state = "out of date" if status.state in ("outdated", "unmigrated") else self.declaration.state(row, index)
         build = f"run table.build_index(db, {index!r}) or pytikv table build-index"
-        advice = "To build it, " + migrations_or(build, self.declaration.cls)
+        # Migrations adopt an index only as it is declared in the store.
+        if status.state == "unbuilt":
+            build = migrations_or(build, self.declaration.cls, is_admitted=True)
+        advice = f"To build it, {build}"
         if status is _UNMIGRATED:
             advice = "Run pytikv table apply"  # `migrate` would also delete the fields that the class lacks
         table = self._schema.name

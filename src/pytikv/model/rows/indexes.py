@@ -186,7 +186,7 @@ class UncheckedValues(Participant):
 
 
 def _not_built(table: str, cls: type, index: str) -> SchemaError:
-    advice = migrations_or("run pytikv table apply", cls)
+    advice = migrations_or("run pytikv table apply", cls, is_admitted=True)
     return SchemaError(
         f"the unique index {index!r} of table {table!r} is not built, so it cannot check this write, and nothing was "
         f"written: {advice}. Over a new field or a property, or with a condition, the index stays built "

@@ -18,7 +18,6 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.introspection.functions import reads_clock
 from pytikv.introspection.stamps import stamped_names, timed_names
-from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
@@ -28,6 +27,7 @@ from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.description.stored_form import Stored, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
+from pytikv.model.inferred.catalog.advice import way_to_accept
 from pytikv.model.inferred.catalog.borrowed import lost_indexes
 from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.inferred.catalog.descriptions import run_repeatable
@@ -402,8 +402,7 @@ def _stamped(table: str, field: str) -> SchemaError:
 def _unreviewed(table: str, cls: type, refused: list[Difference]) -> SchemaError:
     subjects = {one: f"{table}.{one.name}" if one.name else table for one in refused}
     reasons = "; ".join(f"{subject}: {one.reason}" for one, subject in subjects.items())
-    names = " ".join(dict.fromkeys(subjects.values()))
-    advice = migrations_or(f"run: pytikv table accept {names} --tables MODULE", cls)
+    advice = way_to_accept(table, cls, refused)
     error = SchemaError(
         f"table {table!r} has changed in a way that can give wrong values, so a strict client does not use it "
         f"({reasons}). Correct the declaration. If it is right, {advice}"

@@ -21,12 +21,12 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.admission import Admission
+from pytikv.model.inferred.catalog.advice import way_to_accept
 from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.inferred.catalog.descriptions import edit_row, run_repeatable
 from pytikv.model.inferred.catalog.unmanaged import BecameManaged, UnmanagedTransitions, aborted
@@ -111,9 +111,8 @@ def _stopping(table: str, cls: type, harm: Difference) -> SchemaError:
     else:
         fault = f"other programs cannot read a new row without the field {harm.name!r}, which has no constant default"
         effect = "adds rows that these programs cannot read"
-    accept = f"run: pytikv table accept {table}.{harm.name} --tables MODULE"
     return SchemaError(
         f"nothing was written to table {table!r}, because {fault}. Write with the class and the indexes of the "
         f"deployed release. A write with this class {effect}. Only if no program needs {harm.name!r} any more, "
-        f"{migrations_or(accept, cls)}"
+        f"{way_to_accept(table, cls, [harm])}"
     )

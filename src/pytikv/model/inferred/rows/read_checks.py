@@ -9,10 +9,10 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.inferred.catalog.admission import Admission
+from pytikv.model.inferred.catalog.advice import way_to_accept
 from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.inferred.catalog.doubts import Doubt
 from pytikv.model.inferred.rows.stored_values import ChangedValue, StoredValues
@@ -84,8 +84,7 @@ class ReadChecks:
 
     def _error(self, doubt: Doubt, row_key: bytes, change: ChangedValue) -> RowError:
         table, key = self._declaration.schema.name, given_key(self._declaration.layout.key_of_row(row_key))
-        subjects = dict.fromkeys(f"{table}.{one.name}".rstrip(".") for one in doubt.steps_for(change.field))
-        advice = migrations_or(f"run: pytikv table accept {' '.join(subjects)} --tables MODULE", self._declaration.cls)
+        advice = way_to_accept(table, self._declaration.cls, doubt.steps_for(change.field))
         return _ChangedRowError(
             f"table {table!r} has changed code that nobody has accepted, so a strict client does not read a row that "
             f"would come back changed: {changed_text(key, change)}. Correct the code. If it is right, {advice}",
