@@ -175,3 +175,27 @@ def test_separators_and_case_never_decide(seed):
     cases = [str.upper, str.title, str.lower]
     columns = [draw.choice("#_") + draw.choice(" -./").join(map(draw.choice(cases), one)) for one in parts]
     assert spellings(*fields).columns([*columns, "other"]) == (*fields, "other")
+
+
+@pytest.mark.parametrize("text", ["id,Bestellung\n1,a\n", "id,order_id,Datum\n1,a,today\n"])
+def test_the_advice_names_no_alias_that_would_change_the_stored_name(strict_db, tmp_path, text):
+    (tmp_path / "rows.csv").write_text(text)
+    advice = refusal(strict_db, orders, tmp_path / "rows.csv")
+    assert "alias in pydantic" in advice
+    assert "msgspec" not in advice
+
+
+def test_a_member_that_was_dropped_beside_its_field_never_fills_that_field(strict_db, tmp_path):
+    orders.put(strict_db, Order(2, "stored"))
+    rows = [{"_id": 1, "id": 101, "order_id": "a"}, {"_id": 2, "order_id": "b"}]
+    (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    with pytest.raises(IncompleteWrite):
+        load(strict_db, orders, tmp_path / "rows.jsonl", drop_columns=True)
+    assert orders.get(strict_db, 2) == Order(2, "stored")
+
+
+def test_a_member_that_has_filled_a_field_is_not_dropped_beside_it(strict_db, tmp_path):
+    rows = [{"_id": 2, "order_id": "b"}, {"_id": 1, "id": 101, "order_id": "a"}]
+    (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    with pytest.raises((InvalidArgument, IncompleteWrite), match="'_id' and 'id'"):
+        load(strict_db, orders, tmp_path / "rows.jsonl", drop_columns=True)

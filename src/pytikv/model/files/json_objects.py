@@ -97,6 +97,8 @@ class ObjectReader(Generic[R]):
         """Combinations of names that match the class, each with the names that its decoder needs instead."""
         self._dataclass_aliases = dataclass_aliases(records.cls)
         self._spellings = _spellings_of(texts)
+        self._is_matched: dict[str, bool] = {}
+        """Whether another spelling stands for its field. That is the same in all objects of a file."""
         self._respelled = functools.lru_cache(_MAX_CACHED)(self._respell)
 
     def __call__(self, text: str) -> R:
@@ -139,11 +141,20 @@ class ObjectReader(Generic[R]):
             return plain
         fields = self.fields_of(plain)
         columns = self._spellings.columns(fields)
-        if columns != fields:
-            refuse_rivals(names, columns)
+        if columns == fields:
+            self._keep_apart(self._spellings.beside_their_fields(fields))
+            return plain
+        refuse_rivals(names, columns)
         # The suffix `:json` means nothing in the name of a member.
         matched = {old: new for old, new in zip(fields, columns, strict=True) if new != old and AS_JSON not in old}
+        matched = {old: new for old, new in matched.items() if self._is_matched.setdefault(old, True)}
         return tuple(matched.get(field, name) for name, field in zip(plain, fields, strict=True))
+
+    def _keep_apart(self, fields: Mapping[str, str]) -> None:
+        """Note that some names are not their `fields`. Raises InvalidArgument if an earlier object had one for it."""
+        for name, field in fields.items():
+            if self._is_matched.setdefault(name, False):
+                refuse_rivals((name, field), (field, field))
 
     def _note_given(self, names: tuple[str, ...], members: Mapping[str, Any]) -> None:
         assert self._release is not None

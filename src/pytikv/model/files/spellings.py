@@ -15,6 +15,8 @@ from pytikv.transfer.csv_head import Wanted, letters_of
 
 AS_JSON: Final = ":json"
 """Ends the name of a column whose cells are JSON."""
+GIVE_ALIAS: Final = "give its field an alias in pydantic"
+"""The advice for a column that matches no field. In msgspec, an alias would also change the name in stored rows."""
 
 
 class Spellings:
@@ -55,6 +57,10 @@ class Spellings:
                 suffix = AS_JSON if name.endswith(AS_JSON) else ""
                 found.append(taken.setdefault(field, field + suffix))
         return tuple(found)
+
+    def beside_their_fields(self, columns: Sequence[str]) -> dict[str, str]:
+        """Return the columns that spell a field which has its own column too, each with that field."""
+        return {name: field for name in columns if (field := self._field_of(name)) and field in columns}
 
     def _is_refused(self, columns: Sequence[str]) -> bool:
         given = {name.removesuffix(AS_JSON) for name in columns if name in self._known}

@@ -35,7 +35,7 @@ from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
 from pytikv.model.files.postgres_values import Translate, translator
 from pytikv.model.files.releases import Release
 from pytikv.model.files.spellings import AS_JSON as AS_JSON
-from pytikv.model.files.spellings import Spellings, dataclass_aliases
+from pytikv.model.files.spellings import GIVE_ALIAS, Spellings, dataclass_aliases
 from pytikv.model.files.text_values import (
     Reader,
     chosen,
@@ -205,7 +205,7 @@ class TextRows(Generic[R]):
         missing = [name for name, field in self.records.fields.items() if field.is_required and name not in found]
         if missing or not taken:
             need = f"the column {missing[0]!r}" if missing else f"one of the columns {', '.join(self.fields)}"
-            advice = "rename the column, or give its field an alias in pydantic or msgspec"
+            advice = f"rename the column, or {GIVE_ALIAS}"
             # A line with the name of a field is a header, and `columns` would load it as a row.
             if not taken:
                 advice += ". Only if the file has no header, pass columns=... with their names"

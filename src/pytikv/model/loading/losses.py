@@ -18,6 +18,7 @@ from pytikv.errors import InvalidArgument, TikvError
 from pytikv.model.errors import shown
 from pytikv.model.files.columns import Numbered
 from pytikv.model.files.releases import Release
+from pytikv.model.files.spellings import GIVE_ALIAS
 from pytikv.model.loading.resets import Resets
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.updated import Updated
@@ -110,9 +111,7 @@ class Losses:
         names = list(self._release.dropped)
         shown_names = [repr(name) if name else "values in a column without a name" for name in names]
         text = f"the source has {', '.join(shown_names)}, which the class would drop"
-        advice = (
-            f"give its field an alias in pydantic or msgspec, rename what is misspelt, or pass drop_columns={names!r}"
-        )
+        advice = f"{GIVE_ALIAS}, rename what is misspelt, or pass drop_columns={names!r}"
         return InvalidArgument(f"{text}: {advice}")
 
     def _check_old(self, key: object, new: object, given: Mapping[str, Any], old: object) -> None:
