@@ -1,7 +1,9 @@
 """What travels to the processes of an executor, and how often."""
 
+import collections
 import dataclasses
 import logging
+import pickle
 import random
 from concurrent.futures import Future
 
@@ -9,7 +11,8 @@ import pytest
 
 import pytikv
 from pytikv.calls.current import current_context, current_deadline
-from pytikv.jobs import crews, releases, worker
+from pytikv.jobs import crews, releases, turns, worker
+from pytikv.jobs.parts import Part
 from tests.jobs.counting import Increment, counters, fill, process_pool, run
 from tests.support.executors import Elsewhere
 
@@ -133,3 +136,19 @@ def test_a_worker_that_needs_the_parcel_with_each_turn_gets_it(served, monkeypat
         run(served, executor=Mixed(monkeypatch, 2), turn_s=0)
     assert caplog.text.count("a worker has pytikv 0.5 or older") == 1
     assert counters(served) == [1] * 60
+
+
+def test_a_worker_whose_orders_have_fewer_fields_can_unpickle_one(monkeypatch):
+    """Dask ends the process of a worker that cannot unpickle a task."""
+    order = turns.Order(Part(0), None, None, None, 1.0, warned=frozenset("a"))
+    pickled = pickle.dumps(order)
+    assert (type(pickle.loads(pickled)), pickle.loads(pickled)) == (turns.Order, order)
+    monkeypatch.setattr(turns, "Order", collections.namedtuple("Order", order._fields[:-1]))
+    assert pickle.loads(pickled).seconds == 1.0
+
+
+def test_a_worker_that_cannot_compare_releases_is_refused_with_the_advice_to_upgrade(served, monkeypatch):
+    parcel = worker.pack(Elsewhere(), [served], len)
+    monkeypatch.delattr(releases, "_Constants")  # as in 0.5.0
+    with pytest.raises(pytikv.InvalidArgument, match="the same version of pytikv"):
+        worker.try_parcel(parcel)

@@ -77,6 +77,8 @@ class Release:
 
     def __init__(self, pickled: Sequence[Any], by_value: Collection[str] = ()) -> None:
         self._pytikv_version = __version__
+        # Version 0.5.0 cannot compare this release. It lacks this class, so it refuses the job and advises an upgrade.
+        self._needs = _Constants
         tables = [one for one in pickled if hasattr(type(one), "_declaration_for_workers")]
         self._tables = [(table, table._declaration_for_workers()) for table in tables]
 
