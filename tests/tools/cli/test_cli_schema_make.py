@@ -167,3 +167,19 @@ def test_a_table_of_the_folder_cannot_become_protobuf(run, module):
     )
     refused = run("schema", "make", "more")
     assert (refused.code, "'guest' cannot have migrations" in refused.err) == (1, True)
+
+
+def test_the_tables_below_a_protobuf_table_are_left_out_too_so_a_new_store_can_apply_the_file(run, module):
+    more = (
+        "from dataclasses import make_dataclass\nfrom google.protobuf.type_pb2 import EnumValue\n"
+        "from pytikv.model import Ref\nvalues = Table('value', EnumValue, key='name')\n"
+        "def child(name, kind, parent):\n"
+        "    cls = make_dataclass('Row', [('id', int), ('up', kind)])\n"
+        "    return Table(name, cls, key='id', index=['up'], refs={'up': Ref(parent)})\n"
+        "notes = child('note', str, values)\ncomments = child('comment', int, notes)\n"
+    )
+    declare(module, "mail: str; fax: str; city: str = ''")
+    module.write_text(module.read_text() + more)
+    made = run("schema", "make", "city")
+    assert (made.code, "table 'comment' refers to table 'note'" in made.err) == (0, True)
+    assert [run("schema", *words).code for words in (["make", "--check"], ["apply"], ["finish"])] == [0, 0, 0]

@@ -24,7 +24,7 @@ from pytikv.model.table import ReflectedTable, Table
 
 logger: Final = logging.getLogger("pytikv")
 
-_LEFT_OUT: Final = "table {!r} has protobuf messages, so it gets no migrations. Change it with pytikv table apply"
+_LEFT_OUT: Final = "table {!r} {}, so it gets no migrations. Change it with pytikv table apply"
 
 
 def make(
@@ -89,17 +89,24 @@ class Maker:
         self._migrations = load(folder) if self._folder.exists() else ()
         self._schemas = replay(self._migrations)
         log_warnings(self._migrations)
-        left_out = self._protobuf_tables(given)
-        self.notes = [_LEFT_OUT.format(table.name) for table in left_out]
+        left_out = self._left_out(given)
+        self.notes = [_LEFT_OUT.format(name, reason) for name, reason in left_out.items()]
         """A warning for each table that gets no migrations."""
-        self._declared = [schema_of(table) for table in given if table not in left_out]
+        self._declared = [schema_of(table) for table in given if table.name not in left_out]
         for schema in self._declared:
             _check_part_names(schema)
 
-    def _protobuf_tables(self, tables: list[Table[Any]]) -> list[Table[Any]]:
-        """Return the tables to leave out. `schema_of` refuses one that the folder has, or if there are no others."""
-        found = [one for one in tables if one.rows.records.kind == "protobuf" and one.name not in self._schemas]
-        return found if len(found) < len(tables) else []
+    def _left_out(self, tables: list[Table[Any]]) -> dict[str, str]:
+        """Return the names of the protobuf tables and of those below them, which no file could create, with reasons.
+
+        `schema_of` refuses a protobuf table that the folder has, or if no other table would remain.
+        """
+        new = [one for one in tables if one.name not in self._schemas]
+        found = {one.name: "has protobuf messages" for one in new if one.rows.records.kind == "protobuf"}
+        refs = [(one.name, ref) for one in new if found and one.name not in found for ref in schema_of(one).refs]
+        while below := {name: ref.parent for name, ref in refs if ref.parent in found and name not in found}:
+            found |= {name: f"refers to table {parent!r}, which is left out" for name, parent in below.items()}
+        return found if len(found) < len(tables) else {}
 
     @property
     def undeclared(self) -> list[str]:
