@@ -199,3 +199,22 @@ def test_a_member_that_has_filled_a_field_is_not_dropped_beside_it(strict_db, tm
     (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
     with pytest.raises((InvalidArgument, IncompleteWrite), match="'_id' and 'id'"):
         load(strict_db, orders, tmp_path / "rows.jsonl", drop_columns=True)
+
+
+@pytest.mark.parametrize("as_file", [True, False])
+@pytest.mark.parametrize("kind", ["dataclass", "pydantic dataclass", "model"])
+def test_the_alias_of_a_nested_dataclass_is_read_or_reported(strict_db, tmp_path, kind, as_file):
+    if kind == "model":
+        cls = pydantic.create_model("Firm", id=(int, ...), staff=(list[Contact], ...))
+    else:
+        cls = dataclasses.make_dataclass("Firm", [("id", int), ("staff", list[Contact])])
+        cls = cls if kind == "dataclass" else pydantic.dataclasses.dataclass(cls)
+    firms = Table("firm", cls, key="id")
+    phone = "Mobil" if kind == "model" else "phone"
+    rows = [{"id": 1, "staff": [{"id": 2, phone: "110", "Ort": "Ulm"}]}]
+    (path := tmp_path / "rows.jsonl").write_text(json.dumps(rows[0]))
+    if kind == "model":
+        load(strict_db, firms, path if as_file else rows)
+        assert firms.get(strict_db, 1).staff[0].city == "Ulm"
+    else:
+        assert "'staff.Ort'" in refusal(strict_db, firms, path if as_file else rows)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import typing
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -39,10 +40,18 @@ class TypeNames:
     """The names that any of some types has. Those of its parts are found on demand, since a type may contain itself.
 
     `skips` gets the alternatives of each type, and tells whether to leave its values alone.
+    `dataclass_aliases`: whether the decoder reads the aliases of pydantic's dataclasses, as only that of a model does.
     """
 
-    def __init__(self, hints: Sequence[Any], skips: Callable[[Sequence[Any]], bool] = lambda options: False) -> None:
-        self._skips = skips
+    def __init__(
+        self,
+        hints: Sequence[Any],
+        skips: Callable[[Sequence[Any]], bool] = lambda options: False,
+        *,
+        dataclass_aliases: bool = True,
+    ) -> None:
+        self._dataclass_aliases = dataclass_aliases
+        self._names_of = functools.partial(TypeNames, skips=skips, dataclass_aliases=dataclass_aliases)
         self._options = [arm for hint in hints for arm in arms(hint) if arm not in (type(None), ...)]
         self._takes_any = not self._options or any(map(_may_take_any, self._options)) or skips(self._options)
         self._objects = [arm for arm in self._options if member_hints(arm) or is_a(arm, Mapping)]
@@ -69,7 +78,7 @@ class TypeNames:
 
     @cached_property
     def _items(self) -> TypeNames:
-        return TypeNames(item_hints(self._options), self._skips)
+        return self._names_of(item_hints(self._options))
 
     def _member(self, name: str) -> TypeNames | None:
         # All values of a map have one type.
@@ -78,11 +87,18 @@ class TypeNames:
         if name not in self._members:
             if len(self._members) >= _MAX_CACHED:
                 self._members.clear()
-            hints = [hint for arm in self._objects for hint in _hints_of(arm, name)]
-            self._members[name] = TypeNames(hints, self._skips) if hints else None
+            hints = [hint for arm in self._objects if not self._misses(arm, name) for hint in _hints_of(arm, name)]
+            self._members[name] = self._names_of(hints) if hints else None
             if any(name in member_hints(arm) for arm in self._objects) and hints and not any(map(has_records, hints)):
                 self._flat.add(name)
         return self._members[name]
+
+    def _misses(self, arm: Any, name: str) -> bool:
+        """Tell whether a name is an alias that the decoder does not read."""
+        cls = class_of(arm)
+        if self._dataclass_aliases or not is_pydantic_dataclass(cls):
+            return False
+        return name in input_names(cls) and name not in member_hints(arm)
 
 
 class MessageNames:

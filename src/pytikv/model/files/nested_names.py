@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -97,4 +98,5 @@ def _known_names(records: Records[Any]) -> dict[str, KnownNames]:
     if code_gets_record(cls):
         return {}
     fields = [field for field in records.fields.values() if has_records(field.hint)]
-    return {field.name: TypeNames([field.hint]) for field in fields if not code_gets_field(cls, field.name)}
+    names_of = functools.partial(TypeNames, dataclass_aliases=records.model is not None)
+    return {field.name: names_of([field.hint]) for field in fields if not code_gets_field(cls, field.name)}
