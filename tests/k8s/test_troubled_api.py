@@ -189,6 +189,20 @@ def test_a_secret_that_cannot_be_used_does_not_replace_the_old_one(api_at, caplo
     assert "TLS key tls.key does not belong to cert tls.crt" in caplog.text
 
 
+def test_the_collector_may_close_a_client_in_a_thread_that_holds_its_lock(api_at, monkeypatch) -> None:
+    monkeypatch.setattr(secret_tls, "_CLOSE_S", 0.0)
+    api_at(Objects(Authority()))
+    route = reach("shop", "orders")
+
+    def interrupted() -> None:
+        with route.secret._lock:
+            route.close()
+
+    (thread := threading.Thread(target=interrupted, daemon=True)).start()
+    thread.join(10)
+    assert not thread.is_alive()
+
+
 def test_a_renewal_is_loaded_once_the_temporary_folder_works_again(api_at, tmp_path: Path, monkeypatch) -> None:
     objects = Objects(Authority())
     api_at(objects)

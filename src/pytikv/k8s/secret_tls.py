@@ -41,7 +41,8 @@ class SecretTls:
         self._names = names
         self._pems = self._checked(self._read())
         self.tls = HeldTls(lambda: self._pems)
-        self._lock = threading.Lock()
+        # The garbage collector may call `close` in a thread that holds the lock.
+        self._lock = threading.RLock()
         self._is_closed = False
         self._wake = threading.Event()
         self._next_read = SharedFuture[bool]()
