@@ -171,6 +171,15 @@ def test_a_pod_with_a_default_kubeconfig_deletes_nothing(
     assert k8s.clusters() == []
 
 
+def test_a_stopped_cluster_must_be_started_before_it_is_deleted(k8s: OperatorClient) -> None:
+    k8s.create_tikv_cluster("orders", operator="v2")
+    k8s.resources(Cluster).patch("orders", {"spec": {"suspendAction": {"suspendCompute": True}}})
+    with pytest.raises(InvalidArgument, match=r"was not deleted.*suspendCompute to false"):
+        k8s.delete("orders")
+    k8s.resources(Cluster).patch("orders", {"spec": {"suspendAction": {"suspendCompute": False}}})
+    k8s.delete("orders")
+
+
 @pytest.mark.long
 def test_a_paused_cluster_is_reported_until_it_is_gone(k8s: OperatorClient, api: ApiServer, kubeconfig: Path) -> None:
     k8s.create_tikv_cluster("orders", operator="v2")

@@ -104,12 +104,18 @@ class OperatorV2(Operator):
     async def delete(self, name: str, delete_data: bool) -> None:
         """This operator deletes the claims (source: pkg/controllers/tikv/tasks/finalizer.go)."""
         clusters = self._resources(Cluster)
-        is_paused = (await clusters.get(name)).spec.paused
+        cluster = await clusters.get(name)
+        if setting(cluster.raw, "spec.suspendAction.suspendCompute") and cluster.metadata.deletion_timestamp is None:
+            # The operator removes each member through a running PD, and starts no pod of a deleted cluster.
+            raise InvalidArgument(
+                f"cluster {name!r} was not deleted, because TiDB Operator v2 could never finish that while it is "
+                "stopped: set spec.suspendAction.suspendCompute to false, and wait until the cluster is ready"
+            )
         if not delete_data:
             await self._retain_volumes(name)
         await clusters.delete(name)
         # The operator would ignore the deletion until somebody resumes the cluster.
-        if is_paused:
+        if cluster.spec.paused:
             with contextlib.suppress(NotFound):
                 await self.pause(name, False)
 
