@@ -176,6 +176,14 @@ def refuse_rivals(names: Sequence[str], columns: Sequence[str], subject: str = "
             )
 
 
+def unexpected_header(line: int, cells: Sequence[str], columns: Sequence[str]) -> list[str]:
+    """Return a note if the first record of a source spells the `columns` that the caller has named."""
+    letters = list(map(letters_of, cells))
+    if not any(letters) or letters != list(map(letters_of, columns)):
+        return []
+    return [f"line {line} looks like a header, but is read as a row: name the columns only if there is none"]
+
+
 def _refuse_twice(head: Head) -> None:
     refuse_rivals(head.names, head.columns, f"line {head.lines} contains")
     named = [name for name in head.columns if name]

@@ -20,7 +20,15 @@ from typing import Any, Final, NamedTuple, TextIO
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.cells import cell_text, check_digits
-from pytikv.transfer.csv_head import DELIMITERS, Head, Wanted, find_head, head_of_columns, letters_of, match_names
+from pytikv.transfer.csv_head import (
+    DELIMITERS,
+    Head,
+    Wanted,
+    find_head,
+    head_of_columns,
+    match_names,
+    unexpected_header,
+)
 from pytikv.transfer.csv_rows import BadRow, CsvRecords, Note, Piece, allow_large_cells, escapes_by_backslash
 from pytikv.transfer.json_rows import compact_json, explained, json_text, plain_member, read_json, read_objects
 from pytikv.transfer.lines import first_lines
@@ -265,10 +273,9 @@ def _noting_unexpected_header(head: Head, pieces: Iterator[Piece | BadRow], note
     """Yield the records of a file whose columns the caller has named, and report a first one with these names."""
     for piece in itertools.islice(pieces, 1):
         for line, cells in () if isinstance(piece, BadRow) else itertools.islice(zip(*piece, strict=True), 1):
-            letters = list(map(letters_of, cells))
             # `_noting_headers` reports the exact names.
-            if any(letters) and letters == list(map(letters_of, head.names)) and tuple(cells) != head.names:
-                note(f"line {line} looks like a header, but is read as a row: name the columns only if there is none")
+            for text in () if tuple(cells) == head.names else unexpected_header(line, cells, head.names):
+                note(text)
         yield piece
     yield from pieces
 

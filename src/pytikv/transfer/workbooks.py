@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.observe.redaction import quoting
 from pytikv.transfer.cells import LongNumber, cell_text, is_exact_integer, significant
-from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names
+from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names, unexpected_header
 from pytikv.transfer.csv_rows import Note
 
 if TYPE_CHECKING:
@@ -109,7 +109,8 @@ def read_sheet(
         cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
         corrections = Corrections(finder.find(file, cells))
     if columns:
-        head = Head("", tuple(columns), tuple(columns))
+        notes = [text for line, row in _texts(cells)[:1] for text in unexpected_header(line, row, columns)]
+        head = Head("", tuple(columns), tuple(columns), notes=tuple(notes))
         if cells.width > len(columns):
             raise InvalidArgument(f"sheet {cells.name!r} has {cells.width} columns, but {len(columns)} are named")
     else:

@@ -18,6 +18,7 @@ from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.files.spellings import Spellings
 from pytikv.transfer.csv_head import Wanted
+from tests.support.workbooks import write_workbook
 
 
 @dataclasses.dataclass
@@ -218,3 +219,17 @@ def test_the_alias_of_a_nested_dataclass_is_read_or_reported(strict_db, tmp_path
         assert firms.get(strict_db, 1).staff[0].city == "Ulm"
     else:
         assert "'staff.Ort'" in refusal(strict_db, firms, path if as_file else rows)
+
+
+def test_each_matched_spelling_gets_a_note(strict_db, source):
+    report = load(strict_db, orders, source({"_id": 1, "ORDER_ID": "a", "Date added": "today"}))
+    assert report.notes == ["'_id' is read as the field 'id'", "'Date added' is read as the field 'date_added'"]
+
+
+@pytest.mark.parametrize("header", [["First Name", "E-Mail"], ["first_name", "email"]])
+def test_a_workbook_gets_the_notes_on_its_header(strict_db, tmp_path, header):
+    people = Table("person", dataclasses.make_dataclass("P", [("first_name", str), ("email", str)]), key="email")
+    path = write_workbook(tmp_path / "rows.xlsx", [header, ["Kim", "kim@example.org"]])
+    assert len(load(strict_db, people, path).notes) == 2 * (header[1] != "email")
+    (note,) = load(strict_db, people, path, columns=["first_name", "email"]).notes
+    assert note.startswith("line 1 looks like a header")

@@ -26,6 +26,7 @@ def frame_reader(texts: TextRows[Any], names: Sequence[str], constants: Sequence
     refuse_rivals([*names, *constants], columns)
     if twice := [name for name in wanted.known if columns.count(name) > 1]:
         raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
+    texts.note_respelled([*names, *constants], columns)
     texts.note_ignored(columns)
     if missing := [name for name in wanted.required if name not in columns and name + AS_JSON not in columns]:
         raise InvalidArgument(

@@ -148,6 +148,7 @@ class ObjectReader(Generic[R]):
         # The suffix `:json` means nothing in the name of a member.
         matched = {old: new for old, new in zip(fields, columns, strict=True) if new != old and AS_JSON not in old}
         matched = {old: new for old, new in matched.items() if self._is_matched.setdefault(old, True)}
+        self._texts.note_respelled(list(matched), list(matched.values()))
         return tuple(matched.get(field, name) for name, field in zip(plain, fields, strict=True))
 
     def _keep_apart(self, fields: Mapping[str, str]) -> None:

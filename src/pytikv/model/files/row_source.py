@@ -251,6 +251,7 @@ def _csv_rows(
     start = bookmark.before(skip)
     head, pieces = csv_pieces(texts, source, reading, texts.note, start.line)
     bookmark.facts.update(escapes=source.may_escape_quotes)
+    texts.note_respelled(head.names, head.columns)
     pieces = texts.noting_ignored(head.columns, bookmark.following(pieces, start))
     texts.note_missing(head.columns)
     records = _without_first(_empty_keys(texts).watched(head, pieces), skip - start.rows)
@@ -281,6 +282,7 @@ def _empty_keys(texts: TextRows[Any]) -> EmptyCells:
 def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, skip: int) -> OpenedRows:
     sheet = read_sheet(name, format, texts.wanted, texts.note, sheet=reading.sheet, columns=reading.columns)
     columns = sheet.head.columns
+    texts.note_respelled(sheet.head.names, columns)
     pieces = texts.noting_ignored(columns, sheet.pieces())
     texts.note_missing(columns)
     forms = ColumnForms(texts.records, columns, texts.given).of_file(sheet.pieces(), texts.note)

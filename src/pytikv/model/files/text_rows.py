@@ -219,6 +219,12 @@ class TextRows(Generic[R]):
             return None
         return GivenCells(self.release, columns, self.nulls)
 
+    def note_respelled(self, names: Sequence[str], columns: Sequence[str]) -> None:
+        """Tell `note` of each name that only `spellings` has matched to its column, because that is a guess."""
+        for name, plain, column in zip(names, self.wanted.columns_of(names), columns, strict=True):
+            if column not in (name, plain):
+                self.note(f"{name!r} is read as the field {column.removesuffix(AS_JSON)!r}")
+
     def note_ignored(self, columns: Sequence[str]) -> None:
         """Tell `note` of each column that is no field."""
         known, table = self.wanted.known, self.records.table
