@@ -62,6 +62,7 @@ class TableUpdates(Generic[R]):
             update: The changes for a row that exists. A dict has values or formulas, as for `update`. A list names
                 fields that take the record's values. An empty one leaves the row as it is. Default: all fields except
                 the key, `revision` and `updated`. With `by`, the call then warns if a default replaces a stored value.
+                Only a pydantic model shows that a value is a computed default.
 
         Raises:
             RowError: The record or a change does not fit, or the index of `by` would have no entry for the record.
