@@ -1,7 +1,9 @@
 """What travels to the processes of an executor, and how often."""
 
+import collections
 import dataclasses
 import logging
+import pickle
 import random
 from concurrent.futures import Future
 
@@ -9,7 +11,8 @@ import pytest
 
 import pytikv
 from pytikv.calls.current import current_context, current_deadline
-from pytikv.jobs import releases, worker
+from pytikv.jobs import crews, releases, turns, worker
+from pytikv.jobs.parts import Part
 from tests.jobs.counting import Increment, counters, fill, process_pool, run
 from tests.support.executors import Elsewhere
 
@@ -51,6 +54,35 @@ def test_the_parcel_travels_once_to_each_process(served, monkeypatch, count):
     assert counters(served) == [1] * 60
     assert len(executor.shown) > 30
     assert sorted(executor.deliveries) == list(range(count))
+
+
+class LongTurn(Processes):
+    """Process 0 takes the parcel that process 1 has asked for, and its turn lasts until process 1 has worked."""
+
+    def __init__(self, monkeypatch):
+        super().__init__(monkeypatch, 2)
+        self.held, self.outcome, self.idle_turns = Future(), None, 0
+
+    def submit(self, function, /, parcel, *args):
+        is_long = function is worker.pytikv_turn and parcel.content[2] and self.outcome is None
+        self.at = 0 if is_long or function is worker.try_parcel or self.held.done() else 1
+        future = self.run(function, parcel, *args)
+        if is_long:
+            self.outcome = future.result()
+            return self.held
+        if self.at == 1 and self.outcome is not None:
+            self.idle_turns += 1
+            if self.idle_turns == 50 or not isinstance(future.result(), worker.Missing):
+                self.held.set_result(self.outcome)
+        return future
+
+
+def test_a_process_does_not_stay_idle_while_another_works_with_its_parcel(served, monkeypatch):
+    monkeypatch.setattr(crews, "_DELIVERY_S", 0.001)
+    executor = LongTurn(monkeypatch)
+    run(served, executor=executor)
+    assert counters(served) == [1] * 60
+    assert 0 < executor.idle_turns < 50
 
 
 @dataclasses.dataclass
@@ -104,3 +136,19 @@ def test_a_worker_that_needs_the_parcel_with_each_turn_gets_it(served, monkeypat
         run(served, executor=Mixed(monkeypatch, 2), turn_s=0)
     assert caplog.text.count("a worker has pytikv 0.5 or older") == 1
     assert counters(served) == [1] * 60
+
+
+def test_a_worker_whose_orders_have_fewer_fields_can_unpickle_one(monkeypatch):
+    """Dask ends the process of a worker that cannot unpickle a task."""
+    order = turns.Order(Part(0), None, None, None, 1.0, warned=frozenset("a"))
+    pickled = pickle.dumps(order)
+    assert (type(pickle.loads(pickled)), pickle.loads(pickled)) == (turns.Order, order)
+    monkeypatch.setattr(turns, "Order", collections.namedtuple("Order", order._fields[:-1]))
+    assert pickle.loads(pickled).seconds == 1.0
+
+
+def test_a_worker_that_cannot_compare_releases_is_refused_with_the_advice_to_upgrade(served, monkeypatch):
+    parcel = worker.pack(Elsewhere(), [served], len)
+    monkeypatch.delattr(releases, "_Constants")  # as in 0.5.0
+    with pytest.raises(pytikv.InvalidArgument, match="the same version of pytikv"):
+        worker.try_parcel(parcel)

@@ -18,6 +18,7 @@ from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.files.spellings import Spellings
 from pytikv.transfer.csv_head import Wanted
+from tests.support.workbooks import write_workbook
 
 
 @dataclasses.dataclass
@@ -175,3 +176,60 @@ def test_separators_and_case_never_decide(seed):
     cases = [str.upper, str.title, str.lower]
     columns = [draw.choice("#_") + draw.choice(" -./").join(map(draw.choice(cases), one)) for one in parts]
     assert spellings(*fields).columns([*columns, "other"]) == (*fields, "other")
+
+
+@pytest.mark.parametrize("text", ["id,Bestellung\n1,a\n", "id,order_id,Datum\n1,a,today\n"])
+def test_the_advice_names_no_alias_that_would_change_the_stored_name(strict_db, tmp_path, text):
+    (tmp_path / "rows.csv").write_text(text)
+    advice = refusal(strict_db, orders, tmp_path / "rows.csv")
+    assert "alias in pydantic" in advice
+    assert "msgspec" not in advice
+
+
+def test_a_member_that_was_dropped_beside_its_field_never_fills_that_field(strict_db, tmp_path):
+    orders.put(strict_db, Order(2, "stored"))
+    rows = [{"_id": 1, "id": 101, "order_id": "a"}, {"_id": 2, "order_id": "b"}]
+    (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    with pytest.raises(IncompleteWrite):
+        load(strict_db, orders, tmp_path / "rows.jsonl", drop_columns=True)
+    assert orders.get(strict_db, 2) == Order(2, "stored")
+
+
+def test_a_member_that_has_filled_a_field_is_not_dropped_beside_it(strict_db, tmp_path):
+    rows = [{"_id": 2, "order_id": "b"}, {"_id": 1, "id": 101, "order_id": "a"}]
+    (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    with pytest.raises((InvalidArgument, IncompleteWrite), match="'_id' and 'id'"):
+        load(strict_db, orders, tmp_path / "rows.jsonl", drop_columns=True)
+
+
+@pytest.mark.parametrize("as_file", [True, False])
+@pytest.mark.parametrize("kind", ["dataclass", "pydantic dataclass", "model"])
+def test_the_alias_of_a_nested_dataclass_is_read_or_reported(strict_db, tmp_path, kind, as_file):
+    if kind == "model":
+        cls = pydantic.create_model("Firm", id=(int, ...), staff=(list[Contact], ...))
+    else:
+        cls = dataclasses.make_dataclass("Firm", [("id", int), ("staff", list[Contact])])
+        cls = cls if kind == "dataclass" else pydantic.dataclasses.dataclass(cls)
+    firms = Table("firm", cls, key="id")
+    phone = "Mobil" if kind == "model" else "phone"
+    rows = [{"id": 1, "staff": [{"id": 2, phone: "110", "Ort": "Ulm"}]}]
+    (path := tmp_path / "rows.jsonl").write_text(json.dumps(rows[0]))
+    if kind == "model":
+        load(strict_db, firms, path if as_file else rows)
+        assert firms.get(strict_db, 1).staff[0].city == "Ulm"
+    else:
+        assert "'staff.Ort'" in refusal(strict_db, firms, path if as_file else rows)
+
+
+def test_each_matched_spelling_gets_a_note(strict_db, source):
+    report = load(strict_db, orders, source({"_id": 1, "ORDER_ID": "a", "Date added": "today"}))
+    assert report.notes == ["'_id' is read as the field 'id'", "'Date added' is read as the field 'date_added'"]
+
+
+@pytest.mark.parametrize("header", [["First Name", "E-Mail"], ["first_name", "email"]])
+def test_a_workbook_gets_the_notes_on_its_header(strict_db, tmp_path, header):
+    people = Table("person", dataclasses.make_dataclass("P", [("first_name", str), ("email", str)]), key="email")
+    path = write_workbook(tmp_path / "rows.xlsx", [header, ["Kim", "kim@example.org"]])
+    assert len(load(strict_db, people, path).notes) == 2 * (header[1] != "email")
+    (note,) = load(strict_db, people, path, columns=["first_name", "email"]).notes
+    assert note.startswith("line 1 looks like a header")
