@@ -165,20 +165,6 @@ def test_a_given_value_of_a_field_with_a_factory_is_no_default(db, cls):
     assert users.upsert(db, cls(id=1, email="a@b", name="Ada", token="new"), by="email").token == "new"
 
 
-def test_upsert_warns_of_a_factory_that_always_returns_the_same(db):
-    @dataclasses.dataclass
-    class Member:
-        id: int
-        email: str
-        roles: list[str] = dataclasses.field(default_factory=lambda: ["user"])
-
-    members = users_of(Member)
-    members.put(db, Member(1, "a@b", ["user"]))
-    members.upsert(db, Member(1, "a@b", ["admin"]), by="email")
-    with pytest.warns(UserWarning, match="values of 'roles' by"):
-        members.upsert(db, Member(1, "a@b"), by="email")
-
-
 def test_a_model_knows_which_values_were_given(db):
     users = users_of(UserModel)
     users.put(db, UserModel(id=1, email="a@b", name="Ada", credit=5))

@@ -11,14 +11,12 @@ a program that means the default looks like one that has forgotten `update`. The
 from __future__ import annotations
 
 import functools
-import types
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Generic, NoReturn, TypeVar
 
 from pytikv.client.txn.for_tables.access import backend_of, can_read_ahead, has_written, reads_newest, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WriteConflict, WrongType
-from pytikv.introspection.functions import codes_of
 from pytikv.model.errors import RowExists, UniqueViolation, shown
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.formulas import Assignments
@@ -288,15 +286,7 @@ def _may_be_default(record: Any, field: Field) -> bool:
     if kind == "pydantic":
         return field.name not in record.model_fields_set
     # Other records do not tell whether a value has come from a factory or from the caller.
-    constant = field.constant or ((field.default(),) if _returns_literal(field.default) else ())
-    return bool(constant) and _is_same(getattr(record, field.name), constant[0])
-
-
-def _returns_literal(factory: object) -> bool:
-    """Tell whether a factory uses no name, as `lambda: ["user"]`. It is then constant, and safe to call."""
-    if not isinstance(factory, types.FunctionType) or factory.__defaults__ or factory.__kwdefaults__:
-        return False
-    return not any(code.co_names or code.co_freevars for code in codes_of(factory.__code__))
+    return bool(field.constant) and _is_same(getattr(record, field.name), field.constant[0])
 
 
 def _is_same(one: object, other: object) -> bool:

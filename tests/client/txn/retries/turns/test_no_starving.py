@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import itertools
 import random
-import random
 
 import pytest
 
 import pytikv
+from pytikv.client.txn.serializable.anchors import are_alike
 from pytikv.model.patterns import GroupCommit
 from pytikv.testing.sim import Link, World
-from pytikv.client.txn.serializable.anchors import are_alike
 from tests.support.crowds import TRIP_S, Counted, Simulation, add_one, in_simulation, take_seat
 from tests.support.rivals import as_rival
 
