@@ -171,6 +171,22 @@ def test_a_new_member_with_the_number_of_a_removed_one_undoes_nothing(folder, st
     assert old.get(strict_db, 1).x.name == "SHIP"
 
 
+@pytest.mark.parametrize("between", [[{"BUS": 1, "TRAM": 3}], []], ids=["after a wider type", "in the next file"])
+def test_a_release_cannot_write_the_number_of_a_member_whose_removal_is_unfinished(folder, strict_db, between):
+    members = [{"BUS": 1, "SHIP": 2}, {"BUS": 1}, *between, {"BUS": 1, "TRAIN": 2, "TRAM": 3}]
+    kinds = [enum.Enum("Kind", one) for one in members]
+    old, *later = (trips({"x": kind}) for kind in kinds)
+    folder.make([old], "initial")
+    folder.apply(strict_db)
+    put(old, strict_db, {"x": kinds[0].BUS})
+    for table in later:
+        folder.make([table], "change")
+    with pytest.raises(SchemaError, match=r"000[23]_change"):
+        folder.apply(strict_db)
+    folder.apply(strict_db, stopped=True)
+    assert later[-1].get(strict_db, 1).x.name == "BUS"
+
+
 def test_a_narrower_type_without_the_option_waits_for_the_backfill_that_its_rows_need(shop, db):
     shop.write(2, 'AddField("user", "x", int | None)').deploy(db)
     shop.write(3, "", 'Backfill("user", fill)', "def fill(row): return {'x': 1}")

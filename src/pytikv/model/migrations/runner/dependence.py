@@ -2,7 +2,8 @@
 
 A file is no release. A deployment runs `before` of all its files and then `after` of all, as if they were one file. So
 this order is tried on the schemas. It must give the same result as one deployment for each file, and no further fault.
-Only functions, adoptions and expiry need rules of their own, because no schema shows what they do.
+Only functions, adoptions, expiry and reused numbers of an enumeration need rules of their own, because no schema shows
+what they do.
 """
 
 from __future__ import annotations
@@ -32,6 +33,8 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
     waiting = [task for task in due if task.is_after and task.file < max(opening, default=0)]
     for task in waiting:
         files = [later.file for later in due if later.file > task.file and _needs(later, task)]
+        for one in (task, *_narrowings_left_to(folder, state, task)):
+            files += [file for file in folder.files_that_await(one) if file > task.file]
         if task.is_data or task.kind is Kind.END_ADOPTION:
             # An empty file marks a release that relies on all before it.
             files += [file for file in range(task.file + 1, len(folder.names)) if folder.migrations[file].is_empty]
@@ -85,6 +88,12 @@ def _needs(later: Task, waiting: Task) -> bool:
     if waiting.loss and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
         return True
     return later.is_data and not later.is_after and waiting.step.prepares(later.step)
+
+
+def _narrowings_left_to(folder: Folder, state: State, task: Task) -> list[Task]:
+    """Return the narrower types that the store skips, because a later task checks the rows in their place."""
+    pending = [one for one in folder.tasks if one.step and one.step.narrowed_field and state.is_pending(one)]
+    return [one for one in pending if folder.canceller_of(one) == task]
 
 
 def _parents_of(step: MigrationStep) -> list[str]:

@@ -104,7 +104,7 @@ class Folder:
 
     def canceller_of(self, task: Task) -> Task | None:
         """Return the first step of a later file that makes a step needless."""
-        found = self._first_opposite(task)
+        found = next((one for one, later, step in self._later_steps(task) if later.cancels(step)), None)
         # A field that is not dropped after all needs the steps that its drop has made needless.
         if found is not None and isinstance(found.step, DropField) and self.canceller_of(found):
             return None
@@ -114,15 +114,19 @@ class Folder:
                 return None
         return found
 
-    def _first_opposite(self, task: Task) -> Task | None:
+    def files_that_await(self, task: Task) -> list[int]:
+        """Return the later files with a step that is only right once a task has been done."""
+        return [one.file for one, later, step in self._later_steps(task) if later.awaits(step)]
+
+    def _later_steps(self, task: Task) -> Iterator[tuple[Task, MigrationStep, MigrationStep]]:
+        """Yield each task of a later file, its step, and the given task's step with the names that hold there."""
         step = task.step
         for later in itertools.dropwhile(lambda one: one.key != task.key, self.tasks):
             if step is None or later.step is None:
                 continue
-            if later.file > task.file and later.step.cancels(step):
-                return later
+            if later.file > task.file:
+                yield later, later.step, step
             step = later.step.renames_in(step)
-        return None
 
     def end_of_adoption(self, file: int, place: Place) -> Task:
         """Return the task that the adoption of a table leaves to `finish`."""

@@ -131,6 +131,10 @@ class MigrationStep(abc.ABC):
         """Tell whether a store that has not finished a step of an earlier file can skip it, because of this one."""
         return False
 
+    def awaits(self, earlier: MigrationStep) -> bool:
+        """Tell whether it gives stored values another meaning unless a step of an earlier file has been finished."""
+        return False
+
     def renames_in(self, earlier: MigrationStep) -> MigrationStep:
         """Return an earlier step with the name by which the steps behind this one would undo it."""
         return earlier

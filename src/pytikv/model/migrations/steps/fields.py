@@ -259,8 +259,13 @@ class AlterField(FieldStep):
             return not self.narrows
         if not isinstance(earlier, AlterField) or not earlier.narrows:
             return False
-        # A number that gets another name must first be gone from the rows.
-        return not includes(earlier.type, self.type) and not renames_members(earlier.replaced, self.type)
+        return not includes(earlier.type, self.type) and not self.awaits(earlier)
+
+    def awaits(self, earlier: MigrationStep) -> bool:
+        if not isinstance(earlier, AlterField) or (earlier.table, earlier.name) != (self.table, self.name):
+            return False
+        # The number of a member must be gone from the rows before it gets another name.
+        return renames_members(earlier.replaced, self.type)
 
     def content(self) -> Any:
         return [self.name, self.type, self.may_be_absent]
