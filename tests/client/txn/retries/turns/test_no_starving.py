@@ -164,7 +164,10 @@ async def test_the_readers_of_a_row_that_has_come_to_rest_run_together(sim, chan
         for _ in range(changes):
             await sim.after(0.17, rival.run(add_one))
 
-    assert await sim.seconds_of(change_the_row(), *[db.run(order, number) for number in range(40)]) < 3 + 0.2 * changes
+    # The changes wait for the locks of readers, so only the time after the last change counts.
+    orders = [db.run(order, number) for number in range(40)]
+    changing_s, ordering_s = await sim.rt.gather(sim.seconds_of(change_the_row()), sim.seconds_of(*orders))
+    assert ordering_s < changing_s + 1.5
     await sim.assert_nothing_is_left()
 
 
