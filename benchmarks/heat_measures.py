@@ -24,7 +24,7 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.server.pd.state.regions import RegionInfo, RegionTree
 from pytikv.server.serve import ServeConfig, Server
 from pytikv.server.traffic import Traffic
-from pytikv.tools.heat import sampling
+from pytikv.tools.heat import recording
 
 _ANY = "127.0.0.1:0"
 _PROGRAM = """
@@ -73,7 +73,7 @@ async def measure(count: int, samples: int, page: str) -> None:
     server = Server(rt, ServeConfig(api_version="2", addr=_ANY, pd_addr=_ANY, status_addr=_ANY))
     await server.start()
     scan = server.pd.regions.scan
-    server.pd.regions.scan = lambda *args: (regions.scan if args[2:] == (sampling._PAGE,) else scan)(*args)
+    server.pd.regions.scan = lambda *args: (regions.scan if args[2:] == (recording._PAGE,) else scan)(*args)
     words = ["heat", "--url", server.url, "--html", page, "--every", "0.1", "--for", "inf" if samples > 1 else "0"]
     began, pipe = time.perf_counter(), asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(sys.executable, "-c", _PROGRAM, *words, stdout=pipe, stderr=pipe)

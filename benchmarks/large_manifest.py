@@ -12,13 +12,13 @@ import tempfile
 import time
 
 from pytikv.backup.folder.archives import Archive
+from pytikv.backup.folder.documents import ManifestWriter
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.folder.manifest_pages import ManifestWriter
 from pytikv.backup.folder.volumes import Volume, volumes_of
 from pytikv.backup.format.manifests import MANIFEST, Origin, Plan
 from pytikv.backup.format.parts import PART_BYTES, Part
 from pytikv.backup.job import Job
-from pytikv.backup.plan.routes import PartIndex
+from pytikv.backup.plan.tables import PartIndex
 from pytikv.backup.spans import Span
 
 REGION_PARTS = (256 << 20) // PART_BYTES

@@ -89,7 +89,7 @@ def _write_log(url: str, local: Path, segments: int, keys: int, recipient: str |
     from pytikv.backup.folder.encryption import Recipients
     from pytikv.backup.folder.folders import Folder
     from pytikv.backup.folder.log_reader import Log
-    from pytikv.backup.follow.merging import Merger
+    from pytikv.backup.follow.log_writer import Merger
     from pytikv.backup.format import logs
     from pytikv.backup.plan.log_layout import FANOUT
 

@@ -26,7 +26,7 @@ def measure() -> list[Line]:
 
 
 def _goodput() -> list[Line]:
-    from pytikv.tools.simulation.overload_report import GOOD_SHARE, compare
+    from pytikv.tools.simulation.overload import GOOD_SHARE, compare
 
     guarded, plain = (curve.at(2.0).goodput / curve.peak for curve in compare(_SEED, loads=_LOADS))
     name = "goodput at twice the capacity, of the peak"

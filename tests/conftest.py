@@ -19,7 +19,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from pytikv.client.txn.gc.visibility import Visibility
-from pytikv.cluster import ports
+from pytikv.cluster import processes
 from pytikv.model.queries.language import column_texts
 from pytikv.model.storage import registry
 from tests.support import memory_files, missing_packages, older_tikv, packed_reports, selection, watch_witness
@@ -48,7 +48,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # Clusters with different XDG_DATA_HOME do not see each other, so one could take the port of another's killed server.
-ports._FREE = OWN_PORTS
+processes._FREE = OWN_PORTS
 
 # Each run uses the same examples, without time limits, because a slow machine is not an error.
 settings.register_profile(

@@ -1,4 +1,4 @@
-"""Probe for `mvcc.point_getter` and `mvcc.scanner`: transactional reads compared with a bare get of rocksdict.
+"""Probe for `mvcc.scanner`: transactional reads compared with a bare get of rocksdict.
 
 Reads the newest and the oldest version of keys with 1 to 1,000 versions, and prints the best of several passes, in
 microseconds. The time of a get must not grow with the number of versions, nor that of a scan with those it skips.

@@ -18,8 +18,7 @@ from pytikv.client.requests.call import Call
 from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.client.txn.writes.committer import DirectCommit
 from pytikv.embedded.store import EmbeddedStore, Opened
-from pytikv.embedded.txn import EmbeddedTxn, txn_backend
-from pytikv.embedded.txn_commands import is_commit_point
+from pytikv.embedded.txn import EmbeddedTxn, is_commit_point, txn_backend
 from pytikv.errors import ConnectionFailed
 from pytikv.server.engine.interface import Engine
 from pytikv.server.storage.api_version import ApiVersion

@@ -9,10 +9,10 @@ import os
 import pytest
 
 import pytikv
-from pytikv.backup.follow import following, log_writer, other_writers, steps
+from pytikv.backup.follow import following, log_writer, mirror, steps
 from pytikv.backup.format import parts
 from pytikv.backup.store import writer
-from pytikv.client.bulk_access import watch_log
+from pytikv.client.handover import watch_log
 from pytikv.embedded import feeds
 from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.feed.local import LocalSource
@@ -52,7 +52,7 @@ def only_sources_are_witnessed(monkeypatch, witness):
         subscribe(store, subscription)
 
     monkeypatch.setattr(following, "watch_log", watch_source)
-    monkeypatch.setattr(other_writers, "watch_log", watch_target)
+    monkeypatch.setattr(mirror, "watch_log", watch_target)
     monkeypatch.setattr(LocalSource, "subscribe", note_engine)
     monkeypatch.setattr(witness, "_follow", lambda engine: engine in ignored or follow(engine))
 
@@ -72,7 +72,7 @@ def small_parts(monkeypatch):
 @pytest.fixture
 def no_waits(monkeypatch):
     monkeypatch.setattr(steps, "WAIT_S", 0.01)
-    monkeypatch.setattr(other_writers, "_WAIT_S", 0.005)
+    monkeypatch.setattr(mirror, "_WAIT_S", 0.005)
     monkeypatch.setattr(log_writer, "_LOOK_EVERY_S", 0.02)
     monkeypatch.setattr(steps, "IDLE_EVERY_S", 0.02)
     monkeypatch.setattr(following, "RETRY_AFTER_S", 0)

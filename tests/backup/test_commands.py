@@ -95,7 +95,7 @@ def test_export_says_that_it_drops_expiry_times(data, query):
 
 
 def test_a_large_export_does_not_ask_for_every_ttl(data, monkeypatch):
-    monkeypatch.setattr("pytikv.tools.cli.omissions._KEYS_ASKED", 10)
+    monkeypatch.setattr("pytikv.tools.cli.pairs._KEYS_ASKED", 10)
     done = run("export", "-", "--url", data.filled(txn=0))
     assert len(done.stdout.splitlines()) == 61
     assert "keys may expire, but the file has no expiry times" in done.stderr

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pytikv import InvalidArgument, Timestamp
 from pytikv.backup import BackupError, BackupInfo, Unfinished
-from pytikv.backup.follow.notes import Standing, standing
+from pytikv.backup.follow.following import Standing, standing
 from pytikv.backup.format import manifests
 from pytikv.backup.format.parts import Part
 from pytikv.backup.moments import check_log_moment, to_timestamp
@@ -18,7 +18,7 @@ from pytikv.backup.plan import backup_plan, restore_plan, retention
 from pytikv.backup.plan.entry import TargetFacts, judge_age, plan_copy
 from pytikv.backup.plan.moment_plan import Choice, choose_moment, moment_in
 from pytikv.backup.plan.requests import RestoreRequest, Scope
-from pytikv.backup.plan.routes import PartIndex
+from pytikv.backup.plan.tables import PartIndex
 from pytikv.backup.spans import Span, joined
 from pytikv.client.txn.admin.followers import Note
 from pytikv.errors import WrongType

@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import RangeChanged, copy, unfinished, verify
-from pytikv.backup.follow import other_writers
+from pytikv.backup.follow import mirror
 from pytikv.backup.store import comparing
 from pytikv.model import SchemaError, Table
 from tests.backup.following import at_once, running
@@ -163,7 +163,7 @@ def test_all_pairs_are_compared_if_a_watch_cannot_tell(data, monkeypatch, caplog
         if why == "collected":
             db.gc(life_time=0)
         if why == "many keys":
-            monkeypatch.setattr(other_writers, "MAX_KEYS", 0)
+            monkeypatch.setattr(mirror, "MAX_KEYS", 0)
         if why == "earlier release":
             forget_the_moment(db)
     with pytest.raises(RangeChanged, match="key_0019"):

@@ -21,7 +21,7 @@ from pytikv.backup import (
     verify,
     waves,
 )
-from pytikv.backup.folder import manifest_pages, volumes
+from pytikv.backup.folder import documents, volumes
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.ledger import FolderJobs
 from pytikv.backup.format import manifests, parts
@@ -38,8 +38,8 @@ HERE = Path(__file__).parent
 @pytest.fixture(autouse=True)
 def tiny_limits(monkeypatch, small_parts):
     monkeypatch.setattr(volumes, "VOLUME_REGIONS", 2)
-    monkeypatch.setattr(manifest_pages, "PAGE_PARTS", 3)
-    monkeypatch.setattr(manifest_pages, "_CACHED_PAGES", 2)
+    monkeypatch.setattr(documents, "PAGE_PARTS", 3)
+    monkeypatch.setattr(documents, "_CACHED_PAGES", 2)
     monkeypatch.setattr(waves, "WAVE_TASKS", 4)
 
 
@@ -86,7 +86,7 @@ def test_a_large_backup_comes_back(data, keyspaces, source, folder, monkeypatch,
 
 def test_one_volume_gets_pages_only_if_its_manifest_does_not_fit(data, tmp_path, monkeypatch):
     source = data.filled(data.new(unsplit=True))
-    monkeypatch.setattr(manifest_pages, "PAGE_PARTS", 100)
+    monkeypatch.setattr(documents, "PAGE_PARTS", 100)
     backup(source, tmp_path / "small")
     monkeypatch.setattr(manifests, "MAX_MANIFEST_BYTES", 1500)
     backup(source, tmp_path / "large")

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from pytikv import Timestamp
 from pytikv.backup import BackupDamaged, BackupError, ChangesLost
+from pytikv.backup.folder.archives import Overlay
 from pytikv.backup.folder.log_reader import Log
-from pytikv.backup.folder.overlays import Overlay
-from pytikv.backup.follow import log_writer, merging
+from pytikv.backup.follow import log_writer
 from pytikv.backup.follow.steps import Step
 from pytikv.backup.format import logs, manifests, parts
 from pytikv.backup.format.logs import Extent, Head
@@ -26,7 +26,7 @@ from tests.backup.memory_logs import START, change, follow, read, start
 
 @pytest.fixture
 def files(clock):
-    clock.install(log_writer, merging, at=5000.0)
+    clock.install(log_writer, log_writer, at=5000.0)
     return Files()
 
 

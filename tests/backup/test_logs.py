@@ -26,9 +26,9 @@ from pytikv.backup import (
     unfinished,
     verify,
 )
+from pytikv.backup.folder.archives import Overlay
 from pytikv.backup.folder.claims import is_backup_file
 from pytikv.backup.folder.log_reader import Log
-from pytikv.backup.folder.overlays import Overlay
 from pytikv.backup.follow import following, log_writer
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.model import Table

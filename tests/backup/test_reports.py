@@ -19,9 +19,9 @@ from pytikv.backup import (
     restore,
     verify,
 )
+from pytikv.backup.folder.archives import salvage
 from pytikv.backup.folder.encryption import Identity, Recipients
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.folder.salvage import salvage
 from pytikv.backup.format import logs, manifests
 from pytikv.backup.format.parts import Block, PartBuilder
 from pytikv.backup.job import Job

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 import pytikv
 from pytikv import Timestamp
 from pytikv.backup import BackupError, Follow, RangeChanged, TakenOver, Unfinished, unfinished
-from pytikv.backup.follow import following, other_writers
-from pytikv.backup.follow.mirror import Mirror
-from pytikv.backup.follow.notes import FollowerNote, Standing
+from pytikv.backup.follow import following
+from pytikv.backup.follow.following import FollowerNote, Standing
+from pytikv.backup.follow.mirror import Mirror, OtherWriters
 from pytikv.backup.follow.steps import Step
 from pytikv.backup.format import parts
 from pytikv.backup.format.parts import Block
@@ -21,7 +21,7 @@ from pytikv.backup.markers import MARKER_PREFIX, Event
 from pytikv.backup.plan.entry import Entry
 from pytikv.backup.plan.requests import Scope
 from pytikv.backup.spans import Span
-from pytikv.backup.store import blocks, clocks, comparing, occupancy, reader, writer
+from pytikv.backup.store import blocks, comparing, occupancy, reader, stores, writer
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import open_store, patiently
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer
@@ -72,7 +72,7 @@ NOW_MS = 1_800_000_000_000
 @pytest.fixture
 def timed(store, clock, monkeypatch):
     """Return a function that lets the store's clock run from `NOW_MS` at some speed."""
-    clock.install(clocks)
+    clock.install(stores)
 
     def timed(speed):
         def now(client):
@@ -85,7 +85,7 @@ def timed(store, clock, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("wait", "most_s", "refusal"), [(clocks.wait_for_clock, 5, " s behind"), (clocks.require_past, 1, "in the future")]
+    ("wait", "most_s", "refusal"), [(stores.wait_for_clock, 5, " s behind"), (stores.require_past, 1, "in the future")]
 )
 def test_only_a_moment_that_comes_soon_is_waited_for(timed, clock, wait, most_s, refusal):
     with pytest.raises(TikvError, match=refusal):
@@ -100,9 +100,9 @@ def test_only_a_moment_that_comes_soon_is_waited_for(timed, clock, wait, most_s,
 
 
 def test_the_present_can_be_saved_but_a_target_must_be_past_it(timed, clock):
-    clocks.require_past(timed(1), Timestamp.compose(NOW_MS))
+    stores.require_past(timed(1), Timestamp.compose(NOW_MS))
     assert clock.now == 0
-    clocks.wait_for_clock(timed(1), Timestamp.compose(NOW_MS))
+    stores.wait_for_clock(timed(1), Timestamp.compose(NOW_MS))
     assert clock.now > 0
 
 
@@ -328,9 +328,9 @@ def test_the_portions_of_a_commit_appear_together_or_not_at_all(store, mirror, c
 
 
 def test_the_keys_of_other_writers_are_known_up_to_their_limit(store, monkeypatch, caplog):
-    monkeypatch.setattr(other_writers, "MAX_KEYS", 3)
-    monkeypatch.setattr(other_writers, "_WAIT_S", 0.001)
-    with contextlib.closing(other_writers.OtherWriters(store, 1 << 20)) as others:
+    monkeypatch.setattr("pytikv.backup.follow.mirror.MAX_KEYS", 3)
+    monkeypatch.setattr("pytikv.backup.follow.mirror._WAIT_S", 0.001)
+    with contextlib.closing(OtherWriters(store, 1 << 20)) as others:
         others.begin(replace(MARKER, untouched_until=int(store.txn.current_timestamp())))
         for keys, known in (([b"a", b"b"], [b"a", b"b"]), ([b"c"], [b"a", b"b", b"c"]), ([b"d"], None)):
             store.txn.run(pytikv.Transaction.batch_put, dict.fromkeys(keys, b"v"))

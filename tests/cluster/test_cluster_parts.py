@@ -26,7 +26,7 @@ from pytikv.cluster.faults import Faults
 from pytikv.cluster.home import Description, Home, choosing_ports, clusters, running_cluster
 from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.members import Member, Programs, pd_command, pd_settings, store_command, store_settings
-from pytikv.cluster.ports import choose_ports, place, reserved_ports
+from pytikv.cluster.processes import choose_ports, place, reserved_ports
 from pytikv.cluster.readiness import can_catch_up, leader_of, missing_replicas, missing_stores
 from pytikv.cluster.running import _signals
 from pytikv.errors import ConfigError

@@ -5,8 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pytikv.cluster.endpoints import Pages
-from pytikv.cluster.leaders import add_leaders
+from pytikv.cluster.endpoints import Pages, add_leaders
 from pytikv.testing import ServerProcess
 
 

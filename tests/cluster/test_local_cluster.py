@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 
 import pytikv
 from pytikv.cluster import AsyncLocalCluster, ClusterError, LocalCluster, local
-from pytikv.cluster.ports import place
+from pytikv.cluster.processes import place
 from pytikv.cluster.report import report
 from tests.support.command_line import app_for
 from tests.support.waiting import until_async

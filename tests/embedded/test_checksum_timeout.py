@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 import pytikv
-from pytikv.server.storage import crc64 as crc64_module
 from pytikv.server.storage import raw_commands
-from pytikv.server.storage.crc64 import crc64, crc64_by_table
+from pytikv.server.storage import raw_commands as crc64_module
+from pytikv.server.storage.raw_commands import crc64, crc64_by_table
 
 
 def test_both_ways_agree() -> None:

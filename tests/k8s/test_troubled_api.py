@@ -25,8 +25,8 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
+from pytikv.tools.doctor.gather import certificates
 from pytikv.tools.doctor.site import open_site
-from pytikv.tools.doctor.tls import certificates
 from tests.support.kube.certificates import Authority
 from tests.support.kube.serving import StreamServer
 from tests.support.serving import Serving

@@ -24,8 +24,8 @@ from pytikv.errors import format_key
 from pytikv.model import Migrations, Ref, RowError, Table, UniqueViolation, bulk
 from pytikv.model.storage.tuples import encode
 from pytikv.observe import slow_log
-from pytikv.observe.rate_limit import RateLimit
 from pytikv.observe.redaction import redacted_error, without_keys
+from pytikv.observe.slow_log import RateLimit
 from pytikv.tools.doctor.runs import NOTE_PREFIX
 from tests.observe.exporters import exporter, provider
 from tests.support.command_line import run, url

@@ -21,8 +21,8 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.observe import metrics, slow_log, tracing
 from pytikv.observe.log_lines import FACTS
-from pytikv.observe.metrics.families import MAX_TABLES, OTHER_TABLES
-from pytikv.observe.rate_limit import RateLimit
+from pytikv.observe.metrics.sink import MAX_TABLES, OTHER_TABLES
+from pytikv.observe.slow_log import RateLimit
 from pytikv.observe.telemetry import Telemetry
 from tests.support.scraping import counts, samples
 from tests.support.serving import Serving

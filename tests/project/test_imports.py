@@ -16,7 +16,7 @@ from pytikv.tools.cli.commands import COMMANDS, make_app
 
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
 RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
-    pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.split"""
+    pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.ranges"""
 OF_TABLES = """pytikv.model.arrow pytikv.model.inferred pytikv.model.patterns pytikv.model.bulk pytikv.client.watch
     pytikv.model.upkeep.checks pytikv.model.upkeep.maintenance pytikv.model.upkeep.sweep pytikv.model.upkeep.table_job
     pytikv.model.loading pytikv.model.queries.cursors hashlib"""

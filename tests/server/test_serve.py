@@ -15,9 +15,8 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.tls import TLS
 from pytikv.server import ports
-from pytikv.server.metrics.store import StoreMetrics
-from pytikv.server.mixed_data import MixedDataWarning
-from pytikv.server.serve import ServeConfig, Server
+from pytikv.server.metrics.counters import StoreMetrics
+from pytikv.server.serve import MixedDataWarning, ServeConfig, Server
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import ConnectFailed, RpcError

@@ -10,7 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.server import serve
-from pytikv.server.pd.http import hotspots
+from pytikv.server.pd.http.regions import _HOT_FROM
 from pytikv.server.raftstore import pd_worker
 from pytikv.server.traffic import Traffic
 from pytikv.tools.doctor import gather
@@ -121,7 +121,7 @@ def test_hot_regions_and_stores_have_rates(server):
 @pytest.mark.parametrize("is_listed", [True, False])
 def test_doctor_finds_a_hot_region_even_if_pd_lists_none(server, run, monkeypatch, is_listed):
     if not is_listed:
-        monkeypatch.setitem(hotspots._HOT_FROM, "read", (1e18, 1e18))
+        monkeypatch.setitem(_HOT_FROM, "read", (1e18, 1e18))
     read_much(server)
     checks = run("doctor", "--url", server.url, "--json").json()["checks"]
     (check,) = (check for check in checks if check["check"] == "hotspots")

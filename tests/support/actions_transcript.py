@@ -27,19 +27,26 @@ from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, Write, decode_lock, decode_write
 from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.acquire_pessimistic_lock import KeyToLock, PessimisticLockParameters
-from pytikv.server.storage.actions.check_secondary_locks import check_secondary_locks
-from pytikv.server.storage.actions.check_txn_status import StatusQuery, check_txn_status
-from pytikv.server.storage.actions.cleanup import cleanup, rollback_all
 from pytikv.server.storage.actions.commands import LockAll, PrewriteResult, flush_all, lock_all, prewrite_all
-from pytikv.server.storage.actions.commit import commit_all
-from pytikv.server.storage.actions.model import CommitKind, Mutation, TransactionProperties
-from pytikv.server.storage.actions.pessimistic_rollback import pessimistic_rollback_all, scan_pessimistic_locks
-from pytikv.server.storage.actions.resolve_lock import (
+from pytikv.server.storage.actions.commit import (
+    commit_all,
     resolve_lock_lite,
     resolve_locks,
     scan_locks_to_resolve,
 )
-from pytikv.server.storage.actions.txn_heart_beat import txn_heart_beat
+from pytikv.server.storage.actions.model import CommitKind, Mutation, TransactionProperties
+from pytikv.server.storage.actions.rollback import (
+    cleanup,
+    pessimistic_rollback_all,
+    rollback_all,
+    scan_pessimistic_locks,
+)
+from pytikv.server.storage.actions.txn_status import (
+    StatusQuery,
+    check_secondary_locks,
+    check_txn_status,
+    txn_heart_beat,
+)
 
 T = TypeVar("T")
 _LEVELS = {

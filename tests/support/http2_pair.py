@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from pytikv.wire.http2.connection import Connection
+from pytikv.wire.http2.frames import Http2Config
 from pytikv.wire.http2.headers import encode_headers
-from pytikv.wire.http2.limits import Http2Config
 from pytikv.wire.http2.streams import Stream
 
 REQUEST = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/s/m"), (b":authority", b"a")]

@@ -26,7 +26,7 @@ from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.rt.clock import ambient_clock
-from pytikv.server.pd.members import VERSION
+from pytikv.server.pd.store_service import VERSION
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
 from pytikv.types import Peer, Region, Store

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pytikv.codec import memcomparable
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, WriteBatch
 from pytikv.server.mvcc.keys import TS_MAX, data_key
-from pytikv.server.mvcc.read_rules import ReadRules
 from pytikv.server.mvcc.records import SHORT_VALUE_MAX, Lock, LockType, Write, WriteType
+from pytikv.server.mvcc.scanner import ReadRules
 
 Answer = bytes | str | None
 """A value; "locked" or "conflict"; None: nothing there."""

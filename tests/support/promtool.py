@@ -6,7 +6,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from pytikv.tools.monitoring import yaml
+from pytikv.tools.monitoring.rules import dump
 
 PROMTOOL = shutil.which("promtool")
 
@@ -20,5 +20,5 @@ def promtool(*words: str, cwd: Path) -> str:
 
 def run_unit_tests(rules: Path, tests: list[dict[str, object]], every: str = "1m") -> None:
     suite = {"rule_files": ["recording.yml", "alerts.yml"], "evaluation_interval": every, "tests": tests}
-    (rules / "tests.yml").write_text(yaml.dump(suite))
+    (rules / "tests.yml").write_text(dump(suite))
     promtool("test", "rules", "tests.yml", cwd=rules)

@@ -34,8 +34,8 @@ from pytikv.wire import grpc
 from pytikv.wire.batch_commands import BatchStream
 from pytikv.wire.client_connection import ClientConnection
 from pytikv.wire.errors import Status
+from pytikv.wire.http2.connection import Connection
 from pytikv.wire.http2.frames import ErrorCode
-from pytikv.wire.http2.input import Input
 from pytikv.wire.server import ServerConnection
 from pytikv.wire.server_calls import ServerCall
 
@@ -85,7 +85,7 @@ class WireGuard:
             for name in names:
                 before(owner, name, self.note_fault)
         before(ServerConnection, "_protocol_error", self._on_connection_error)
-        before(Input, "_stream_error", lambda _, __, ___, reason: self._protocol_errors.append(reason))
+        before(Connection, "_stream_error", lambda _, __, ___, reason: self._protocol_errors.append(reason))
         before(ServerCall, "finish_with", lambda _, error: error and self._on_status(error.status, error.details))
         before(grpc, "status_from_trailers", self._on_trailers)
         before(FatalRequest, "__init__", lambda _, what: self._fatal_requests.append(what))

@@ -9,9 +9,9 @@ from pytikv.errors import StorageError
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import raft_serverpb_pb2 as raft_serverpb
+from pytikv.server.raftstore.activity import Timing
 from pytikv.server.raftstore.peer_log import LogLimits
 from pytikv.server.raftstore.store import RaftStore
-from pytikv.server.raftstore.timing import Timing
 from pytikv.testing.sim import SimRuntime, World
 from pytikv.tools.simulation.disk import Disk
 from tests.support.waiting import until_async

@@ -19,7 +19,7 @@ from pytikv.transfer import csv_rows
 from pytikv.transfer.csv_head import DELIMITERS, Wanted, find_head, head_of_columns
 from pytikv.transfer.csv_rows import BadRow, CsvRecords, QuotedText, escapes_by_backslash, null_texts
 from pytikv.transfer.csv_writer import CsvWriter
-from pytikv.transfer.encodings import check_encoding, find_encoding
+from pytikv.transfer.opening import check_encoding, find_encoding
 from pytikv.transfer.readers import Row, RowSource, open_source, read_rows
 
 PEOPLE = Wanted(("id", "name", "city"), ("id",))

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer import json_rows, lines
+from pytikv.transfer import csv_rows, json_rows
 from pytikv.transfer.csv_head import Wanted
 from pytikv.transfer.json_rows import read_objects
 from pytikv.transfer.readers import RowSource, open_source, read_rows
@@ -21,7 +21,7 @@ from pytikv.transfer.workbooks import read_sheet
 
 @pytest.fixture
 def small_limit(monkeypatch):
-    for module in (lines, json_rows):
+    for module in (csv_rows, json_rows):
         monkeypatch.setattr(module, "MAX_ROW_CHARS", 100_000)
 
 

@@ -11,9 +11,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from pytikv.wire.http2 import frames
-from pytikv.wire.http2.frames import ErrorCode, ProtocolError, frame
+from pytikv.wire.http2.frames import ErrorCode, Http2Config, ProtocolError, frame
 from pytikv.wire.http2.headers import encode_headers
-from pytikv.wire.http2.limits import Http2Config
 
 REQUEST = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/s/m"), (b":authority", b"a")]
 BLOCK = encode_headers(REQUEST)

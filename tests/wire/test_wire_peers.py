@@ -11,9 +11,8 @@ import h2.events
 import h2.settings
 import pytest
 
-from pytikv.wire.http2.frames import ErrorCode
+from pytikv.wire.http2.frames import ErrorCode, Http2Config
 from pytikv.wire.http2.headers import encode_headers
-from pytikv.wire.http2.limits import Http2Config
 
 REQUEST = [
     (b":method", b"POST"),

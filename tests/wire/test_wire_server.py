@@ -14,8 +14,8 @@ from pytikv.wire.channel import ChannelConfig, ClientChannel
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.grpc import message_frame
 from pytikv.wire.http2 import frames
+from pytikv.wire.http2.frames import Http2Config
 from pytikv.wire.http2.headers import HeaderDecoder, encode_headers
-from pytikv.wire.http2.limits import Http2Config
 from pytikv.wire.server import (
     CallInfo,
     ServerConfig,

@@ -124,7 +124,7 @@ class Connection:
         self.turns = Turns()
         """Orders the calls of all views that read a key and then swap it."""
         self.expiries: dict[bytes, int] = {}
-        """The Unix times at which recently swapped keys expire (`client.raw.expiries`)."""
+        """The Unix times at which recently swapped keys expire (`client.raw.updates`)."""
         self.inheritance: ClientConfig | None = None
         """The options for a successor. Set in a forked child, until the owner is closed there."""
         self.successor: Connection | None = None

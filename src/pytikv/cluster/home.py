@@ -33,7 +33,7 @@ from pytikv.cluster.certificates import certificate_files
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.members import Member
 from pytikv.codec.address import split_address
-from pytikv.rt.descriptors import close_own, own
+from pytikv.rt.guard import close_own, own
 
 _FORMAT: Final = 1
 _TRIES: Final = 5

@@ -14,11 +14,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.cluster.certificates import certificate_files, write_certificates
-from pytikv.cluster.endpoints import Pages
+from pytikv.cluster.endpoints import Pages, add_leaders
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.faults import Faults
 from pytikv.cluster.home import Description, Home, choosing_ports
-from pytikv.cluster.leaders import add_leaders
 from pytikv.cluster.members import (
     Member,
     Programs,
@@ -28,8 +27,7 @@ from pytikv.cluster.members import (
     store_command,
     store_settings,
 )
-from pytikv.cluster.ports import choose_ports, is_free, reserved_ports
-from pytikv.cluster.processes import Processes
+from pytikv.cluster.processes import Processes, choose_ports, is_free, reserved_ports
 from pytikv.cluster.proxies import Proxies, need_psutil
 from pytikv.cluster.readiness import (
     can_catch_up,

@@ -23,7 +23,7 @@ from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.home import Description, Home, choosing_ports
 from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.members import Member, Programs, find_name
-from pytikv.cluster.ports import place, reserved_ports
+from pytikv.cluster.processes import place, reserved_ports
 from pytikv.cluster.servers import LocalServer, LocalStore
 from pytikv.rt.own_command import own_command
 from pytikv.settings.disk_support import require_disk_support

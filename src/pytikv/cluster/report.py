@@ -6,10 +6,9 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
-from pytikv.cluster.endpoints import Pages
+from pytikv.cluster.endpoints import Pages, add_leaders
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.home import Description
-from pytikv.cluster.leaders import add_leaders
 from pytikv.cluster.members import Member
 from pytikv.cluster.readiness import missing_replicas, store_of
 

@@ -20,12 +20,12 @@ ClientClosed.
 """
 
 # ruff: noqa: D102 (see `TxnBackend`)
-
 from __future__ import annotations
 
 import contextlib
 import math
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
@@ -44,21 +44,22 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.client.txn.writes.committer import DirectCommit, undetermined
+from pytikv.codec.columns import Columns
 from pytikv.embedded.direct_commit import may_be_direct, simple_mutations
 from pytikv.embedded.store import INLINE_KEYS, Opened, open_embedded
-from pytikv.embedded.txn_commands import Commands, fill_context, is_commit_point, key_count
 from pytikv.embedded.txn_pd import EmbeddedPd, OwnVisibility
-from pytikv.errors import ConfigError, DeadlineExceeded, Outcome, StorageError, TikvError
+from pytikv.errors import ClientClosed, ConfigError, DeadlineExceeded, Outcome, StorageError, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.forks import FORKED
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import ScanTooLarge
 from pytikv.server.mvcc.errors import MvccError
-from pytikv.server.services.lock_waits import answer_of
-from pytikv.server.storage.actions.model import TransactionProperties
+from pytikv.server.services.on_loop import answer_of
+from pytikv.server.storage.actions.model import Mutation, TransactionProperties
 from pytikv.server.storage.api_version import ApiVersion
-from pytikv.server.storage.txn_waits import Waiting
+from pytikv.server.storage.txn_storage import TxnStorage
+from pytikv.server.storage.txn_waits import Done, Waiting
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
 from pytikv.types import Consistency, KeyRange, Timestamp
@@ -319,3 +320,58 @@ def txn_backend(rt: Runtime, opened: Opened) -> EmbeddedTxn:
     backend.shared[DirectCommit] = EmbeddedTxn.commit_directly
     backend.shared[OWN_STORE] = opened.store
     return backend
+
+
+# --- txn commands -----------------------------------------------------------------------------------------------------
+# The store's transactional commands, and what `EmbeddedTxn` must know about their requests.
+
+# Commands that read a whole range.
+_WALKS: Final = frozenset({"KvScanLock", "KvDeleteRange", "UnsafeDestroyRange", "MvccGetByStartTs"})
+_ALWAYS_DURABLE: Final = frozenset({"KvCommit", "KvDeleteRange", "UnsafeDestroyRange"})
+
+
+class Commands:
+    """The commands that all views call. `close` disables them."""
+
+    __slots__ = ("commit", "execute", "get", "safe_ts", "scan")
+
+    def __init__(self, storage: TxnStorage) -> None:
+        self.commit: Callable[[TransactionProperties, list[Mutation]], tuple[int, int] | None]
+        self.commit = partial(storage.runner.commit_at_once, is_limited=False)
+        self.execute: Callable[[str, Message], Done | Waiting] = storage.execute
+        self.get: Callable[[bytes, int], bytes | None] = storage.get
+        self.safe_ts: Callable[[KeyRange], int] = storage.ranges.safe_ts
+        self.scan: Callable[[kvrpcpb.ScanRequest, int | None], Columns | None] = storage.reads.scan_columns
+
+    def disable(self, message: str) -> None:
+        """Let all commands raise ClientClosed."""
+
+        def refuse(*_: object) -> Any:
+            raise ClientClosed(message)
+
+        self.commit = self.execute = self.get = self.safe_ts = self.scan = refuse
+
+
+def fill_context(request: Any, context: RequestContext) -> None:
+    """Set the fields of a request's context that the commands use."""
+    target = request.context
+    target.isolation_level = context.isolation
+    target.txn_source = context.txn_source
+    target.resolved_locks[:] = context.resolved_locks
+    target.committed_locks[:] = context.committed_locks
+
+
+def key_count(name: str, request: Any) -> float:
+    """Return the number of keys that a command works on. Infinite if it reads a whole range."""
+    if name in ("KvPrewrite", "KvFlush"):
+        return len(request.mutations)
+    if name == "KvScan":
+        return int(request.limit)
+    if name in _WALKS:
+        return math.inf
+    return len(getattr(request, "keys", (None,))) or math.inf
+
+
+def is_commit_point(name: str, request: Any) -> bool:
+    """Return whether the write must be on disk before the response, because it may commit a transaction."""
+    return name in _ALWAYS_DURABLE or (name == "KvPrewrite" and (request.try_one_pc or request.use_async_commit))

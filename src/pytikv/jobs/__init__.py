@@ -25,7 +25,7 @@ need no channel besides the executor.
 | `parts`, `cutting` | `Part` and `Record`; key ranges as parts |
 | `ledgers` | the interface of ledgers; those in memory and in a file |
 | `stored`, `slots` | the ledger in the store, `list_jobs`, `limit_job` and `cancel_job`; what a step reads and writes |
-| `stored_kinds`, `status` | the ledgers of `once=True` and of a single call; what `list_jobs` returns |
+| `stored_kinds`, `status` | the ledgers of `once=True`, of a single call and for the list; what `list_jobs` returns |
 | `continuing` | whether a call continues, starts again or is refused |
 | `fence`, `table_notes` | steps commit only in one life of their table, and until their call ends |
 | `turns`, `dispatch` | what the work function gets; which part gets the next turn, and when |
@@ -33,7 +33,6 @@ need no channel besides the executor.
 | `releases`, `source_modules` | workers run the caller's code: it is compared, or sent as source |
 | `gate` | the program's code suspends no request |
 | `detached` | bookkeeping after a call's deadline |
-| `summary` | a ledger that only lists a job whose positions are kept elsewhere |
 """
 
 from pytikv.jobs.errors import JobCancelled, RestoreUnfinished, WorkerFailed

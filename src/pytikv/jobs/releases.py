@@ -23,8 +23,7 @@ from typing import Any, Final, NamedTuple
 from pytikv._version import __version__
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.code_texts import is_library
-from pytikv.introspection.import_log import IMPORT_LOG
-from pytikv.introspection.module_versions import file_of, has_version, versions_of
+from pytikv.introspection.module_versions import IMPORT_LOG, file_of, has_version, versions_of
 from pytikv.introspection.used_globals import GlobalName, UsedGlobals
 from pytikv.introspection.value_digests import ConstantDigest, ValueDigest, code_digest, module_name
 from pytikv.jobs.source_modules import source_of

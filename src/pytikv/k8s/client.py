@@ -25,9 +25,7 @@ from pytikv.k8s.errors import (
 )
 from pytikv.k8s.informer import AsyncInformer
 from pytikv.k8s.kubeconfig import find_access
-from pytikv.k8s.operator_v1 import OperatorV1
-from pytikv.k8s.operator_v2 import OperatorV2
-from pytikv.k8s.operators import Generation, Operator
+from pytikv.k8s.operators import Generation, Operator, OperatorV1, OperatorV2
 from pytikv.k8s.plan import (
     DEFAULT_VERSION,
     Plan,

@@ -52,7 +52,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
-from pytikv.client.txn.state.open_blocks import check_write
+from pytikv.client.txn.state.nesting import check_write
 from pytikv.errors import InvalidArgument, TikvError, WrongType
 from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.fence import read_fence

@@ -27,7 +27,7 @@ from pytikv.calls.current import current_context
 from pytikv.errors import ConfigError, TransactionError, WrongType
 from pytikv.observe import telemetry
 from pytikv.observe.log_lines import FACTS, call_facts, call_ids, error_facts, error_text, line
-from pytikv.observe.rate_limit import RateLimit
+from pytikv.observe.slow_log import RateLimit
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import CallRecord, Sink, current_record
 from pytikv.rt.clock import ambient_clock

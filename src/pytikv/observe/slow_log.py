@@ -30,10 +30,42 @@ from typing import Any, Final
 from pytikv.observe import telemetry
 from pytikv.observe.attribution import Call, Part, attribute_call
 from pytikv.observe.log_lines import FACTS, call_facts
-from pytikv.observe.rate_limit import RateLimit
 from pytikv.observe.redaction import without_keys
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import MAX_STEPS, CallRecord, Sink
+from pytikv.rt.locks import mutex
+
+# --- rate limit -------------------------------------------------------------------------------------------------------
+
+
+class RateLimit:
+    """Allows `per_second` events per second. Thread-safe."""
+
+    def __init__(self, per_second: int) -> None:
+        self._per_second = per_second
+        self._lock = mutex()
+        self._began = float("-inf")
+        self._passed = 0
+        self._suppressed = 0
+
+    def take(self, now: float) -> int | None:
+        """Return None to suppress an event.
+
+        Otherwise, return the number of lines that were suppressed since the last allowed line.
+        `now`: monotonic seconds. If the clock goes back, a new second starts.
+        """
+        with self._lock:
+            if not 0 <= now - self._began < 1.0:
+                self._began, self._passed = now, 0
+            if self._passed >= self._per_second:
+                self._suppressed += 1
+                return None
+            self._passed += 1
+            suppressed, self._suppressed = self._suppressed, 0
+            return suppressed
+
+
+# --- slow log ---------------------------------------------------------------------------------------------------------
 
 MAX_PER_SECOND: Final = 10
 MAX_CAUSES: Final = 8

@@ -36,11 +36,10 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.introspection.frames import clear_own_frames, is_interrupt, may_be_sent
-from pytikv.rt import resting
 from pytikv.rt.clock import monotonic, wall_time
 from pytikv.rt.connecting import open_connection
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
-from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop
+from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop, Rest, is_needed
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
 from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
@@ -239,8 +238,8 @@ class CallerRuntime:
         _runtimes.add(self)
         _worker_exit.arm()
         in_child(self, CallerRuntime._leave_to_parent)
-        self._rest = resting.Rest(self._housekeeper)
-        if resting.is_needed():
+        self._rest = Rest(self._housekeeper)
+        if is_needed():
             self.run = self._run_and_rest  # type: ignore[method-assign]  # other programs must not pay for a check
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:

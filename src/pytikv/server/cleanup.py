@@ -12,7 +12,7 @@ from typing import Final
 
 from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
-from pytikv.server.metrics.store import StoreMetrics
+from pytikv.server.metrics.counters import StoreMetrics
 from pytikv.server.storage.raw_cleaning import RawCleaning
 from pytikv.server.store import Store
 from pytikv.types import MAX_TIMESTAMP

@@ -17,7 +17,7 @@ from typing import Final
 
 from pytikv.errors import TikvError
 from pytikv.rt.interface import Runtime
-from pytikv.server.metrics.store import StoreMetrics
+from pytikv.server.metrics.counters import StoreMetrics
 from pytikv.server.store import Store
 
 _STEPS_AT_ONCE: Final = 20

@@ -19,7 +19,7 @@ from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.engine.opening import open_engine
 from pytikv.server.http import shared_port
 from pytikv.server.main import BaseServer, run_server
-from pytikv.server.metrics.pd import PdMetrics
+from pytikv.server.metrics.counters import PdMetrics
 from pytikv.server.pd.config import PdProcessConfig, url_address
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.http.api import PdApi

@@ -16,8 +16,8 @@ from collections.abc import Iterator, Mapping
 from pytikv.errors import StorageError
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_RAFT, CF_WRITE, Engine
+from pytikv.server.metrics.counters import StoreMetrics, command_of
 from pytikv.server.metrics.model import Family, Histogram, Labels, by, counter, gauge, histogram
-from pytikv.server.metrics.store import StoreMetrics, command_of
 from pytikv.server.store import Store
 
 _DATA_CFS = (CF_DEFAULT, CF_LOCK, CF_WRITE, CF_RAFT)

@@ -29,25 +29,20 @@ from pytikv.server.gc_worker import GcWorker
 from pytikv.server.http import HttpProtocol
 from pytikv.server.main import run_server, stops_within
 from pytikv.server.pd_client import CALL_ERRORS, PdClient
-from pytikv.server.raftstore.admin import Admin
-from pytikv.server.raftstore.catching_up import CatchingUp
+from pytikv.server.raftstore.admin import Admin, Growth
 from pytikv.server.raftstore.context import StoreContext, TimestampPool
 from pytikv.server.raftstore.deadlocks import Deadlocks, deadlock_routes
 from pytikv.server.raftstore.feeds import RaftSource
-from pytikv.server.raftstore.growth import Growth
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.on_loop import ClusterOnLoop
-from pytikv.server.raftstore.pd_worker import PdWorker
-from pytikv.server.raftstore.resolved import report_resolved_ts
+from pytikv.server.raftstore.pd_worker import PdWorker, remove_stale_replicas, report_resolved_ts
 from pytikv.server.raftstore.service import ClusterService
-from pytikv.server.raftstore.stale_replicas import remove_stale_replicas
-from pytikv.server.raftstore.status_endpoints import store_pages
+from pytikv.server.raftstore.status_endpoints import CatchingUp, store_pages
 from pytikv.server.raftstore.store import RaftStore, Sender
 from pytikv.server.raftstore.transport import Transport, raft_routes
 from pytikv.server.regions import RegionTable, first_region
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.tikv import routes_of
-from pytikv.server.shared_api_version import check_other_stores, publish_api_version
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.store import Store
 from pytikv.server.store_config import StoreServerConfig
@@ -263,3 +258,43 @@ async def _stay_small(rt: Runtime) -> None:
     while True:
         await rt.sleep(_BACKGROUND_S)
         release_free_memory()
+
+
+# --- shared api version -----------------------------------------------------------------------------------------------
+# Keeps stores out of a cluster in which they cannot work.
+#
+# Stores with different API versions would read each other's data in different ways. Real TiKV stores and ours cannot
+# read each other's Raft entries and snapshots.
+#
+# PD does not know the API version of a store. So each store writes its API version to PD's global configuration before
+# it registers, and compares that version with the versions of the registered stores. The store that creates the cluster
+# is registered in the same step, so stores that start at the same time all see its version. A real TiKV writes none.
+
+
+def _name(store_id: int) -> str:
+    return f"pytikv/api-version/{store_id}"
+
+
+async def publish_api_version(pd: PdClient, store_id: int, api: ApiVersion) -> None:
+    """Write a store's API version to PD. Call this before the store is registered."""
+    await pd.store_global_config(_name(store_id), api.value)
+
+
+async def check_other_stores(pd: PdClient, store_id: int, api: ApiVersion) -> None:
+    """Raise ConfigError if this store does not fit the stores of the cluster, which must be bootstrapped."""
+    stores = await pd.get_all_stores()
+    versions = await pd.load_global_config([_name(store.id) for store in stores])
+    # A member must be able to restart, also after a real store has joined by mistake.
+    is_member = any(store.id == store_id for store in stores)
+    for store in stores:
+        version = versions.get(_name(store.id))
+        if version is None and not is_member:
+            raise ConfigError(
+                f"the cluster's store at {store.address} is a real TiKV, and pytikv's stores cannot replicate with it, "
+                "because their Raft logs and snapshots have another format: start a real tikv-server instead"
+            )
+        if version not in (None, api.value):
+            raise ConfigError(
+                f"this store has api_version {api.value}, but the cluster's store at {store.address} has {version}: "
+                "give it the same storage.api-version and storage.enable-ttl, and an empty directory"
+            )

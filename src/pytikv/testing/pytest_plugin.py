@@ -38,8 +38,7 @@ if TYPE_CHECKING:
     from pytikv import AsyncRawClient, AsyncTransactionClient, RawClient, TransactionClient
     from pytikv.cluster import AsyncLocalCluster, LocalCluster
     from pytikv.model import Migrations
-    from pytikv.testing.real_server import RealServer
-    from pytikv.testing.real_stores import RealStores
+    from pytikv.testing.real_stores import RealServer, RealStores
     from pytikv.testing.server import ServerProcess
 
 
@@ -192,8 +191,7 @@ def tikv_server(pytestconfig: pytest.Config, _real_stores: RealStores | None) ->
     """A development server in its own process, shared by the session."""
     version = _api_version(pytestconfig) or "1"
     if _real_stores is not None:
-        from pytikv.testing.real_server import RealServer
-        from pytikv.testing.real_stores import real_cluster
+        from pytikv.testing.real_stores import RealServer, real_cluster
 
         with real_cluster(_real_stores.binaries, version, stores=1) as cluster:
             yield RealServer(cluster)

@@ -12,13 +12,14 @@ from __future__ import annotations
 import csv
 import dataclasses
 import functools
+import itertools
 import math
 import operator
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TextIO
 
-from pytikv.transfer.lines import MAX_ROW_CHARS, first_lines
+from pytikv.errors import InvalidArgument
 
 _PIECE_LINES: Final = 256
 FILE_NULLS: Final = frozenset(("", "NULL", r"\N"))
@@ -279,3 +280,38 @@ def _fits_by_backslash(lines: list[str], delimiter: str, width: int) -> bool:
         return len(next(other.records())) == width and any('\\"' in line for line in other.kept)
     except (csv.Error, StopIteration):
         return False
+
+
+# --- lines ------------------------------------------------------------------------------------------------------------
+# Read the lines of a text without ever holding more of one than a row may have.
+
+MAX_ROW_CHARS: Final = 64 << 20
+"""The limit for a line, a cell of CSV and an object of JSON, like that for the largest message."""
+_PIECE_CHARS: Final = 1 << 20
+
+
+def too_long(what: str) -> InvalidArgument:
+    """Return the error for something over the limit."""
+    return InvalidArgument(f"{what} has more than {MAX_ROW_CHARS:,} characters, which is the limit for a row")
+
+
+def bounded_lines(text: TextIO, first: int = 1) -> Iterator[str]:
+    """Yield the remaining lines, whose numbers begin at `first`. Raises InvalidArgument for one that is too long."""
+    number = first
+    while line := text.readline(MAX_ROW_CHARS + 1):
+        if len(line) > MAX_ROW_CHARS:
+            raise too_long(f"line {number}")
+        yield line
+        number += 1
+
+
+def first_lines(lines: Iterator[str], count: int) -> list[str]:
+    """Return the next `count` lines, or fewer if they are long."""
+    taken: list[str] = []
+    chars = 0
+    for line in itertools.islice(lines, count):
+        taken.append(line)
+        chars += len(line)
+        if chars > _PIECE_CHARS:
+            break
+    return taken

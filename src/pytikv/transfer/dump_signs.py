@@ -8,8 +8,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from pytikv.transfer.csv_rows import allow_large_cells
-from pytikv.transfer.lines import first_lines
+from pytikv.transfer.csv_rows import allow_large_cells, first_lines
 from pytikv.transfer.opening import Source
 
 NULL: Final = r"\N"

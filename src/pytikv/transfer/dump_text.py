@@ -15,10 +15,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.csv_rows import Note, null_texts
+from pytikv.transfer.csv_rows import MAX_ROW_CHARS, Note, first_lines, null_texts, too_long
 from pytikv.transfer.dialects import DUMP, Dialect, Given, choose_dialect, doubt_about
 from pytikv.transfer.dump_signs import IN_QUOTES, NULL, SAMPLE_LINES, Signs, guess_delimiter, signs_of
-from pytikv.transfer.lines import MAX_ROW_CHARS, first_lines, too_long
 from pytikv.transfer.opening import Source
 
 _PAIR: Final = re.compile(r"\\(.)", re.DOTALL)

@@ -14,8 +14,7 @@ from collections.abc import Iterator
 from typing import Any, Final, TextIO
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.csv_rows import BadRow
-from pytikv.transfer.lines import MAX_ROW_CHARS, bounded_lines, too_long
+from pytikv.transfer.csv_rows import MAX_ROW_CHARS, BadRow, bounded_lines, too_long
 
 _PIECE_CHARS: Final = 1 << 16
 _TAIL: Final = 12  # an incomplete literal or escape is reported up to this many characters before the end

@@ -29,9 +29,16 @@ from pytikv.transfer.csv_head import (
     match_names,
     unexpected_header,
 )
-from pytikv.transfer.csv_rows import BadRow, CsvRecords, Note, Piece, allow_large_cells, escapes_by_backslash
+from pytikv.transfer.csv_rows import (
+    BadRow,
+    CsvRecords,
+    Note,
+    Piece,
+    allow_large_cells,
+    escapes_by_backslash,
+    first_lines,
+)
 from pytikv.transfer.json_rows import compact_json, explained, json_text, plain_member, read_json, read_objects
-from pytikv.transfer.lines import first_lines
 from pytikv.transfer.opening import Source, guess_format, open_source
 from pytikv.transfer.stray_quotes import noting_stray_quotes
 from pytikv.transfer.template import DECODERS, compile_spec, json_object, spec_columns

@@ -26,14 +26,12 @@ from pytikv.rt.tls import TlsContext
 from pytikv.wire import grpc
 from pytikv.wire.batch_commands import BatchStream
 from pytikv.wire.calls import Call, UnaryCall, without_window_updates
-from pytikv.wire.config import ChannelConfig
+from pytikv.wire.config import ChannelConfig, Keepalive
 from pytikv.wire.diagnose import explain_connect_error, may_be_http2, tls_alert, what_speaks
 from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
-from pytikv.wire.http2.connection import Connection
+from pytikv.wire.http2.connection import Connection, ConnectionHandler
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError
-from pytikv.wire.http2.input import ConnectionHandler
 from pytikv.wire.http2.streams import Stream, StreamSink
-from pytikv.wire.keepalive import Keepalive
 from pytikv.wire.request_headers import Metadata, RequestHeaders
 
 _PONG_MARK: Final = b"pytikv\x00\x01"

@@ -29,20 +29,19 @@ from typing import Final
 from pytikv.rt.interface import Future, Runtime, Transport, wake
 from pytikv.rt.timers import LazyTimer
 from pytikv.wire import grpc
-from pytikv.wire.config import ServerConfig
+from pytikv.wire.config import Keepalive, ServerConfig
 from pytikv.wire.diagnose import is_http1_request, is_tls_record
 from pytikv.wire.errors import RpcError, Status
-from pytikv.wire.http2.connection import Connection
+from pytikv.wire.http2.connection import Connection, ConnectionHandler
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError, settings_frame
 from pytikv.wire.http2.headers import Header
-from pytikv.wire.http2.input import ConnectionHandler
 from pytikv.wire.http2.streams import Stream, StreamSink
-from pytikv.wire.keepalive import Keepalive
-from pytikv.wire.server_call_base import CallInfo, ServerCall
 from pytikv.wire.server_calls import (
+    CallInfo,
     Page,
     PlainRequest,
     Route,
+    ServerCall,
     ServerStream,
     StreamHandler,
     Streaming,

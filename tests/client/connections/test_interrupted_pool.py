@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from pytikv.client.connections.leases import Lease
+from pytikv.client.connections.pool import Lease
 from pytikv.rt import caller
 from tests.support.interrupts import PACKAGE, Interrupt, TimeLimit
 

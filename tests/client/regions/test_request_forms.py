@@ -273,7 +273,7 @@ def test_scattering_waits_until_pd_knows_the_new_region(db, monkeypatch):
 @pytest.mark.own_server("changes the responses of our PD")
 def test_a_warning_counts_the_regions_that_pd_declines_to_scatter(db, monkeypatch, caplog):
     shares = iter([0, 100, 0])
-    monkeypatch.setattr("pytikv.server.pd.scatter_service._scatter", lambda *_: (next(shares), []))
+    monkeypatch.setattr("pytikv.server.pd.region_service._scatter", lambda *_: (next(shares), []))
     assert len(db.split([b"a", b"b", b"c"], scatter=True, wait=True)) == 3
     (warning,) = warnings_in(caplog, "scatter")
     assert warning.startswith("PD leaves 2 of 3 regions where they are")

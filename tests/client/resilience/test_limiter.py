@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pytikv.client.resilience.limiter import Limiter
+from pytikv.client.resilience.budgets import Limiter
 from pytikv.settings.policies import LimitPolicy
 
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pytikv.client.resilience.retry_budget import RetryBudget
+from pytikv.client.resilience.budgets import RetryBudget
 from pytikv.settings.policies import RetryBudgetPolicy
 
 

@@ -10,7 +10,7 @@ import pytest
 from pytikv import ClientConfig, ConfigError, ConnectionFailed, KindPolicy, Overloaded, RetryBudgetPolicy, RetryPolicy
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, RetryRules
-from pytikv.client.resilience.retry_budget import RetryBudget
+from pytikv.client.resilience.budgets import RetryBudget
 from pytikv.settings.client_config import check_config, gather_config
 from pytikv.settings.policies import BACKOFF_KINDS, BreakerPolicy, BulkheadPolicy, LimitPolicy
 

@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.gc.visibility import Visibility
-from pytikv.client.watch import feed, stalls, subscriptions
+from pytikv.client.watch import feed, subscriptions
 from pytikv.embedded import feeds
 from pytikv.server import serve
 from pytikv.server.config import ServeConfig
@@ -28,7 +28,7 @@ def quick(monkeypatch):
     monkeypatch.setattr(Visibility, "notice_s", 0.0)
     monkeypatch.setattr(feeds, "SETTINGS", QUICK)
     monkeypatch.setattr(feed, "TICK_S", 0.01)
-    monkeypatch.setattr(stalls, "STALL_S", 0.04)
+    monkeypatch.setattr(feed, "STALL_S", 0.04)
     monkeypatch.setattr(subscriptions, "CROWDED_PAUSE_S", 0.05)
 
 

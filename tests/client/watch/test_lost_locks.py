@@ -7,7 +7,7 @@ import pytest
 import pytikv
 from pytikv.client.regions.features import Feature
 from pytikv.client.txn.for_tables.access import use_start_ts_as_id
-from pytikv.client.watch import stalls
+from pytikv.client.watch import feed
 from tests.client.watch.conftest import QUICK, read_up_to, write
 from tests.support.cases import in_turn
 from tests.support.older_tikv import OWN_REGIONS
@@ -81,7 +81,7 @@ def test_an_open_watch_goes_on_after_many_retries_and_many_lost_locks(db):
 
 @pytest.mark.needs(Feature.WATCHED_LOCKS_BY_RANGE)
 def test_the_store_counts_the_lock_for_a_later_subscription(new_place, quick, monkeypatch):
-    monkeypatch.setattr(stalls, "STALL_S", 3600)
+    monkeypatch.setattr(feed, "STALL_S", 3600)
     with new_place("served v2", feed=QUICK).connect() as db:
         db.split([b"z"])
         write(db, {TAKEN: b"1"})
@@ -126,7 +126,7 @@ def test_a_watch_goes_on_after_a_range_delete_has_removed_a_lock(db, begins_late
 
 
 def test_a_given_start_ts_leaves_no_lost_lock(db, monkeypatch):
-    monkeypatch.setattr(stalls, "STALL_S", 3600)
+    monkeypatch.setattr(feed, "STALL_S", 3600)
     with db.watch(b"order_") as watch:
         fail_at(db, after_put(db, b"order_1"), b"order_1", is_id=False)
         assert keys_up_to(watch, write(db, {b"order_2": b"placed"})) == [b"order_1", b"order_2"]

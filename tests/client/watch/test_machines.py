@@ -11,7 +11,7 @@ from pytikv.client.watch.frontier import Frontier
 from pytikv.client.watch.inbox import Inbox, changes_of
 from pytikv.client.watch.matcher import ROW_BYTES, LateRow, Matcher, Rescan, size_of
 from pytikv.client.watch.stores import Place
-from pytikv.client.watch.streams import Stream
+from pytikv.client.watch.subscriptions import Stream
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.errors import WatchBroken
 from pytikv.proto.cdcpb_pb2 import Event

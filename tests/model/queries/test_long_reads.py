@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.client.txn.gc import long_reads
+from pytikv.client.txn.gc import visibility
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.reads import scan
 from pytikv.errors import SnapshotTooOld
@@ -63,12 +63,12 @@ def test_long_calls_hold_a_barrier_until_they_end(db, monkeypatch):
     for call in CALLS.values():
         call(db)
     collect_during_each_page(db, monkeypatch)
-    monkeypatch.setattr(long_reads, "SHORT_S", 0)
+    monkeypatch.setattr(visibility, "SHORT_S", 0)
     for name, call in CALLS.items():
         assert call(db) == 20, name
     before = db.current_timestamp()
     # No barrier is left, so a later timestamp is passed.
-    monkeypatch.setattr(long_reads, "SHORT_S", 1000)
+    monkeypatch.setattr(visibility, "SHORT_S", 1000)
     snapshot = db.snapshot(before)
     with pytest.raises(SnapshotTooOld):
         list(snapshot.scan())

@@ -12,7 +12,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, initialize, rule
 
-from pytikv.server.engine import sorted_table
+from pytikv.server.engine import memory
 from pytikv.server.engine.interface import Engine, Reader, Snapshot, WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.opening import open_engine
@@ -130,13 +130,13 @@ class SmallChunks(MemoryMachine):
 
     @initialize()
     def open(self) -> None:
-        self.chunk = sorted_table._CHUNK
-        sorted_table._CHUNK = 4  # type: ignore[misc]  # the bound under test
+        self.chunk = memory._CHUNK
+        memory._CHUNK = 4  # type: ignore[misc]  # the bound under test
         self.engine = MemoryEngine()
 
     def teardown(self) -> None:
         super().teardown()
-        sorted_table._CHUNK = self.chunk  # type: ignore[misc]
+        memory._CHUNK = self.chunk  # type: ignore[misc]
 
 
 TestMemory = pytest.mark.long(MemoryMachine.TestCase)

@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from pytikv.errors import StorageError
-from pytikv.server.engine.group_commit import GroupCommit
+from pytikv.server.engine.rocks import GroupCommit
 from tests.support.waiting import until
 
 

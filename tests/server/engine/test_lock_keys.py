@@ -8,8 +8,7 @@ from typing import Any
 
 from pytikv.errors import StorageError
 from pytikv.server.engine.interface import CF_LOCK, DELETE, DELETE_RANGE, PUT, WriteBatch
-from pytikv.server.engine.lock_keys import FEW, LockKeys
-from pytikv.server.engine.rocks import RocksEngine
+from pytikv.server.engine.rocks import FEW, LockKeys, RocksEngine
 
 
 def walked(snapshot: Any) -> bool:

@@ -12,7 +12,7 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, DELETE, PUT
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.feed import rows
-from pytikv.server.feed.encoding import encode_row, row_head
+from pytikv.server.feed.rows import encode_row, row_head
 from pytikv.server.mvcc.keys import data_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, decode_lock

@@ -12,7 +12,7 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import CF_WRITE
 from pytikv.server.feed import subscription
-from pytikv.server.feed.metrics import feed_families
+from pytikv.server.feed.service import feed_families
 from pytikv.server.mvcc.keys import data_key
 from pytikv.wire.errors import RpcError, Status
 from tests.support.feed_calls import errors_of, play, resolved_of, rows_of, told

@@ -13,9 +13,9 @@ from pytikv.server.engine.interface import CF_DEFAULT, CF_WRITE, Engine
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.mvcc.gc import gc_step
 from pytikv.server.mvcc.keys import data_key, split_data_key
-from pytikv.server.mvcc.read_rules import SNAPSHOT
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Write, WriteType
+from pytikv.server.mvcc.scanner import SNAPSHOT
 from tests.support.mvcc_model import Model
 
 PUT, DELETE, LOCK, ROLLBACK = WriteType.PUT, WriteType.DELETE, WriteType.LOCK, WriteType.ROLLBACK

@@ -21,11 +21,9 @@ from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.opening import open_engine
 from pytikv.server.mvcc.errors import KeyIsLocked, WriteConflictError
 from pytikv.server.mvcc.keys import TS_MAX, wire_key, wire_keys
-from pytikv.server.mvcc.point_getter import PointGetter, read_version
-from pytikv.server.mvcc.read_rules import SNAPSHOT, ReadRules
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType
-from pytikv.server.mvcc.scanner import Scanner
+from pytikv.server.mvcc.scanner import SNAPSHOT, PointGetter, ReadRules, Scanner, read_version
 from tests.support.mvcc_model import Answer, Model
 
 # Few keys and timestamps, so that they collide. The large ones have nine bytes, like real timestamps.

@@ -13,9 +13,8 @@ from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, Engine
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.mvcc.errors import KeyIsLocked, WriteConflictError
 from pytikv.server.mvcc.keys import TS_MAX, data_key
-from pytikv.server.mvcc.point_getter import PointGetter, Version
-from pytikv.server.mvcc.read_rules import ReadRules
 from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, short_put_value
+from pytikv.server.mvcc.scanner import PointGetter, ReadRules, Version
 
 K = memcomparable.encode(b"k")
 T = 1 << 58

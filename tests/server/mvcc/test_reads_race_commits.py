@@ -1,6 +1,6 @@
 """Readers concurrent with writers and garbage collection: repeated reads at a timestamp return the same.
 
-`mvcc.point_getter` depends on this: it reads a key without a snapshot, so no later commit may have a commit_ts below
+`mvcc.scanner` depends on this: it reads a key without a snapshot, so no later commit may have a commit_ts below
 the timestamp of the read.
 """
 

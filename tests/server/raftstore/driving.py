@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.server.metrics.store import StoreMetrics
+from pytikv.server.metrics.counters import StoreMetrics
 from pytikv.server.raftstore.context import StoreContext, TimestampPool
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.store import RaftStore

@@ -11,11 +11,10 @@ import pytest
 from pytikv.errors import StorageError
 from pytikv.server.raft.messages import Entry
 from pytikv.server.raft.step import ProposalDropped
-from pytikv.server.raftstore.commit_gate import CommitGate
-from pytikv.server.raftstore.peer import _MAX_ENTRY_BYTES
-from pytikv.server.raftstore.proposals import Proposal, Proposals
+from pytikv.server.raftstore.peer import _MAX_ENTRY_BYTES, Proposal, Proposals
+from pytikv.server.raftstore.service import CommitGate
 from pytikv.server.raftstore.serving import ProposalLost
-from pytikv.server.services.durable import Tell
+from pytikv.server.services.on_loop import Tell
 from pytikv.server.services.results import Durable
 from pytikv.tools.simulation.disk import Disk
 from tests.server.raftstore.driving import leaders_of

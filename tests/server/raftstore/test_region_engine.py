@@ -16,15 +16,14 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.interface import Modify, WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
-from pytikv.server.metrics.store import StoreMetrics
+from pytikv.server.metrics.counters import StoreMetrics
 from pytikv.server.mvcc.errors import KeyIsLocked
 from pytikv.server.mvcc.records import Lock, LockType
 from pytikv.server.raft.state import Settings
 from pytikv.server.raftstore.context import StoreContext, TimestampPool
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.peer_log import LogLimits, PeerLog
-from pytikv.server.raftstore.region_engine import RegionEngine
-from pytikv.server.raftstore.serving import Serving
+from pytikv.server.raftstore.serving import RegionEngine, Serving
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.latches import KeysBusy
 from pytikv.server.storage.raw import open_raw

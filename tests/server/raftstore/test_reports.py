@@ -10,7 +10,7 @@ from pytikv.errors import ConfigError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server import store_server
-from pytikv.server.raftstore import resolved
+from pytikv.server.raftstore import pd_worker
 from pytikv.server.store_server import StoreServer
 from tests.support.served_stores import Cluster, calls, run
 from tests.support.waiting import until_async
@@ -18,8 +18,8 @@ from tests.support.waiting import until_async
 
 @pytest.mark.long
 def test_the_resolved_timestamp_follows_the_clock_and_stops_at_a_lock(tmp_path, monkeypatch):
-    monkeypatch.setattr(resolved, "_EVERY_S", 0.02)
-    monkeypatch.setattr(resolved, "_REST", 0)
+    monkeypatch.setattr(pd_worker, "_EVERY_S", 0.02)
+    monkeypatch.setattr(pd_worker, "_REST", 0)
     monkeypatch.setattr(store_server, "_BACKGROUND_S", 0.02)
 
     async def test(cluster: Cluster) -> None:

@@ -7,7 +7,7 @@ import pytest
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.server.raftstore.stale_replicas import is_stale
+from pytikv.server.raftstore.pd_worker import is_stale
 from pytikv.tools.simulation.disk import Disk, DiskFull
 from tests.server.raftstore.driving import REMOVE, done, started
 from tests.support.wired_stores import REGION, Wire, member, run

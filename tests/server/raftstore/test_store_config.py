@@ -9,8 +9,8 @@ import pytest
 
 from pytikv.errors import ConfigError
 from pytikv.server.feed.hub import FeedSettings
+from pytikv.server.raftstore.activity import Timing
 from pytikv.server.raftstore.peer_log import LogLimits
-from pytikv.server.raftstore.timing import Timing
 from pytikv.server.store_config import gather_store_config
 
 FILE = """

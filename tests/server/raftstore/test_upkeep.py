@@ -16,7 +16,7 @@ from pytikv.server.engine.interface import WriteBatch
 from pytikv.server.mvcc.records import WriteType, decode_write
 from pytikv.server.pd_client import PdClient
 from pytikv.server.raftstore import snapshots
-from pytikv.server.raftstore.growth import Growth
+from pytikv.server.raftstore.admin import Growth
 from tests.support.served_stores import Cluster, run
 from tests.support.waiting import until_async
 

@@ -10,7 +10,7 @@ import pytest
 
 from pytikv.codec import envelope, hot_txn, memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.server.services import exec_details
+from pytikv.server.services import response_metrics
 from pytikv.server.services.batch_commands import BatchCommands
 from pytikv.server.services.results import Blocking
 from pytikv.server.services.tikv import AsyncKvService
@@ -164,13 +164,13 @@ def test_all_rpcs_with_details_are_covered() -> None:
     with_field = {
         name
         for name in dir(kvrpcpb)
-        if name.endswith("Response") and exec_details.details_field(getattr(kvrpcpb, name))
+        if name.endswith("Response") and response_metrics.details_field(getattr(kvrpcpb, name))
     }
     assert {f"{rpc[2:]}Response" for rpc in DETAILS} == with_field
 
 
 def test_too_large_times_are_capped() -> None:
-    details = kvrpcpb.ExecDetailsV2.FromString(exec_details.tail(1e6))
+    details = kvrpcpb.ExecDetailsV2.FromString(response_metrics.tail(1e6))
     assert details.time_detail_v2.total_rpc_wall_time_ns == (1 << 35) - 1
 
 
@@ -180,18 +180,18 @@ def test_cached_and_new_times_have_the_same_resolution() -> None:
         cost.process_s, cost.write_s, cost.began = ns / 1e9, ns / 4e9, 1.0 + ns / 2e9
         for _ in range(2):
             assert kvrpcpb.ExecDetailsV2.FromString(
-                exec_details.tail(ns / 1e9)
+                response_metrics.tail(ns / 1e9)
             ).time_detail.total_rpc_wall_time_ns == pytest.approx(ns, abs=257)
-            details = kvrpcpb.ExecDetailsV2.FromString(exec_details.write_parts(cost))
+            details = kvrpcpb.ExecDetailsV2.FromString(response_metrics.write_parts(cost))
             assert details.time_detail_v2.process_wall_time_ns == pytest.approx(ns, abs=257)
             assert details.time_detail_v2.wait_wall_time_ns == pytest.approx(ns / 2, abs=257)
             assert details.write_detail.apply_log_nanos == pytest.approx(ns / 4, abs=257)
             assert details.write_detail.process_nanos == pytest.approx(ns * 3 / 4, abs=514)
             assert not details.write_detail.latch_wait_nanos
     for ticks in range(20_000):
-        assert len(exec_details.tail(ticks / exec_details.TICKS_PER_S)) == len(exec_details.tail(0))
+        assert len(response_metrics.tail(ticks / response_metrics.TICKS_PER_S)) == len(response_metrics.tail(0))
     # The cache is limited.
-    assert len(exec_details.TAILS) < 20_000
+    assert len(response_metrics.TAILS) < 20_000
 
 
 # --- deadlines --------------------------------------------------------------------------------------------------------
@@ -280,4 +280,4 @@ def test_an_unfinished_response_cannot_be_sent() -> None:
     assert isinstance(data, bytes)
     with pytest.raises(Exception, match=r"parsing|Error"):
         kvrpcpb.ScanLockResponse.FromString(data)
-    assert kvrpcpb.ScanLockResponse.FromString(data + exec_details.tail(0.5)).HasField("exec_details_v2")
+    assert kvrpcpb.ScanLockResponse.FromString(data + response_metrics.tail(0.5)).HasField("exec_details_v2")

@@ -26,10 +26,10 @@ from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.meta import CLUSTER_ID_KEY, EngineMeta
 from pytikv.server.pd.server import PdServer
 from pytikv.server.raftstore.context import TimestampPool
-from pytikv.server.services import hot_requests
+from pytikv.server.services import kv_service
 from pytikv.server.services.batch_commands import BatchCommands
-from pytikv.server.services.exec_details import VALUE_HEADS
 from pytikv.server.services.kv_service import KvService
+from pytikv.server.services.response_metrics import VALUE_HEADS
 from pytikv.server.services.results import Blocking, Durable
 from pytikv.server.services.tikv import AsyncKvService, tikv_routes
 from pytikv.server.splits import SplitChecker, SplitLimits
@@ -78,9 +78,9 @@ def test_hot_requests_are_decoded_like_protobuf(context: bytes, key: bytes, valu
     ctx = kvrpcpb.Context(resource_group_tag=context).SerializeToString()
     head = b"\x0a" + envelope.varint(len(ctx)) + ctx
     request = head + kvrpcpb.RawGetRequest(key=key, cf=cf).SerializeToString()
-    assert hot_requests.split_get(request) == ((ctx, key, cf.encode()) if key else None)
+    assert kv_service.split_get(request) == ((ctx, key, cf.encode()) if key else None)
     request = head + kvrpcpb.RawPutRequest(key=key, value=value, cf=cf).SerializeToString()
-    assert hot_requests.split_put(request) == ((ctx, key, value, cf.encode()) if key else None)
+    assert kv_service.split_put(request) == ((ctx, key, value, cf.encode()) if key else None)
     answer = kvrpcpb.RawGetResponse.FromString(VALUE_HEADS[len(value)] + value)
     assert answer == kvrpcpb.RawGetResponse(value=value)
     assert kvrpcpb.GetResponse.FromString(VALUE_HEADS[len(value)] + value) == kvrpcpb.GetResponse(value=value)
@@ -93,10 +93,10 @@ def test_hot_snapshot_reads_are_decoded_like_protobuf(context: bytes, key: bytes
     head = b"\x0a" + envelope.varint(len(ctx)) + ctx
     request = kvrpcpb.GetRequest(key=key, version=version)
     data = head + request.SerializeToString()
-    assert hot_requests.split_kv_get(data) == ((ctx, key, version) if key and version else None)
+    assert kv_service.split_kv_get(data) == ((ctx, key, version) if key and version else None)
     request.need_commit_ts = True
-    assert hot_requests.split_kv_get(head + request.SerializeToString()) is None
-    parts = hot_requests.split_kv_get(data + tail)
+    assert kv_service.split_kv_get(head + request.SerializeToString()) is None
+    parts = kv_service.split_kv_get(data + tail)
     if parts is not None:
         expected = kvrpcpb.GetRequest.FromString(data + tail)
         assert parts[1:] == (expected.key, expected.version)
@@ -109,8 +109,8 @@ def test_hot_requests_are_never_misread(data: bytes, tail: bytes, cut: int) -> N
     request = kvrpcpb.RawPutRequest(context=kvrpcpb.Context(region_id=1), key=b"key", value=data).SerializeToString()
     for broken in (data, (request + tail)[: cut + len(tail)], request + tail):
         for split, kind in (
-            (hot_requests.split_get, kvrpcpb.RawGetRequest),
-            (hot_requests.split_put, kvrpcpb.RawPutRequest),
+            (kv_service.split_get, kvrpcpb.RawGetRequest),
+            (kv_service.split_put, kvrpcpb.RawPutRequest),
         ):
             parts = split(broken)
             if parts is None:
@@ -140,8 +140,8 @@ def _is_context(data: bytes) -> bool:
 
 
 def test_hot_requests_with_huge_lengths() -> None:
-    assert hot_requests.split_get(b"\x0a" + b"\xff" * 1_000_000) is None
-    assert hot_requests.split_put(b"\x0a\x00\x12" + b"\xff" * 1_000_000) is None
+    assert kv_service.split_get(b"\x0a" + b"\xff" * 1_000_000) is None
+    assert kv_service.split_put(b"\x0a\x00\x12" + b"\xff" * 1_000_000) is None
 
 
 @pytest.mark.long(after=1)

@@ -16,7 +16,6 @@ from pytikv.server.engine.interface import Engine
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.mvcc.keys import data_key
 from pytikv.server.storage.api_version import ApiVersion, check_raw_keys, check_raw_ranges
-from pytikv.server.storage.crc64 import crc64
 from pytikv.server.storage.errors import (
     CfDeprecated,
     EmptyRequest,
@@ -29,6 +28,7 @@ from pytikv.server.storage.errors import (
     TtlNotEnabled,
 )
 from pytikv.server.storage.raw import RawStorage, open_raw
+from pytikv.server.storage.raw_commands import crc64
 from pytikv.types import KeyRange
 
 V1, V1TTL, V2 = ApiVersion.V1, ApiVersion.V1TTL, ApiVersion.V2

@@ -7,8 +7,7 @@ from typing import Any
 import pytest
 
 from pytikv.testing.isolation import Anomaly, Level, NotIsolated, TxnHistory, TxnStatus, check_bank, check_isolation
-from pytikv.testing.isolation.cycles import components
-from pytikv.testing.isolation.dependencies import build_graph
+from pytikv.testing.isolation.graph import build_graph, components
 from pytikv.testing.isolation.observations import observe
 
 X, Y, Z = b"x", b"y", b"z"

@@ -2,10 +2,10 @@
 
 import pytest
 
-from pytikv.tools.bench import histograms
+from pytikv.tools.bench import report
 
 
 @pytest.fixture
 def coarse_histograms(monkeypatch):
     """For tests that read no latency. Summing up histograms with three digits takes longer than their runs."""
-    monkeypatch.setattr(histograms, "_DIGITS", 1)
+    monkeypatch.setattr(report, "_DIGITS", 1)

@@ -18,9 +18,8 @@ import pytest
 from pytikv.errors import ConfigError
 from pytikv.tools.bench import charts
 from pytikv.tools.bench.compare import compared, differences, regressions
-from pytikv.tools.bench.histograms import Histogram
 from pytikv.tools.bench.page import to_html
-from pytikv.tools.bench.report import Recorder, Report, Sample, from_json, to_csv, to_json
+from pytikv.tools.bench.report import Histogram, Recorder, Report, Sample, from_json, to_csv, to_json
 
 
 def sample(seconds: float, *, began: float = 0.0, late: float = 0.0, name: str = "read", **more: Any) -> Sample:

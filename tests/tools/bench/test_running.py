@@ -14,7 +14,7 @@ import pytest
 
 import pytikv
 from pytikv.errors import ConfigError
-from pytikv.tools.bench import workers
+from pytikv.tools.bench import running
 from pytikv.tools.bench.pacing import Pace
 from pytikv.tools.bench.running import Load, collect, new_prefix, run
 from pytikv.tools.bench.stores import RawStore, TxnStore, drive
@@ -222,7 +222,7 @@ def test_interrupted(url: str, use_asyncio: bool, rate: float | None) -> None:
 
 @pytest.mark.parametrize("use_asyncio", RUNTIMES)
 def test_interrupted_while_workers_are_started(url: str, use_asyncio: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    kind = workers.TaskWorkers if use_asyncio else workers.ThreadWorkers
+    kind = running.TaskWorkers if use_asyncio else running.ThreadWorkers
     start = kind.start
 
     def interrupted(self: Any, *args: Any) -> None:

@@ -15,7 +15,7 @@ import pytest
 from pytikv import errors
 from pytikv.server.config import ServeConfig
 from pytikv.tools.cli import failures
-from pytikv.tools.cli.chart import bars
+from pytikv.tools.cli.output import bars
 from tests.support.command_line import on_disk
 
 Run = Callable[..., Any]

@@ -16,8 +16,9 @@ import pytikv
 from pytikv.model import Table
 from pytikv.model.export import export
 from pytikv.settings.units import parse_duration
-from pytikv.tools.cli import durations, output
+from pytikv.tools.cli import output
 from pytikv.tools.cli.console import SafeConsole
+from pytikv.tools.cli.options import accept_durations
 from tests.support.command_tree import COMMANDS
 
 CONTROLS = "\x1b]0;title\x07\x1b[2J\x9b31m\x08\r\x7f"
@@ -64,7 +65,7 @@ def test_every_option_for_a_time_takes_units_and_bare_seconds():
 
 def test_the_parser_of_durations_has_the_name_that_older_releases_of_typer_read():
     option = typer.Option()
-    durations.accept_durations(option, is_whole=False)
+    accept_durations(option, is_whole=False)
     assert option.parser.__name__
 
 

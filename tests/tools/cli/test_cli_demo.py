@@ -19,9 +19,10 @@ import pytikv.model
 from pytikv.model import Table
 from pytikv.settings import disk_support
 from pytikv.tools.cli.demo import metrics_address
-from pytikv.tools.demo import contention, dataset, loading, queries, rules, seats, tables
+from pytikv.tools.demo import dataset, queries, run, seats, tables
 from pytikv.tools.demo import run as demo_run
 from pytikv.tools.demo.latency import Latencies
+from pytikv.tools.demo.run import show_rules
 from pytikv.tools.demo.tables import Offer, Purse, Seat
 from tests.support.demo_data import installed
 from tests.support.table_parts import layout_of
@@ -199,7 +200,7 @@ def test_without_rocksdict_the_demo_runs_in_memory_and_says_so(run: Run, monkeyp
 
 def test_the_demo_notices_rules_that_do_not_hold(db: pytikv.TransactionClient) -> None:
     answers = queries.Answers()
-    rules.show_rules(db.with_options(isolation="SI"), answers)
+    show_rules(db.with_options(isolation="SI"), answers)
     assert answers.mismatches == ["8 bookings for 3 seats"]
 
 
@@ -314,7 +315,7 @@ FLIGHT = tables.Flight(
 
 def test_a_wrong_query_result_is_found(db: pytikv.TransactionClient) -> None:
     stored = [dataclasses.replace(FLIGHT, number=number) for number in range(40)]
-    loading.load(db, tables.flights, stored, jobs=2, step=lambda _: None)
+    run.load(db, tables.flights, stored, jobs=2, step=lambda _: None)
     believed = [dataclasses.replace(one, dest="???") if one.number == 7 else one for one in stored]
     answers = queries.Answers()
     source = queries.Source([], believed[:-1])
@@ -329,8 +330,8 @@ def test_a_wrong_query_result_is_found(db: pytikv.TransactionClient) -> None:
 def test_clearing_deletes_all_rows_and_entries(db: pytikv.TransactionClient) -> None:
     stored = [dataclasses.replace(FLIGHT, number=number) for number in range(30)]
     steps: list[int] = []
-    assert loading.load(db, tables.flights, stored, jobs=2, step=steps.append) == 30
-    loading.clear(db, tables.flights, steps.append)
+    assert run.load(db, tables.flights, stored, jobs=2, step=steps.append) == 30
+    run.clear(db, tables.flights, steps.append)
     assert steps == [30, 30]
     layout = layout_of(tables.flights)
     assert [list(db.snapshot().scan(start, end)) for start, end in layout.everything()] == [[], [], []]
@@ -339,7 +340,7 @@ def test_clearing_deletes_all_rows_and_entries(db: pytikv.TransactionClient) -> 
 def test_loading_names_the_unexpected_row(db: pytikv.TransactionClient) -> None:
     same = [tables.Airport(code, "ABC", "", None, None, "IS", 0.0, 0.0, 0.0, "UTC", None) for code in ("BIAA", "BIBB")]
     with pytest.raises(pytikv.model.RowError, match=r"row 2 of table 'airport' was refused: .*'ABC'"):
-        loading.load(db, tables.airports, same, jobs=2, step=lambda _: None)
+        run.load(db, tables.airports, same, jobs=2, step=lambda _: None)
 
 
 # --- sales ------------------------------------------------------------------------------------------------------------
@@ -398,13 +399,13 @@ def test_the_audit_finds_inconsistent_totals(
 
 
 def test_levels_of_contention() -> None:
-    assert contention.levels(32, 1000) == [32, 10, 3, 1]
-    assert contention.levels(2, 1000) == [2, 1]
-    assert contention.levels(64, 1) == [1]
+    assert seats.levels(32, 1000) == [32, 10, 3, 1]
+    assert seats.levels(2, 1000) == [2, 1]
+    assert seats.levels(64, 1) == [1]
     reports = [
         seats.SaleReport(strategy, 4, level, 10, Latencies()) for level in (4, 1) for strategy in seats.STRATEGIES[:2]
     ]
-    names, series = contention.throughputs(reports)
+    names, series = seats.throughputs(reports)
     assert names == ["1", "4"]
     assert series == {"optimistic": [0.0, 0.0], "pessimistic": [0.0, 0.0], "adaptive": [None, None]}
 

@@ -24,7 +24,7 @@ from pytikv.server import serve
 from pytikv.server.pd.state.region_map import RegionMap
 from pytikv.server.pd.state.regions import RegionInfo, RegionTree
 from pytikv.server.traffic import Traffic
-from pytikv.tools.heat import sampling
+from pytikv.tools.heat import recording
 from tests.support.serving import Serving
 from tests.support.waiting import until
 
@@ -169,13 +169,13 @@ def test_a_cluster_without_transactions(run, new_place):
 @OWN
 @pytest.mark.tikv("6.5")
 def test_a_pd_that_lists_neither_keyspaces_nor_buckets(run, new_place, monkeypatch):
-    regions = sampling._regions
+    regions = recording._regions
 
     async def with_buckets(*args):
         async for start, end, region in regions(*args):
             yield start, end, region | {"buckets": [region["start_key"], region["end_key"]]}
 
-    monkeypatch.setattr(sampling, "_regions", with_buckets)
+    monkeypatch.setattr(recording, "_regions", with_buckets)
     place = new_place("served v2")
     with place.connect_raw() as raw:
         # With the four bytes of the keyspace, these are 2,000 bytes.
@@ -184,7 +184,7 @@ def test_a_pd_that_lists_neither_keyspaces_nor_buckets(run, new_place, monkeypat
 
 
 def test_a_sample_that_fails_leaves_a_gap(run, new_place, monkeypatch, tmp_path):
-    sample, attempts = sampling.sample, itertools.count()
+    sample, attempts = recording.sample, itertools.count()
 
     async def sometimes(*args):
         attempt = next(attempts)
@@ -194,7 +194,7 @@ def test_a_sample_that_fails_leaves_a_gap(run, new_place, monkeypatch, tmp_path)
             raise KeyboardInterrupt
         return await sample(*args)
 
-    monkeypatch.setattr(sampling, "sample", sometimes)
+    monkeypatch.setattr(recording, "sample", sometimes)
     words = "--for", "600", "--every", "0.1", "--html", str(tmp_path / "heat.html"), "--json"
     result = run("heat", "--url", new_place("served v2").url, *words).json()
     assert [column["samples"] for column in result["columns"]] == [1, 0, 1]
@@ -267,7 +267,7 @@ def test_a_hundred_thousand_regions_take_less_than_200_mb(monkeypatch):
     # Only the pages of a sample have these regions, so that clients still find the store.
     scan = RegionMap.scan
     monkeypatch.setattr(
-        RegionMap, "scan", lambda *args: tree.scan(*args[1:]) if args[3:] == (sampling._PAGE,) else scan(*args)
+        RegionMap, "scan", lambda *args: tree.scan(*args[1:]) if args[3:] == (recording._PAGE,) else scan(*args)
     )
     with Serving("2") as server:
         command = [sys.executable, "-c", program, "heat", "--url", server.url, "--json"]

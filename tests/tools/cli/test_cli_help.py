@@ -9,7 +9,7 @@ import pytest
 import typer
 
 from pytikv.tools.cli.app import app
-from pytikv.tools.cli.word_order import in_usual_order
+from pytikv.tools.cli.commands import in_usual_order
 from tests.support.command_line import on_disk
 from tests.support.command_tree import COMMANDS, ROOT
 

@@ -13,7 +13,7 @@ import sys
 import pytest
 
 from pytikv.model import Table
-from pytikv.tools.cli.shell_names import banner, names_of
+from pytikv.tools.cli.shell import banner, names_of
 from pytikv.tools.cli.table.modules import reflected_tables
 
 MODULE = """

@@ -32,8 +32,8 @@ from pytikv.tools.cli.topology import find_stores
 from pytikv.tools.doctor import duties, gather, judges
 from pytikv.tools.doctor.evidence import StoreLatency
 from pytikv.tools.doctor.examine import CHECKS, examine
+from pytikv.tools.doctor.gather import expiry_of
 from pytikv.tools.doctor.site import open_site
-from pytikv.tools.doctor.tls import expiry_of
 from pytikv.tools.simulation.fleet import PD, URL
 from tests.support.paths import ROOT
 from tests.support.ports import free_port

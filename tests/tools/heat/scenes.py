@@ -9,11 +9,10 @@ from urllib.parse import parse_qs, urlsplit
 from pytikv.codec import memcomparable
 from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep.footprint import Place
-from pytikv.tools.heat import sampling
-from pytikv.tools.heat.atlas import Atlas
-from pytikv.tools.heat.parts import END, table_parts
+from pytikv.tools.heat import recording
+from pytikv.tools.heat.atlas import END, Atlas, table_parts
+from pytikv.tools.heat.history import Repeats
 from pytikv.tools.heat.recording import Recording
-from pytikv.tools.heat.repeats import Repeats
 
 EVERYTHING = [(b"", END)]
 START_S = 1_800_000_000.0
@@ -58,7 +57,7 @@ def sample(pd, ranges, heartbeat_s, repeats=None):
     async def get(path):
         return pd(path)
 
-    return asyncio.run(sampling.sample(get, ranges, heartbeat_s, repeats or Repeats()))
+    return asyncio.run(recording.sample(get, ranges, heartbeat_s, repeats or Repeats()))
 
 
 def recorded(parts, *pds):

@@ -8,11 +8,11 @@ import pytest
 
 from pytikv.errors import ServerError
 from pytikv.tools.doctor.heartbeats import status_address
-from pytikv.tools.heat import history, sampling
+from pytikv.tools.heat import history, recording
+from pytikv.tools.heat.atlas import END
+from pytikv.tools.heat.history import Repeats
 from pytikv.tools.heat.hottest import hottest
-from pytikv.tools.heat.parts import END
 from pytikv.tools.heat.picture import lay_out
-from pytikv.tools.heat.repeats import Repeats
 from pytikv.types import Store
 from tests.tools.heat.scenes import EVERYTHING, Pd, border, recorded, sample, table
 
@@ -40,7 +40,7 @@ def test_a_region_in_two_ranges_counts_once():
 
 @pytest.mark.parametrize("seed", range(10))
 def test_regions_that_change_between_pages_cover_each_key_once(seed, monkeypatch):
-    monkeypatch.setattr(sampling, "_PAGE", 3)
+    monkeypatch.setattr(recording, "_PAGE", 3)
     rng, keys = random.Random(seed), [bytes([n, 0x2B]) for n in range(0, 256, 3)]
     traffic = dict.fromkeys([b"", *keys], (10, 10))
     spans = sample(lambda path: Pd(rng.sample(keys, 30), traffic)(path), EVERYTHING, 1.0).spans
@@ -78,8 +78,8 @@ def test_hot_buckets_replace_their_region_as_far_as_they_explain_it(of_region, e
 
 
 def test_a_large_cluster_is_asked_only_for_the_buckets_of_its_busiest_regions(monkeypatch):
-    monkeypatch.setattr(sampling, "_ALL_BUCKETS_UP_TO", 2)
-    monkeypatch.setattr(sampling, "_BUSIEST", 1)
+    monkeypatch.setattr(recording, "_ALL_BUCKETS_UP_TO", 2)
+    monkeypatch.setattr(recording, "_BUSIEST", 1)
     pd = Pd([b"a", b"m"], {b"a": (10, 0), b"m": (90, 0)}, {"9": []})
     sample(pd, EVERYTHING, 1.0)
     assert pd.paths[-1].endswith("/hotspot/buckets?region_id=3")

@@ -24,9 +24,8 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.tools.cli.duty_flags import DutyFlags
 from pytikv.tools.doctor import duties, examine
 from pytikv.tools.maintain.endpoints import Collector
-from pytikv.tools.maintain.maintainer import Plan, maintain_once
+from pytikv.tools.maintain.maintainer import Plan, Turn, maintain_once
 from pytikv.tools.maintain.status import Status
-from pytikv.tools.maintain.turn import Turn
 from pytikv.types import Timestamp
 
 DAY_S = 86_400

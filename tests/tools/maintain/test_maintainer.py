@@ -6,12 +6,11 @@ import itertools
 import pytest
 
 from pytikv.client.base import client_config
-from pytikv.client.txn.gc import pd_etcd
+from pytikv.client.txn.gc import pd_gc
 from pytikv.testing.sim import World
 from pytikv.tools.doctor.scope import Scope
-from pytikv.tools.maintain.maintainer import Pauses, Plan, maintain, maintain_once
+from pytikv.tools.maintain.maintainer import RENEW_S, TTL_S, Pauses, Plan, maintain, maintain_once
 from pytikv.tools.maintain.status import Status
-from pytikv.tools.maintain.turn import RENEW_S, TTL_S
 from pytikv.types import Timestamp
 from tests.support.gc_cluster import PD, Cluster
 
@@ -171,7 +170,7 @@ def test_outages_are_survived_and_end_no_finding(play, tables):
 @pytest.mark.long
 def test_garbage_collection_is_left_to_tidb(play, tables, monkeypatch):
     """Our PD's etcd has only the key of the safe point, so that stands for TiDB's key."""
-    monkeypatch.setattr(pd_etcd, "_TIDB_SCHEMA", pd_etcd._SAFE_POINT)
+    monkeypatch.setattr(pd_gc, "_TIDB_SCHEMA", pd_gc._SAFE_POINT)
 
     async def scenario(cluster, new):
         await tables.logins.put(await cluster.connect(), tables.Login(1, PAST))

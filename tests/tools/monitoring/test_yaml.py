@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pytikv.tools.monitoring.yaml import dump
+from pytikv.tools.monitoring.rules import dump
 
 yaml = pytest.importorskip("yaml", reason="PyYAML is not installed")
 

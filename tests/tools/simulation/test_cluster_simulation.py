@@ -9,16 +9,16 @@ import pytest
 
 from pytikv.errors import StorageError
 from pytikv.server.engine.interface import Engine
-from pytikv.server.raft import election, following, members, node, replication, step
+from pytikv.server.raft import election, members, node, replication, step
 from pytikv.server.raft.messages import NO_ID, Message, Snapshot
 from pytikv.server.raft.state import Raft
 from pytikv.server.raftstore import replicas, snapshots
+from pytikv.server.raftstore.activity import Timing
 from pytikv.server.raftstore.context import TimestampPool
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.peer_log import PeerLog, load_logs
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
-from pytikv.server.raftstore.timing import Timing
 from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
 from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_cluster_txn
 from pytikv.tools.simulation.raw_simulation import RawOptions
@@ -177,7 +177,7 @@ def test_a_snapshot_that_overwrites_newer_data_is_found(monkeypatch: pytest.Monk
         raft.members.restore(snapshot.conf, raft.log.last_index())
         return True
 
-    monkeypatch.setattr(following, "_restore", careless)
+    monkeypatch.setattr(step, "_restore", careless)
     # Some snapshots arrive a second time.
     monkeypatch.setattr(snapshots, "drop_parts", lambda *_: None)
     assert found("is committed") or found("are lost")

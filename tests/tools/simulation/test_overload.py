@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from pytikv.tools.simulation import overload, overload_report, simulate
+from pytikv.tools.simulation import overload, simulate
 from pytikv.tools.simulation.load import LoadRun
 from pytikv.tools.simulation.overload import GUARDS, Curve, OverloadOptions, Point, run_point
 
@@ -89,7 +89,7 @@ def curves() -> tuple[Curve, Curve]:
 
 
 def test_chart_on_the_terminal() -> None:
-    lines = overload_report.text_of(curves(), OverloadOptions())
+    lines = overload.text_of(curves(), OverloadOptions())
     assert "within 500 ms" in lines[0]
     bars = [line.count("█") for line in lines if "█" in line or "of  1800" in line]
     assert bars[0] == 40
@@ -100,7 +100,7 @@ def test_chart_on_the_terminal() -> None:
 
 def test_chart_in_a_file(tmp_path: pathlib.Path) -> None:
     path = tmp_path / "goodput.svg"
-    overload_report.write_svg(curves(), OverloadOptions(), path)
+    overload.write_svg(curves(), OverloadOptions(), path)
     text = path.read_text()
     xml.etree.ElementTree.fromstring(text)
     for words in ("answers in time, 1/s", "deadline 500 ms", "with guards", "without", "capacity"):
@@ -110,8 +110,8 @@ def test_chart_in_a_file(tmp_path: pathlib.Path) -> None:
 
 @pytest.mark.long
 def test_command(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, options: OverloadOptions) -> None:
-    monkeypatch.setattr(overload_report, "LOADS", (1.0, 2.0))
-    monkeypatch.setattr(overload_report, "OverloadOptions", lambda: replace(options, seconds=4))
+    monkeypatch.setattr(overload, "LOADS", (1.0, 2.0))
+    monkeypatch.setattr(overload, "OverloadOptions", lambda: replace(options, seconds=4))
     assert simulate.main(["--kind", "overload", "--seed", "3", "--json"]) == 0
     record = json.loads(capsys.readouterr().out)
     assert (record["seed"], record["capacity"]) == (3, 200)
@@ -123,6 +123,6 @@ def test_command(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyP
 def test_command_fails_if_protection_does_not_help(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(overload_report, "compare", lambda *_, **__: curves()[::-1])
+    monkeypatch.setattr(overload, "compare", lambda *_, **__: curves()[::-1])
     assert simulate.main(["--kind", "overload"]) == 1
     assert "2% of the peak with guards" in capsys.readouterr().out

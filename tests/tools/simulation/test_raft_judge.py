@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pytikv.server.raft.memory_log import MemoryLog
+from pytikv.server.raft.log import MemoryLog
 from pytikv.server.raft.messages import ConfState, Message, MessageKind, Snapshot
 from pytikv.server.raft.node import RaftNode
 from pytikv.server.raft.state import Role, Settings

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from pytikv.client.txn.serializable import decisions, logged_scan, stretches
-from pytikv.client.txn.writes import ending, guarded_reads
+from pytikv.client.txn.writes import ending
 from pytikv.errors import Outcome
 from pytikv.tools.simulation.serial_history import Get, Played, Scan, Undone, Write, replay
 from pytikv.tools.simulation.serial_simulation import (
@@ -60,9 +60,9 @@ def without_a_check(patch):
 
 
 def every_lock_guards(patch):
-    guard_of = guarded_reads._guard_of_lock
+    guard_of = ending._guard_of_lock
     patch.setattr(
-        guarded_reads,
+        ending,
         "_guard_of_lock",
         lambda locks, _, key, seen: guard_of(locks, 1 << 64, key, seen),
     )
@@ -73,7 +73,7 @@ def without_the_end_of_a_scan(patch):
 
 
 def without_single_keys(patch):
-    patch.setattr(guarded_reads, "waves", lambda _, ranges: decisions.waves([], ranges))
+    patch.setattr(ending, "waves", lambda _, ranges: decisions.waves([], ranges))
 
 
 def ranges_only_count_their_pairs(patch):

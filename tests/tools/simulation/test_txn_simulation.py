@@ -15,13 +15,15 @@ from pytikv.client.txn.locks import resolver as lock_resolver
 from pytikv.client.txn.writes import committer, prewrite
 from pytikv.errors import CommitUndetermined, TransactionAborted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.server.mvcc import gc, keys, point_getter, records, scanner
+from pytikv.server.mvcc import gc, keys, records, scanner
 from pytikv.server.storage import txn_reads
 from pytikv.server.storage.actions import (
     acquire_pessimistic_lock,
-    check_secondary_locks,
-    prewrite_checks,
     rollback,
+    txn_status,
+)
+from pytikv.server.storage.actions import (
+    prewrite as prewrite_checks,
 )
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.tools.simulation import simulate
@@ -86,7 +88,7 @@ def max_ts_not_pushed(patch: pytest.MonkeyPatch) -> None:
 
 
 def locks_ignored_by_reads(patch: pytest.MonkeyPatch) -> None:
-    for module in (point_getter, scanner, txn_reads):
+    for module in (scanner, scanner, txn_reads):
         patch.setattr(module, "check_ts_conflict", lambda *arguments: None)
 
 
@@ -164,7 +166,7 @@ def no_protected_rollback(patch: pytest.MonkeyPatch) -> None:
     def put(txn: Any, key: bytes, overlapped: Any, *, protected: bool) -> None:
         honest(txn, key, overlapped, protected=False)
 
-    for module in (rollback, check_secondary_locks):
+    for module in (rollback, txn_status):
         patch.setattr(module, "put_rollback", put)
 
 

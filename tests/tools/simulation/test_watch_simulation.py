@@ -4,9 +4,9 @@ import pytest
 
 from pytikv.client.txn import watching
 from pytikv.client.watch import feed, watch
+from pytikv.client.watch.feed import Stalls
 from pytikv.client.watch.frontier import Frontier
-from pytikv.client.watch.stalls import Stalls
-from pytikv.server.feed.lost_locks import LostLocks
+from pytikv.server.feed.hub import LostLocks
 from pytikv.server.feed.rows import RangeRows
 from pytikv.tools.simulation import watch_simulation
 from pytikv.tools.simulation.txn_simulation import _TxnNemesis

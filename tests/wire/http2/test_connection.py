@@ -9,9 +9,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from pytikv.wire.http2 import frames
-from pytikv.wire.http2.frames import ErrorCode, StreamError
+from pytikv.wire.http2.frames import ErrorCode, Http2Config, StreamError
 from pytikv.wire.http2.headers import encode_headers
-from pytikv.wire.http2.limits import Http2Config
 from pytikv.wire.http2.streams import State
 
 RESPONSE = encode_headers([(b":status", b"200"), (b"content-type", b"application/grpc")])

@@ -22,13 +22,12 @@ from pytikv.backup.plan.requests import JOBS, Scope
 from pytikv.backup.plan.table_search import all_tables, lost_sequences, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span, of_kind
 from pytikv.backup.store.blocks import BlockWriter
-from pytikv.backup.store.clocks import wait_for_clock
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.occupancy import observe_target
 from pytikv.backup.store.passes import Steps, try_workers
 from pytikv.backup.store.reader import Reader, copying
 from pytikv.backup.store.references import References
-from pytikv.backup.store.stores import Store, open_store
+from pytikv.backup.store.stores import Store, open_store, wait_for_clock
 from pytikv.backup.store.writer import Writer
 from pytikv.client.base import ConnectTarget
 from pytikv.client.watch.options import check_flag

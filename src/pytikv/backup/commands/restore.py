@@ -17,9 +17,8 @@ from pytikv.backup.plan import restore_plan
 from pytikv.backup.plan.moment_plan import Choice, LogFacts, choose_moment, looks_for_begun
 from pytikv.backup.plan.requests import JOBS, Location, RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import BackupFacts, RestorePlan, Selection
-from pytikv.backup.plan.routes import Route, Task
 from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, table_at, tables_in
-from pytikv.backup.plan.tables import find_table, lost_indexes, places_in, with_jobs
+from pytikv.backup.plan.tables import Route, Task, find_table, lost_indexes, places_in, with_jobs
 from pytikv.backup.spans import Kind, joined
 from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.marking import unfinished

@@ -23,11 +23,10 @@ from pytikv._version import __version__
 from pytikv.backup.errors import BackupError
 from pytikv.backup.folder.chains import Chains, Found, Link, Rest, found_by_region, parts_ahead
 from pytikv.backup.folder.claims import Claim
-from pytikv.backup.folder.documents import read_outline
+from pytikv.backup.folder.documents import ManifestWriter, read_outline
 from pytikv.backup.folder.encryption import Recipients
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.ledger import FolderLedger
-from pytikv.backup.folder.manifest_pages import ManifestWriter
 from pytikv.backup.folder.volumes import Volume, volumes_of
 from pytikv.backup.follow.following import Follower
 from pytikv.backup.follow.log_writer import LogWriter
@@ -41,10 +40,9 @@ from pytikv.backup.plan.backup_plan import fitting_regions, log_start, plan_to_c
 from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.table_search import lost_sequences, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span
-from pytikv.backup.store import clocks
 from pytikv.backup.store.passes import Steps, run_pass, try_workers
 from pytikv.backup.store.reader import Reader, copying
-from pytikv.backup.store.stores import Store, open_store
+from pytikv.backup.store.stores import Store, collected, open_store, require_past
 from pytikv.client.base import ConnectTarget
 from pytikv.client.txn.for_tables.barrier import new_owner
 from pytikv.errors import InvalidArgument, SnapshotTooOld
@@ -171,7 +169,7 @@ def _spans(source: Store, keys: KeyRange, kind: Kind | None, at: Timestamp | Non
     if kind == "raw":
         raise InvalidArgument("raw data has no past moments: save either raw data as it is now, or transactional data")
     spans = source.spans_to_read(kind or "txn", keys)
-    clocks.require_past(source, at)
+    require_past(source, at)
     if kind is None and source.holds_both and source.has_data(Span("raw", *keys)):
         logger.warning("the raw data of %s is left out, because it has no past moments", source)
     return spans
@@ -228,7 +226,7 @@ class _Run:
         except SnapshotTooOld as error:
             if at is None:
                 raise
-            raise clocks.collected(self.source, at, has_begun=self._claim.is_used or plan is not None) from error
+            raise collected(self.source, at, has_begun=self._claim.is_used or plan is not None) from error
         try:
             self._claim.finish(manifest, parts)
         finally:

@@ -10,10 +10,9 @@ from typing import Any, Final, Literal, cast
 
 from pytikv.backup.errors import BackupDamaged, VerifyFailed
 from pytikv.backup.folder.archives import Archive
-from pytikv.backup.folder.documents import find_manifest
+from pytikv.backup.folder.documents import find_manifest, outline_of
 from pytikv.backup.folder.folders import Folder, names_store
 from pytikv.backup.folder.log_reader import Log, OnSegment
-from pytikv.backup.folder.manifest_pages import outline_of
 from pytikv.backup.format.logs import has_log
 from pytikv.backup.format.manifests import File, Outline, is_encrypted
 from pytikv.backup.format.parts import Block

@@ -3,32 +3,47 @@
 from __future__ import annotations
 
 import contextlib
+import heapq
 import itertools
-from collections.abc import Iterator
-from typing import Any
+import sqlite3
+import threading
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+from operator import itemgetter
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from pytikv._properties import cached_property
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.folder.documents import find_manifest, size_problem
+from pytikv.backup.folder.documents import Paged, find_manifest, read_page, read_plan, size_problem
 from pytikv.backup.folder.encryption import Identity
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.log_reader import Log
-from pytikv.backup.folder.manifest_pages import Paged, read_page
-from pytikv.backup.folder.overlays import Overlay
-from pytikv.backup.folder.salvage import salvage
 from pytikv.backup.folder.volumes import FileSizes, files_in_volumes
-from pytikv.backup.format import logs, manifests
-from pytikv.backup.format.logs import Extent
-from pytikv.backup.format.manifests import MANIFEST, Manifest, NewerFormat, Outline, Page, PageList, is_encrypted
-from pytikv.backup.format.parts import Block, Cipher, Part, as_damage, unpack
+from pytikv.backup.format import logs, manifests, parts
+from pytikv.backup.format.logs import Extent, Write
+from pytikv.backup.format.manifests import (
+    MANIFEST,
+    PLAN,
+    Label,
+    Manifest,
+    NewerFormat,
+    Origin,
+    Outline,
+    Page,
+    PageList,
+    Plan,
+    is_encrypted,
+)
+from pytikv.backup.format.parts import CATALOG_START, MAX_PART_BYTES, PART_NAME, Block, Cipher, Part, as_damage, unpack
 from pytikv.backup.job import Fetched, Job, logger
 from pytikv.backup.moments import show
 from pytikv.backup.plan.moment_plan import LogFacts
 from pytikv.backup.plan.requests import JOBS, Location
-from pytikv.backup.plan.routes import PartIndex, Task
-from pytikv.backup.spans import Span
+from pytikv.backup.plan.tables import PartIndex, Task
+from pytikv.backup.spans import KINDS, Span
 from pytikv.client.pages import Pair
 
 
@@ -334,3 +349,192 @@ def _open_again(
             source.move_to(ts)
         undo.pop_all()
     return source
+
+
+# --- overlays ---------------------------------------------------------------------------------------------------------
+# Turns the pairs of a backup into those of a later moment, with the changes of its log.
+#
+# The last change of each key is kept in a temporary SQLite database, which sorts any number of them in little memory.
+
+_CACHE_KIB: Final = 32 << 10
+_key: Final = itemgetter(0)
+
+
+class Overlay:
+    """The last change of each key. Threads may share it. Raises BackupError if its file cannot be written."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        # A database without a name is a file that no other process sees, and that is gone when it is closed.
+        self._db = sqlite3.connect("", check_same_thread=False)
+        with self._using() as db:
+            db.execute("PRAGMA journal_mode = OFF")
+            db.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
+            # WITHOUT ROWID would put the values into the tree of keys, and comparisons would read large ones.
+            db.execute("CREATE TABLE change (key BLOB PRIMARY KEY, ts INTEGER, value BLOB)")
+
+    def close(self) -> None:
+        """Delete the file."""
+        self._db.close()
+
+    @contextlib.contextmanager
+    def _using(self) -> Iterator[sqlite3.Connection]:
+        try:
+            # Nothing is ever committed: nobody else reads the file, and a commit for each small segment would be slow.
+            with self._lock:
+                yield self._db
+        except sqlite3.Error as error:
+            raise BackupError(f"cannot sort the log in a temporary file ({error}): make room in TMPDIR") from None
+
+    def add(self, changes: Iterable[Write], ts: int) -> int:
+        """Add those of some changes that were committed up to `ts`, and return their number. Any order will do."""
+        wanted = [change for change in changes if change[0] <= ts]
+        last = {change[1]: change for change in wanted}
+        with self._using() as db:
+            db.executemany(
+                "INSERT INTO change (ts, key, value) VALUES (?, ?, ?) "
+                "ON CONFLICT (key) DO UPDATE SET ts = excluded.ts, value = excluded.value WHERE excluded.ts > ts",
+                [last[key] for key in sorted(last)],
+            )
+        return len(wanted)
+
+    def catalogs(self, saved: Iterable[bytes]) -> list[bytes]:
+        """Return the keys of the catalog rows, given those of the backup."""
+        with self._using() as db:
+            kept = [key for key in saved if not db.execute("SELECT 1 FROM change WHERE key = ?", [key]).fetchone()]
+            query = "SELECT key FROM change WHERE substr(value, 1, ?) = ?"
+            written = db.execute(query, [len(CATALOG_START), CATALOG_START]).fetchall()
+        return sorted([*kept, *map(_key, written)])
+
+    def _changes(self, span: Span) -> Iterator[tuple[bytes, bytes | None]]:
+        start = span.start
+        while page := self._page(start, span.end):
+            yield from page
+            start = page[-1][0] + b"\0"
+
+    def _page(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes | None]]:
+        query = f"SELECT key, value FROM change WHERE key >= ? {'AND key < ?' if end else ''} ORDER BY key"
+        page, size = [], 0
+        with self._using() as db, contextlib.closing(db.execute(query, [start, end] if end else [start])) as rows:
+            for row in rows:
+                page.append(row)
+                size += len(row[1] or b"")
+                if len(page) >= parts.BLOCK_PAIRS or size >= parts.BLOCK_BYTES:
+                    break
+        return page
+
+    def pairs(self, span: Span, saved: Iterable[Pair]) -> Iterator[Pair]:
+        """Iterate over the pairs of `span`, given those of the backup."""
+        # Of two equal keys, `merge` returns the change first.
+        for key, versions in groupby(heapq.merge(self._changes(span), saved, key=_key), _key):
+            if (value := next(versions)[1]) is not None:
+                yield key, value
+
+    def blocks(self, span: Span, saved: Iterable[Block]) -> Iterator[Block]:
+        """Iterate over the blocks of `span`, given those of the backup."""
+        if next(self._changes(span), None) is None:
+            yield from saved
+            return
+        block, size = Block(span.end, [], [], []), 0
+        for key, value in self.pairs(span, (pair for one in saved for pair in zip(one.keys, one.values, strict=True))):
+            if len(block.keys) >= parts.BLOCK_PAIRS or size >= parts.BLOCK_BYTES:
+                yield Block(key, block.keys, block.values, [])
+                block, size = Block(span.end, [], [], []), 0
+            block.keys.append(key)
+            block.values.append(value)
+            size += len(key) + len(value)
+        yield block
+
+
+# --- salvage ----------------------------------------------------------------------------------------------------------
+
+_Owners = dict[Part, str]
+"""Parts, each with the id of its backup."""
+
+
+def salvage(
+    folder: Folder, names: Iterable[str], decrypt: Cipher | None, job: Job, known: Iterable[Part] = ()
+) -> tuple[Manifest, dict[Part, str], list[str]]:
+    """Read all parts of a folder. Raises BackupDamaged if none is sound, and BackupError for a newer format.
+
+    The `known` parts, from the sound pages of the manifest, are not read.
+    Return a rebuilt manifest, its placeholders for ranges without a sound file, and its doubts.
+    """
+    try:
+        plan: Plan | Label | None = read_plan(folder)
+    except BackupDamaged:
+        plan = None
+    trusted: _Owners = dict.fromkeys(known, plan.id) if plan else {}
+    unread = set(filter(PART_NAME.match, names)) - {part.file for part in trusted}
+    sound, problems = _read_parts(folder, sorted(unread), decrypt, job)
+    sound |= trusted
+    if not sound:
+        raise BackupDamaged("; ".join([f"{folder} has no sound part either", *problems[:1]]))
+    backup_id = plan.id if plan else Counter(sound.values()).most_common(1)[0][0]
+    own = sorted((part for part, owner in sound.items() if owner == backup_id), key=lambda part: part.span)
+    whole, unknown = _complete_plan(plan, backup_id, own, folder)
+    listed, lost = _cover(whole.spans, own, sorted(problems))
+    return Manifest(whole, listed), lost, unknown
+
+
+def _read_parts(folder: Folder, names: list[str], decrypt: Cipher | None, job: Job) -> tuple[_Owners, list[str]]:
+    """Return the sound parts, and what is wrong with the others."""
+    sound: _Owners = {}
+    problems: list[str] = []
+    step = job.step("reading the backup")
+
+    def examine(name: str) -> None:
+        try:
+            with as_damage(folder.path(name)):
+                data = folder.read(name, MAX_PART_BYTES)
+                owner = parts.backup_id_of(data, decrypt)
+                part, _ = parts.unpack(name, data, owner, decrypt)
+        except BackupDamaged as error:
+            problems.append(str(error))
+        else:
+            sound[part] = owner
+            step.advance(part.span.kind, part.pairs, 0)
+
+    step.run(examine, names)
+    return sound, problems
+
+
+def _complete_plan(
+    known: Plan | Label | None, backup_id: str, own: Sequence[Part], folder: Folder
+) -> tuple[Plan, list[str]]:
+    """Return the plan, and what is uncertain about it. If it is lost or encrypted, the parts supply its range."""
+    if isinstance(known, Plan):
+        return known, []
+    # The kinds of a backup have the same range.
+    start = min((part.span.start for part in own), default=b"")
+    ends = [part.span.end for part in own]
+    end = max(ends) if ends and all(ends) else b""
+    if known is None:
+        spans = [Span(kind, start, end) for kind in KINDS if any(part.span.kind == kind for part in own)]
+        doubt = f"{folder.path(PLAN)} is lost too, so the backup's moment is unknown, and whether it had further ranges"
+        return Plan(backup_id, "", "", Origin("", 0, None, 0), None, spans, spans), [doubt]
+    if not known.bounds:
+        start = end = b""
+    spans = [Span(kind, start, end) for kind in known.kinds]
+    plan = Plan(known.id, known.pytikv, known.started, known.origin, known.ts, spans, spans)
+    if manifests.bounds_of(spans[0], known.origin) == known.bounds:
+        return plan, []
+    return plan, [f"the backup had a wider range than {spans[0]}, but its bounds are unknown"]
+
+
+def _cover(spans: Sequence[Span], own: Sequence[Part], problems: Sequence[str]) -> tuple[list[Part], dict[Part, str]]:
+    """Cover `spans` exactly once with parts, using placeholders for gaps. Return all parts, and the placeholders."""
+    listed: list[Part] = []
+    lost: dict[Part, str] = {}
+    for span in spans:
+        chosen: list[Part] = []
+        for part in own:
+            # A run that was continued may have left two parts that begin at the same key.
+            is_inside = span.overlap(part.span) == part.span
+            if is_inside and not (chosen and chosen[-1].span.overlaps(part.span)):
+                chosen.append(part)
+        for gap in span.without(part.span for part in chosen):
+            chosen.append(Part("", gap, 0, "", 1, 0, 0))
+            lost[chosen[-1]] = "; ".join([f"no sound part holds {gap}", *problems[:3]])
+        listed += sorted(chosen, key=lambda part: part.span)
+    return listed, lost

@@ -1,12 +1,20 @@
-"""Reads the plan and the manifest of a folder."""
+"""Reads the plan and the manifest of a folder, and writes and reads the pages of a large manifest."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import contextlib
+import functools
+import hashlib
+import itertools
+from bisect import bisect_right
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from typing import Any, Final, TypeVar
 
-from pytikv.backup.errors import BackupError
+from msgspec.structs import replace
+
+from pytikv.backup.errors import BackupDamaged, BackupError
+from pytikv.backup.folder.encryption import Recipients
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.folder.manifest_pages import outline_of
 from pytikv.backup.folder.volumes import FileSizes
 from pytikv.backup.format import manifests
 from pytikv.backup.format.logs import has_log
@@ -18,8 +26,10 @@ from pytikv.backup.format.manifests import (
     Label,
     Manifest,
     Outline,
+    Page,
     PageList,
     Plan,
+    TooLarge,
 )
 from pytikv.backup.format.parts import Part
 
@@ -63,3 +73,112 @@ def size_problem(folder: Folder, sizes: FileSizes, part: Part | File) -> str | N
         return None
     state = "missing" if size is None else f"damaged: it has {size:,} bytes instead of {part.size:,}"
     return f"{folder.path(part.file)} is {state}"
+
+
+# --- manifest pages ---------------------------------------------------------------------------------------------------
+# Writes and reads the manifest of a large backup in *pages*, of which only a few are in memory at a time.
+#
+# A page is a manifest of some consecutive parts, plain or encrypted. The file `MANIFEST` then has a `PageList`.
+
+T = TypeVar("T")
+
+PAGE_PARTS: Final = 4096
+_CACHED_PAGES: Final = 16
+"""Enough for the pages that a binary search visits."""
+
+
+class ManifestWriter:
+    """Gets the parts of a backup in order, volume by volume, and makes its manifest."""
+
+    def __init__(self, folder: Folder, plan: Plan, recipients: Recipients | None) -> None:
+        self._folder = folder
+        self._plan = plan
+        self._recipients = recipients
+        self._pages: list[Page] = []
+
+    def add(self, parts: Sequence[Part]) -> None:
+        """Write the pages for a volume that is not the last."""
+        for at in range(0, len(parts), PAGE_PARTS):
+            self._write_page(parts[at : at + PAGE_PARTS])
+
+    def finish(self, parts: Sequence[Part], finished: str) -> tuple[bytes, Sequence[Part | File]]:
+        """Take the last volume. Return the contents of the file `MANIFEST`, and all parts that it stands for."""
+        if not self._pages:
+            with contextlib.suppress(TooLarge):
+                return self._encode(Manifest(self._plan, parts, finished)), parts
+        self.add(parts)
+        label = manifests.label(self._plan, self._recipients.texts if self._recipients else [])
+        pages = PageList(label, self._pages, finished)
+        return manifests.wrap(pages, manifests.PAGED_FORMAT), outline_of(self._folder, pages).files
+
+    def _write_page(self, parts: Sequence[Part]) -> None:
+        try:
+            data = self._encode(Manifest(replace(self._plan, regions=[]), parts))
+        except TooLarge:
+            if len(parts) == 1:
+                raise
+            self._write_page(parts[: len(parts) // 2])
+            self._write_page(parts[len(parts) // 2 :])
+            return
+        sha256 = hashlib.sha256(data).hexdigest()
+        # With the hash in the name, two runs that write to one folder never replace each other's pages.
+        name = f"manifest-{len(self._pages):06}-{sha256[:16]}.json"
+        self._folder.write(name, data)
+        self._pages.append(Page(name, len(data), sha256, len(parts)))
+
+    def _encode(self, manifest: Manifest) -> bytes:
+        if self._recipients is None:
+            return manifests.encode(manifest)
+        sealed = self._recipients.encrypt(manifests.encode(manifest))
+        return manifests.encode(replace(manifests.outline(manifest, self._recipients.texts), sealed=sealed))
+
+
+class Paged(Sequence[T]):
+    """The entries of all pages, which `read` fetches when they are needed. Any access may raise BackupDamaged."""
+
+    def __init__(self, pages: Sequence[Page], read: Callable[[Page], Sequence[T]]) -> None:
+        self._pages = pages
+        self._read = functools.lru_cache(_CACHED_PAGES)(read)
+        self._starts = [0, *itertools.accumulate(page.parts for page in pages)]
+
+    def __len__(self) -> int:
+        return self._starts[-1]
+
+    def __iter__(self) -> Iterator[T]:
+        return itertools.chain.from_iterable(map(self._read, self._pages))
+
+    def __getitem__(self, at: Any) -> Any:
+        if isinstance(at, slice):
+            return [self[each] for each in range(len(self))[at]]
+        at = range(len(self))[at]
+        number = bisect_right(self._starts, at) - 1
+        return self._read(self._pages[number])[at - self._starts[number]]
+
+    def sound(self) -> Iterator[T]:
+        """Iterate over the entries of the pages that are not damaged."""
+        for page in self._pages:
+            with contextlib.suppress(BackupDamaged):
+                yield from self._read(page)
+
+
+def read_page(folder: Folder, pages: PageList, page: Page) -> Manifest | Outline:
+    """Read and check one of the pages. Raises BackupDamaged."""
+    data, where = folder.read(page.file, page.size), folder.path(page.file)
+    if hashlib.sha256(data).hexdigest() != page.sha256:
+        raise BackupDamaged(f"{where} is damaged: its SHA-256 is wrong")
+    found = manifests.decode_manifest(data, where)
+    if isinstance(found, Outline):
+        stated = found.label, len(found.files)
+    else:
+        stated = manifests.label(found.plan, []), len(found.parts)
+    if stated != (pages.label, page.parts):
+        raise BackupDamaged(f"{where} is damaged: it is not what the manifest describes")
+    return found
+
+
+def outline_of(folder: Folder, found: Manifest | Outline | PageList) -> Outline:
+    """Return what a manifest of any form says without any key."""
+    if not isinstance(found, PageList):
+        return manifests.outline(found)
+    files = Paged(found.pages, lambda page: manifests.outline(read_page(folder, found, page)).files)
+    return Outline(found.label, files, found.finished)

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from pytikv.backup.format.logs import Write
 from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.spans import Span
-from pytikv.client.bulk_access import next_changes
+from pytikv.client.handover import next_changes
 from pytikv.client.txn.batches import step_size
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change

@@ -23,7 +23,7 @@ ENCRYPTED_FORMAT: Final = 2
 LOG_FORMAT: Final = 3
 """Only the heads of logs have it. Versions that would take merged segments for missing ones ask for an upgrade."""
 PAGED_FORMAT: Final = 4
-"""Only the manifests of large backups have it; see `folder/manifest_pages.py`."""
+"""Only the manifests of large backups have it; see `folder/documents.py`."""
 PAGE_NAME: Final = re.compile(r"manifest-[0-9]{6,12}-[0-9a-f]{16}\.json\Z")
 PLAN: Final = "backup-plan.json"
 MANIFEST: Final = "manifest.json"

@@ -16,8 +16,7 @@ from pytikv.backup.markers import RESERVED, Unfinished
 from pytikv.backup.plan.entry import Entry, TargetFacts, plan_entry
 from pytikv.backup.plan.moment_plan import Choice, LogFacts
 from pytikv.backup.plan.requests import RestoreRequest, Scope
-from pytikv.backup.plan.routes import PartIndex, Route, Task
-from pytikv.backup.plan.tables import Move, extras_of, plan_moves, table_clears
+from pytikv.backup.plan.tables import Move, PartIndex, Route, Task, extras_of, plan_moves, table_clears
 from pytikv.backup.spans import Span
 from pytikv.backup.waves import reiterable
 from pytikv.model.upkeep.footprint import Footprint

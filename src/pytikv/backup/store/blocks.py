@@ -17,7 +17,7 @@ from pytikv.backup.store.passes import Steps
 from pytikv.backup.store.reader import PAGE_BYTES
 from pytikv.backup.store.receipts import Receipts, Written, summary
 from pytikv.backup.store.stores import Store
-from pytikv.client.bulk_access import put_all
+from pytikv.client.handover import put_all
 from pytikv.client.txn.blocking.client import Transaction
 
 

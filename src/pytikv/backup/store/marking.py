@@ -24,7 +24,7 @@ from pytikv.backup.store.stores import Store, is_missing, open_store, patiently
 from pytikv.calls.current import deadline
 from pytikv.client.arguments import prefix_end
 from pytikv.client.base import ConnectTarget
-from pytikv.client.bulk_access import last_restore
+from pytikv.client.handover import last_restore
 from pytikv.client.pages import Pair
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.option_types import TransactionOptions

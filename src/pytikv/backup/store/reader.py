@@ -16,8 +16,8 @@ from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.spans import Span, of_kind
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import Store, patiently
-from pytikv.client.bulk_access import scan_pages
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
+from pytikv.client.handover import scan_pages
 from pytikv.client.pages import Paging
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.for_tables.barrier import HeldBarrier

@@ -22,7 +22,7 @@ from pytikv.backup.spans import Span, joined, of_kind
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import Store, edge_key, patiently
 from pytikv.client.arguments import prefix_end
-from pytikv.client.bulk_access import are_unchanged
+from pytikv.client.handover import are_unchanged
 from pytikv.client.txn.for_tables.range_deletes import delete_first
 from pytikv.client.txn.reads.unchanged import Seen
 from pytikv.jobs import slots

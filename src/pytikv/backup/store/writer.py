@@ -19,12 +19,11 @@ from pytikv.backup.plan.entry import Entry, data_in_the_way
 from pytikv.backup.spans import KINDS, Kind, Span, of_kind
 from pytikv.backup.store import marking, occupancy
 from pytikv.backup.store.blocks import BlockWriter
-from pytikv.backup.store.clocks import wait_for_clock
 from pytikv.backup.store.marking import Fence, Markers
 from pytikv.backup.store.occupancy import clear
 from pytikv.backup.store.passes import Opened, Steps, run_pass
 from pytikv.backup.store.receipts import Receipts, Written, counting, delete_receipts
-from pytikv.backup.store.stores import Store, patiently
+from pytikv.backup.store.stores import Store, patiently, wait_for_clock
 from pytikv.calls.current import deadline
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.errors import (
@@ -37,7 +36,7 @@ from pytikv.errors import (
     format_key,
 )
 from pytikv.jobs.parts import Label
-from pytikv.jobs.summary import SummaryLedger, forget_summary
+from pytikv.jobs.stored_kinds import SummaryLedger, forget_summary
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 

@@ -32,7 +32,7 @@ import random
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 
-from pytikv.client.resilience.retry_budget import RetryBudget
+from pytikv.client.resilience.budgets import RetryBudget
 from pytikv.errors import (
     ConnectionFailed,
     DeadlineExceeded,

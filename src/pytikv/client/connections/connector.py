@@ -66,7 +66,7 @@ class PoolSettings:
 class Address:
     """The state of one address, or of one way to it (`wire.ways`).
 
-    `channels`: those in shared use. `idle`: a `leases.Lease` for each that can be leased, the last returned one last.
+    `channels`: those in shared use. `idle`: a `pool.Lease` for each that can be leased, the last returned one last.
     `every`: all channels, for `ConnectionPool.stats`.
     """
 

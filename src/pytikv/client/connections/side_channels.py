@@ -1,6 +1,6 @@
 """One connection to each store beside the pool and outside `max_connections`, for requests that must not queue.
 
-These are lock waits (`txn.writes.lock_places`), heartbeats, and the primary's prewrite in a large commit.
+These are lock waits (`txn.writes.lock_requests`), heartbeats, and the primary's prewrite in a large commit.
 
 They all share the connection, also in a blocking client. So a background task owns it, and each request runs as another
 background task. The connection is opened on first use and closed soon after its last request.

@@ -18,7 +18,7 @@ do, the leader is asked directly about once a second, and the first response end
 detour. A change of a GC barrier that a follower may still hold is not repeated.
 
 Identical look-ups at the same time are sent once, for all tasks and threads. With `use_query_region`, look-ups of
-single regions share one stream (`region_queries`). If PD has no QueryRegion, unary look-ups are used from then on.
+single regions share one stream (`stream`). If PD has no QueryRegion, unary look-ups are used from then on.
 
 Requests carry the metadata of their caller (`pytikv.context`); a shared request carries that of the first caller.
 
@@ -50,8 +50,8 @@ from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.discovery import Pool, Round, ask_members
 from pytikv.client.pd.members import Members, OtherCluster, Way
 from pytikv.client.pd.messages import region_from, regions_from_scan, store_from
-from pytikv.client.pd.region_queries import RegionQueries, RegionQuery
 from pytikv.client.pd.status import accuses_leader, check_header, fatal_status, header_error, reason_to_wait
+from pytikv.client.pd.stream import RegionQueries, RegionQuery
 from pytikv.client.pd.timestamps import TsoClient
 from pytikv.client.resilience.guard import Guards, Refused
 from pytikv.errors import (

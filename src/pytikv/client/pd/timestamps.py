@@ -7,7 +7,7 @@ timestamp of the block: the i-th of `count` (from 0) has the logical part `last 
 
 The client asks for two timestamps for each caller and uses the second. Async commit and 1PC commit at a timestamp that
 somebody used, plus one. So no transaction of this client begins at such a commit timestamp, where a rollback would have
-no record and stop TiKV's change feed (`watch.stalls`).
+no record and stop TiKV's change feed (`watch.feed`).
 
 Every timestamp is larger than all earlier timestamps of this client, across streams and leaders. If PD's response is
 not larger (its clock or storage was set back), or has a wrong count or a negative start, the call raises ServerError

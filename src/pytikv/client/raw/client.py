@@ -32,8 +32,8 @@ from pytikv.client.pages import Pages, Paging, Pair, ScanSpec, drain
 from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, Ttl, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
-from pytikv.client.raw.expiries import ttl_to_keep
 from pytikv.client.raw.scan import raw_scan
+from pytikv.client.raw.updates import ttl_to_keep
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.scans import AsyncScans
 from pytikv.errors import BatchError, InvalidArgument, TikvError, WrongType, format_key

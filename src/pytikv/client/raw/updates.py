@@ -6,7 +6,7 @@ response never leads to a second write.
 The calls of one client for the same key take turns. If they competed, only one swap of each round would succeed, and n
 calls would send requests in proportion to n squared.
 
-A swap always replaces the expiry, so `increment` reads it and sets it again (`client.raw.expiries`).
+A swap always replaces the expiry, so `increment` reads it and sets it again.
 """
 
 from __future__ import annotations
@@ -17,9 +17,8 @@ from typing import Final, TypeVar
 
 from pytikv.calls.current import deadline, end_of_call
 from pytikv.client.lifetime import Connection
-from pytikv.client.raw.backend import RawBackend
-from pytikv.client.raw.expiries import ttl_to_keep
-from pytikv.errors import DeadlineExceeded, InvalidArgument, format_key
+from pytikv.client.raw.backend import RawBackend, Ttl
+from pytikv.errors import DeadlineExceeded, InvalidArgument, UnsupportedByServer, format_key
 from pytikv.rt.interface import Runtime
 from pytikv.rt.turns import Turn
 
@@ -128,3 +127,54 @@ class _Tries:
         await self._rt.sleep(self._rt.rng.uniform(0, min(self._longest_s, spare_s)))
         self._longest_s = min(self._longest_s * 2, _LONGEST_WAIT_S)
         self._began = self._rt.now()
+
+
+# --- expiries ---------------------------------------------------------------------------------------------------------
+# Keeps the expiry of a key across a compare-and-swap.
+#
+# A swap always replaces the expiry, and stores speak of it only in whole seconds from now (TiKV
+# src/storage/txn/commands/compare_and_swap.rs, components/engine_traits/src/raw_ttl.rs). So the expiry is read as a
+# TTL, turned into a time by our clock, and turned back for each attempt of the swap.
+#
+# Each conversion can be wrong by a second. On a busy counter these errors would add up, and the key might never expire.
+# So a client remembers the expiries that it wrote, and writes the same one again if it reads one next to it.
+
+_SLOW_S: Final = 1.0
+"""After a slower read, it is unknown to which second the TTL refers."""
+_REMEMBERED: Final = 4096
+
+
+async def ttl_to_keep(connection: Connection, backend: RawBackend, key: bytes) -> Ttl | None:
+    """Return the TTL with which a swap keeps the key's expiry: 0 for none, None if the key is gone."""
+    rt = connection.rt
+    try:
+        left, took_s = await _read(rt.now, backend, key)
+        if left and took_s > _SLOW_S:
+            left, took_s = await _read(rt.now, backend, key)
+    except UnsupportedByServer:
+        # The store has no TTL.
+        return 0
+    if not left:
+        return left
+    one_way_s = min(took_s, _SLOW_S) / 2
+    # From here on, only the monotonic clock counts.
+    offset_s = rt.time() - rt.now()
+    expiry = _steady(connection.expiries, key, int(rt.now() + offset_s - one_way_s) + left)
+    return lambda: max(1, expiry - int(rt.now() + offset_s + one_way_s))
+
+
+async def _read(now: Callable[[], float], backend: RawBackend, key: bytes) -> tuple[int | None, float]:
+    """Return a key's TTL, and how long the read took."""
+    began = now()
+    return (await backend.batch_get_ttl([key])).get(key), now() - began
+
+
+def _steady(remembered: dict[bytes, int], key: bytes, expiry: int) -> int:
+    """Return the remembered expiry of a key if `expiry` is at most a second away. Otherwise remember `expiry`."""
+    known = remembered.get(key)
+    if known is not None and abs(known - expiry) <= 1:
+        return known
+    if len(remembered) >= _REMEMBERED:
+        remembered.clear()
+    remembered[key] = expiry
+    return expiry

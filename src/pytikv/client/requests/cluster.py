@@ -27,13 +27,11 @@ from pytikv.client.connections.tokens import TokenSource
 from pytikv.client.pd.client import PdClient
 from pytikv.client.pd.keyspaces import load_keyspace
 from pytikv.client.pd.members import OtherCluster
-from pytikv.client.regions.assumed_version import AssumedVersion
 from pytikv.client.regions.cache import RegionCache
 from pytikv.client.regions.features import OLDEST_TESTED, untested_versions
 from pytikv.client.regions.health_feedback import take_feedback
-from pytikv.client.regions.loader import RegionLoader
-from pytikv.client.regions.refresher import RegionRefresher
-from pytikv.client.regions.store_config import StoreConfigs, agreed_version
+from pytikv.client.regions.loader import RegionLoader, RegionRefresher
+from pytikv.client.regions.store_config import AssumedVersion, StoreConfigs, agreed_version
 from pytikv.client.regions.stores import StoreCache
 from pytikv.client.resilience.guard import Guards
 from pytikv.client.resilience.hedging import Hedger

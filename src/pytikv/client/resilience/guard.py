@@ -16,7 +16,7 @@ A late response counts as slow only if the store may be the reason. The time of 
 of another transaction (`done_untimed`). The further parts of a call queue behind its first, so the call is slow once.
 
 Requests for locks have their own slots, which the adaptive limit does not lower. Otherwise those that wait would keep
-out the transaction that they wait for. `txn.writes.lock_places` keeps half of these slots free of waits.
+out the transaction that they wait for. `txn.writes.lock_requests` keeps half of these slots free of waits.
 
 Calls share requests to PD, for example those for timestamps, so a silent PD gets only one request every few seconds.
 After `slow_s` without a response, a failure there counts for each call that waits (`Guard.waiting`).
@@ -55,9 +55,8 @@ from pytikv.client.resilience.admission import (
     admitted_at,
 )
 from pytikv.client.resilience.breaker import REFUSED, Breaker
+from pytikv.client.resilience.budgets import Limiter, RetryBudget
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueFull, QueueTimeout
-from pytikv.client.resilience.limiter import Limiter
-from pytikv.client.resilience.retry_budget import RetryBudget
 from pytikv.codec.envelope import EnvelopeError, read_varint
 from pytikv.errors import CircuitOpen, ConnectionFailed, Overloaded
 from pytikv.observe.state import GuardState

@@ -43,10 +43,8 @@ from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.missing_methods import HasNoSet
-from pytikv.client.txn.operations.drop_guard import Disarmed, DropGuard
-from pytikv.client.txn.operations.reads import TransactionReads
-from pytikv.client.txn.operations.scan import TransactionScan
-from pytikv.client.txn.operations.writes import Retry, TransactionWrites
+from pytikv.client.txn.operations.reads import TransactionReads, TransactionScan
+from pytikv.client.txn.operations.writes import Disarmed, DropGuard, Retry, TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.state.buffer import ASSERT_EXIST, ASSERT_NOT_EXIST, WriteBuffer

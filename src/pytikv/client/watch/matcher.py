@@ -69,7 +69,7 @@ class Matcher:
         """Commits up to this timestamp are not needed, or came with the scan."""
         self.lost_ts = lost_ts
         self.suspects: list[bytes] = []
-        """Keys with a commit at `lost_ts`. The store may count a lock on one of them that is gone (`stalls`)."""
+        """Keys with a commit at `lost_ts`. The store may count a lock on one of them that is gone (`feed`)."""
         self.is_initialized = False
         self.reported = 0
         """The highest resolved timestamp that the store has sent."""

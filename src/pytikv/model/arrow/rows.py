@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import core_of, has_one_timestamp, runtime_of
-from pytikv.client.txn.gc.long_reads import LongRead
+from pytikv.client.txn.gc.visibility import LongRead
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.arrow.exported import ExportedBatches

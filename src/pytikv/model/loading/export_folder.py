@@ -28,7 +28,7 @@ from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
 from pytikv.jobs.fence import Fence, read_fence
 from pytikv.jobs.ledgers import FileLedger, State
 from pytikv.jobs.parts import Label, Part, Record, totals
-from pytikv.jobs.summary import Summary
+from pytikv.jobs.stored_kinds import Summary
 
 _LEDGER: Final = "job.jsonl"
 _MANIFEST: Final = "manifest.json"

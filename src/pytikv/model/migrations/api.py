@@ -13,7 +13,7 @@ from typing import Any, Final, TypedDict, Unpack, overload
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of
-from pytikv.client.txn.state.open_blocks import check_write
+from pytikv.client.txn.state.nesting import check_write
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.migrations.files import load, log_warnings

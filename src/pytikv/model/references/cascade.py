@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.txn.for_tables.access import Reader, has_written, note_presence
-from pytikv.client.txn.retries.escalation import ask_for_locks
+from pytikv.client.txn.retries.loop import ask_for_locks
 from pytikv.errors import TransactionAborted, TransactionTooLarge
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.links import CASCADE, RESTRICT, Link

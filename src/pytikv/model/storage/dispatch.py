@@ -9,7 +9,7 @@ transaction what it writes, so that no task loses the update of another (`client
 
 A client can stand in for a transaction. A read then gets a new snapshot, and a write its own transaction with retries.
 A write saves a timestamp; the decision 0019 has the argument. Inside the block of a transaction, a strict client
-cannot stand in for it (`client.txn.state.open_blocks`).
+cannot stand in for it (`client.txn.state.nesting`).
 
 The functions that take a table and the name of an operation also record it for metrics, traces and logs (see
 `observe.tables`). While nothing observes the client, they only check a flag.
@@ -41,10 +41,10 @@ from pytikv.client.txn.for_tables.access import (
     telemetry_of,
     unwrap,
 )
-from pytikv.client.txn.gc.long_reads import LongRead
-from pytikv.client.txn.retries.escalation import run_escalating
+from pytikv.client.txn.gc.visibility import LongRead
+from pytikv.client.txn.retries.loop import run_escalating
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.client.txn.state.open_blocks import check_read, check_write
+from pytikv.client.txn.state.nesting import check_read, check_write
 from pytikv.client.txn.state.sharing.tracker import READS, Intent
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType

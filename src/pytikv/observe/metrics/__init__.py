@@ -5,7 +5,7 @@
     app = pytikv.metrics.wsgi_app()               # or asgi_app(): mount it at /metrics of a web application
 
 Only this package uses prometheus_client (``pip install "pytikv[metrics]"``). `sink` counts calls and their steps when
-they end (names and labels: `families`); `gauges` reports the state of clients at the moment of a scrape.
+they end; `gauges` reports the state of clients at the moment of a scrape.
 
 * *One `Metrics` per registry*: `install` returns the existing object, so several clients, or an application that is
   loaded twice, count into the same series.
@@ -24,7 +24,7 @@ from __future__ import annotations
 from pytikv.errors import ConfigError
 
 try:
-    from pytikv.observe.metrics.buckets import DEFAULT_BUCKETS
+    from pytikv.observe.metrics.histogram import DEFAULT_BUCKETS
     from pytikv.observe.metrics.serving import MetricsServer, asgi_app, serve, wsgi_app
     from pytikv.observe.metrics.sink import Metrics, install, uninstall
 except ModuleNotFoundError as error:

@@ -10,10 +10,12 @@ With several processes, values must go to files at once, so a cell is then prome
 from __future__ import annotations
 
 import math
+import os
 import threading
 import time
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 from prometheus_client import Histogram
@@ -21,7 +23,7 @@ from prometheus_client.metrics_core import HistogramMetricFamily, Metric
 from prometheus_client.samples import Exemplar
 from prometheus_client.utils import floatToGoString
 
-from pytikv.observe.metrics.buckets import IS_MULTIPROCESS
+from pytikv.errors import ConfigError
 
 FULL: Final = 512
 """A cell counts its values when about this many have accumulated."""
@@ -134,3 +136,35 @@ class CellHistogram:
     def describe(self) -> Iterator[Metric]:
         """Return the histogram without values, for the registry to check its name."""
         yield HistogramMetricFamily(self._name, self._text, labels=self._labels)
+
+
+# --- buckets ----------------------------------------------------------------------------------------------------------
+
+DEFAULT_BUCKETS: Final[tuple[float, ...]] = (
+    *(0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0),
+)
+"""Upper bounds of all durations in seconds, fine enough for requests that take a tenth of a millisecond."""
+
+SIZES: Final = tuple(float(1 << power) for power in range(0, 14))
+"""Upper bounds for numbers of keys, timestamps and commands: 1, 2, 4, ... 8192."""
+
+IS_MULTIPROCESS: Final = "PROMETHEUS_MULTIPROC_DIR" in os.environ or "prometheus_multiproc_dir" in os.environ
+"""Whether the metrics of several processes are combined."""
+
+
+def check_buckets(buckets: Iterable[float]) -> tuple[float, ...]:
+    """Return upper bounds in seconds, without infinity. Raises ConfigError unless they are positive and increasing."""
+    if isinstance(buckets, (str, bytes)) or not isinstance(buckets, Iterable):
+        raise ConfigError("buckets must be a sequence of seconds, such as (0.001, 0.01, 0.1)")
+    bounds: list[float] = []
+    for bound in buckets:
+        if isinstance(bound, bool) or not isinstance(bound, (int, float)) or math.isnan(bound):
+            raise ConfigError(f"buckets must be numbers of seconds, not {bound!r}")
+        bounds.append(float(bound))
+    if bounds and bounds[-1] == math.inf:
+        bounds.pop()
+    if not bounds:
+        raise ConfigError("buckets must not be empty")
+    if bounds[0] <= 0 or any(low >= high for low, high in pairwise(bounds)):
+        raise ConfigError(f"buckets must be positive and increasing, not {bounds}")
+    return tuple(bounds)

@@ -25,7 +25,7 @@ from prometheus_client.multiprocess import MultiProcessCollector
 
 from pytikv.codec.address import join_address
 from pytikv.errors import ConfigError, WrongType
-from pytikv.observe.metrics.buckets import IS_MULTIPROCESS
+from pytikv.observe.metrics.histogram import IS_MULTIPROCESS
 from pytikv.observe.metrics.sink import install
 from pytikv.rt.forks import in_child, notice_fork
 

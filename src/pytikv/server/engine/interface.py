@@ -5,7 +5,7 @@ log of a cluster, ``meta`` for the data of PD and the store.
 
 *Writing* has two steps. `write`, `put` and `delete` make a change visible to all readers and return a *ticket*, a
 number that grows with each changed key. `flush(ticket)` returns when that change and all earlier changes will survive a
-power failure. Threads that flush at the same time share one system call (`engine.group_commit`). Without `flush`, a
+power failure. Threads that flush at the same time share one system call (`engine.rocks`). Without `flush`, a
 crash may lose the last changes, but never an earlier change without the later changes.
 
 *After a failed write or flush*, the engine is read-only, because the disk cannot be trusted any more. Later changes

@@ -14,7 +14,7 @@ Its design follows from these properties (measured in benchmarks/probes/rocks_gr
 * Recovery may drop writes that a power failure has torn, but never durable writes (`rocks_open`).
 
 The directory (mode 0700) contains RocksDB's files, `pytikv.lock` with the id of the process that uses the store,
-`pytikv.durable` (`durable_mark`) and `pytikv.manifest` (`manifest_seal`). RocksDB's own LOCK protects against processes
+and `pytikv.durable` and `pytikv.manifest` (`rocks_open`). RocksDB's own LOCK protects against processes
 that do not know ours.
 
 A forked child must not use the engine, because two writers would destroy the log. Its RocksDB is never freed, because
@@ -25,10 +25,13 @@ RocksDB never starts them again, so the child cannot open another store either.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
+import fcntl
+import os
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from operator import itemgetter
-from typing import Any
+from typing import Any, Final
 
 from rocksdict import DbClosedError, Rdict, RdictIter, ReadOptions
 from rocksdict import WriteBatch as RocksBatch
@@ -39,15 +42,19 @@ from pytikv.introspection.memory import keep_for_ever
 from pytikv.rt import forks
 from pytikv.rt.exit_guard import guarded
 from pytikv.rt.locks import mutex
-from pytikv.server.engine.durable_mark import DurableMark
-from pytikv.server.engine.group_commit import GroupCommit
-from pytikv.server.engine.interface import CF_LOCK, CFS, DELETE, DELETE_RANGE, PUT, Buffers, Snapshot, WriteBatch
-from pytikv.server.engine.lock_keys import LockKeys
-from pytikv.server.engine.manifest_seal import ManifestSeal, check_manifest
-from pytikv.server.engine.path_lock import PathLock
-from pytikv.server.engine.rocks_errors import is_foreign, mapped
-from pytikv.server.engine.rocks_open import open_rocks
-from pytikv.server.engine.rocks_views import View, ViewCursor, ViewSnapshot, walk
+from pytikv.server.engine.interface import (
+    CF_LOCK,
+    CFS,
+    DELETE,
+    DELETE_RANGE,
+    PUT,
+    Buffers,
+    Modify,
+    Snapshot,
+    WriteBatch,
+)
+from pytikv.server.engine.rocks_open import DurableMark, ManifestSeal, check_manifest, open_rocks
+from pytikv.server.engine.rocks_views import View, ViewCursor, ViewSnapshot, is_foreign, mapped, walk
 
 _threads_depth: int | None = None
 """The `forks.depth` of the process that first opened a store."""
@@ -392,3 +399,258 @@ def _claim_threads(path: str) -> None:
             "only after the fork, or run `pytikv serve` and connect to its URL"
         )
     _threads_depth = forks.depth
+
+
+# --- group commit -----------------------------------------------------------------------------------------------------
+# Shares one disk flush among all threads that wait for durability.
+#
+# The first thread becomes the *leader*: it flushes for all threads that are waiting, wakes them, and makes the first of
+# those that arrived meanwhile the next leader. So a thread waits for at most two flushes, and only one flush runs at a
+# time.
+#
+# A plain lock would not work: the thread that releases it takes it again before the others wake up, and then flushes
+# only for itself (measured: 2 writes per flush, against 17 with this class; decision 0005).
+#
+# While there are waiters there is a leader, and `durable` only grows. After a failed flush, all current and future
+# waiters get the error.
+#
+# Ctrl-C, and other signal handlers that raise an exception, may end a thread's wait at any point, even between two
+# steps of the leader. So `_leave`, which names the next leader, can be repeated.
+
+
+class _Waiter:
+    """A thread that waits until its write is durable. It sleeps unless it leads."""
+
+    __slots__ = ("lock", "ticket")
+
+    def __init__(self, ticket: int) -> None:
+        self.ticket = ticket
+        self.lock = threading.Lock()
+        self.lock.acquire()
+
+    def wake(self) -> None:
+        """End the current sleep, or the next sleep if there is none. May be called again."""
+        # RuntimeError means that the sleeper was already woken.
+        with contextlib.suppress(RuntimeError):
+            self.lock.release()
+
+
+class GroupCommit:
+    """Combines concurrent waits for durability. `flush` makes all earlier writes durable."""
+
+    def __init__(self, flush: Callable[[], None], written: Callable[[], int]) -> None:
+        """`written()` returns the ticket of the last change. It is called before each flush. `flush()` may raise
+        StorageError."""
+        self._flush = flush
+        self._written = written
+        self._mutex = threading.Lock()
+        self._waiting: dict[_Waiter, None] = {}
+        """The threads that sleep, in the order of their arrival."""
+        self._leader: _Waiter | None = None
+        self._failure: StorageError | None = None
+        self.durable = 0
+        self.flushes = 0
+
+    def wait(self, ticket: int) -> None:
+        """Block until the change with `ticket` is durable. Raises the error of a failed flush, also later."""
+        if self.durable >= ticket:
+            return
+        me = _Waiter(ticket)
+        try:
+            while self._must_wait(me):
+                if self._leader is me:
+                    self._lead()
+                else:
+                    me.lock.acquire()
+            if self._leader is me:
+                self._leave(me)
+        except BaseException:
+            self._leave(me)
+            raise
+
+    def _must_wait(self, me: _Waiter) -> bool:
+        """Return whether the write is not durable yet. Then `me` leads, or has a place among those that sleep."""
+        if self.durable >= me.ticket:
+            return False
+        with self._mutex:
+            if self._failure is not None:
+                raise self._failure
+            if self.durable >= me.ticket:
+                return False
+            if self._leader is None:
+                self._leader = me
+            elif self._leader is not me:
+                self._waiting[me] = None
+            return True
+
+    def _lead(self) -> None:
+        target = self._written()
+        try:
+            self._flush()
+        except StorageError as error:
+            self._failure = self._failure or error
+            raise
+        self.durable = max(self.durable, target)
+        self.flushes += 1
+
+    def _leave(self, me: _Waiter) -> None:
+        """End a wait. If `me` was the leader, name the next leader and wake the threads whose writes were flushed."""
+        with self._mutex:
+            self._waiting.pop(me, None)
+            if self._leader is me:
+                self._leader = next((other for other in self._waiting if other.ticket > self.durable), None)
+            for other in list(self._waiting):
+                if other is self._leader or other.ticket <= self.durable or self._failure is not None:
+                    other.wake()
+                    del self._waiting[other]
+
+
+# --- lock keys --------------------------------------------------------------------------------------------------------
+# A set of all locked keys in memory, so that scans need not search the lock family.
+#
+# The search would be slow because of removed locks, not existing locks: RocksDB's iterators step over each deleted key
+# until a compaction.
+#
+# The set has every key of the lock family. It changes after each successful write, before the engine's write mutex is
+# released. After a failed write, the content of the family is unknown, and so is the set from then on; the engine is
+# then read-only anyway. The first snapshot fills the set by reading the family, so that opening a store and writing
+# cost nothing until then.
+
+FEW: Final = 256
+"""Up to this many locked keys are copied into each snapshot. With more, snapshots use an iterator."""
+
+
+class LockKeys:
+    """The keys that have a lock. Call all methods with the engine's write mutex held."""
+
+    __slots__ = ("_is_lost", "_keys", "_were_many")
+
+    def __init__(self) -> None:
+        self._keys: set[bytes] | None = None
+        self._is_lost = False
+        self._were_many = False
+
+    def few(self, present: Callable[[], Iterable[bytes]]) -> tuple[bytes, ...] | None:
+        """Return all locked keys, or None if they are unknown or more than `FEW`.
+
+        `present` reads the keys of the lock family. If that read fails, the result is None, and the scan will raise the
+        error.
+        """
+        if self._keys is None:
+            if self._is_lost:
+                return None
+            try:
+                self._keys = set(present())
+            except StorageError:
+                self.forget()
+                return None
+            self._were_many = len(self._keys) > FEW
+        if len(self._keys) > FEW:
+            return None
+        if self._were_many:
+            # A set that has shrunk is slow to iterate over, so it is copied.
+            self._keys, self._were_many = set(self._keys), False
+        return tuple(self._keys)
+
+    def apply(self, modifies: Sequence[Modify]) -> None:
+        """Update the set after a successful write to any column family."""
+        keys = self._keys
+        if keys is None:
+            return
+        for kind, cf, key, value in modifies:
+            if cf != CF_LOCK:
+                continue
+            if kind == PUT:
+                keys.add(key)
+            elif kind == DELETE:
+                keys.discard(key)
+            else:
+                keys -= {held for held in keys if held >= key and (not value or held < value)}
+            if len(keys) > FEW:
+                self._were_many = True
+
+    def reload(self) -> None:
+        """Read the keys again when they are needed: Ctrl-C may have come between a write and `apply`."""
+        self._keys = None
+
+    def forget(self) -> None:
+        """Mark the set as unknown, after a failed write or read."""
+        self._keys, self._is_lost = None, True
+
+
+# --- path lock --------------------------------------------------------------------------------------------------------
+# A lock on a store's directory, so that only one process can open it.
+#
+# The file `pytikv.lock` is locked with a POSIX record lock, which the kernel releases when the process ends, even by
+# kill -9. The file contains the process id for error messages. Record locks do not work within a process, and closing
+# any descriptor of the file releases them. So a table of open paths is checked first, and the file stays untouched if
+# the path is in the table.
+
+_FILE_NAME = "pytikv.lock"
+_guard = mutex()
+_held: dict[str, int] = {}  # real path -> id of the process that opened it (forked children inherit the table)
+
+
+def _in_use(path: str, pid: str) -> StorageError:
+    where = "this process" if pid == str(os.getpid()) else f"process {pid}" if pid else "another process"
+    return StorageError(
+        f"{path} is in use by {where}: only one process at a time can open a store. To share a store between "
+        "processes, run `pytikv serve` and connect to its URL"
+    )
+
+
+class PathLock:
+    """This process's lock on a directory, held until `release`."""
+
+    def __init__(self, path: str) -> None:
+        """Create the directory if necessary and lock it. Raises StorageError."""
+        try:
+            os.makedirs(path, mode=0o700, exist_ok=True)
+            self._real_path = os.path.realpath(path)
+        except FileExistsError:
+            raise StorageError(f"{path} is a file, not a directory") from None
+        except (OSError, ValueError) as error:
+            raise StorageError(f"cannot create the directory {path!r}: {_reason(error)}") from error
+        self._pid = os.getpid()
+        with _guard:
+            holder = _held.get(self._real_path)
+            if holder is not None:
+                raise _in_use(path, str(holder))
+            self._fd = self._claim(path)
+            _held[self._real_path] = self._pid
+
+    def _claim(self, path: str) -> int:
+        file_path = os.path.join(self._real_path, _FILE_NAME)
+        try:
+            fd = os.open(file_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        except OSError as error:
+            raise StorageError(f"cannot write in {path}: {_reason(error)}") from error
+        try:
+            fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            os.ftruncate(fd, 0)
+            os.pwrite(fd, b"%d\n" % self._pid, 0)
+        except BlockingIOError:
+            pid = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
+            os.close(fd)
+            raise _in_use(path, pid) from None
+        except OSError as error:
+            os.close(fd)
+            raise StorageError(f"cannot write in {path}: {_reason(error)}") from error
+        return fd
+
+    @property
+    def is_ours(self) -> bool:
+        """Whether this process took the lock; False in a child that was forked later."""
+        return os.getpid() == self._pid
+
+    def release(self) -> None:
+        """Release the lock. Idempotent, and without effect in a forked child."""
+        with _guard:
+            if self._fd >= 0 and self.is_ours:
+                os.close(self._fd)
+                self._fd = -1
+                _held.pop(self._real_path, None)
+
+
+def _reason(error: Exception) -> str:
+    return error.strerror if isinstance(error, OSError) and error.strerror else str(error)

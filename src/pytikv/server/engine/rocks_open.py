@@ -1,4 +1,4 @@
-"""Open RocksDB, and decide what recovery may drop from a damaged log.
+"""Open RocksDB: lock its directory, and decide what recovery may drop from a damaged log.
 
 After a power failure, the log contains what was flushed and any part of the rest: it may be truncated, or end with
 zeros or garbage. RocksDB's *point-in-time* recovery keeps everything before the first damage. (It cannot detect a log
@@ -14,14 +14,19 @@ with those before the damage (`DurableMark`):
 from __future__ import annotations
 
 import logging
-from typing import Any
+import os
+import re
+import zlib
+from pathlib import Path
+from typing import Any, Final
 
 from rocksdict import AccessType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, Rdict
 
+from pytikv._interrupts import pass_interrupt
 from pytikv.errors import StorageError
-from pytikv.server.engine.durable_mark import DurableMark
+from pytikv.rt.locks import mutex
 from pytikv.server.engine.interface import CFS, Buffers
-from pytikv.server.engine.rocks_errors import is_damage, with_file_names
+from pytikv.server.engine.rocks_views import is_damage, with_file_names
 
 _log = logging.getLogger("pytikv.server.engine")
 
@@ -102,3 +107,123 @@ def _ends_at(path: str, reached: int) -> bool:
 
 def _loss(path: str, damage: str) -> str:
     return f"corrupted data in {path}, durable writes are lost: {with_file_names(damage, path)}"
+
+
+# --- durable mark -----------------------------------------------------------------------------------------------------
+# A file beside the log that stores how far the writes of a store are known to be on disk.
+#
+# Recovery uses this sequence number when the log is damaged. Writes after the mark were never confirmed as durable, so
+# a power failure may have torn them. Damage before the mark has destroyed durable writes.
+#
+# The mark is written after each flush but synced only when the store is opened, because a second sync would double the
+# cost of a write. After a power failure the mark may be older than the last flush, never newer.
+
+_MARK_FILE: Final = "pytikv.durable"
+_MAX_BYTES: Final = 32
+
+
+class DurableMark:
+    """The mark of one store. Thread-safe. The constructor raises OSError."""
+
+    def __init__(self, directory: str) -> None:
+        # The lock is needed because the descriptor's number may belong to another file after `close`.
+        self._lock = mutex()
+        self._fd = os.open(os.path.join(directory, _MARK_FILE), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        text = os.pread(self._fd, _MAX_BYTES, 0).strip()
+        self.found = int(text) or None if text.isdigit() else None
+        """The mark of the last run, or None if there is none (older versions wrote no mark)."""
+
+    def move(self, sequence: int, *, sync: bool = False) -> None:
+        """Record that all writes up to `sequence` are on disk. With `sync`, do so durably."""
+        try:
+            with self._lock:
+                if self._fd >= 0:
+                    os.pwrite(self._fd, b"%020d\n" % sequence, 0)
+                    if sync:
+                        os.fsync(self._fd)
+        except OSError:
+            # An error is ignored: the write has succeeded, and an old mark only weakens the check.
+            pass_interrupt()
+
+    def close(self) -> None:
+        """Close the file. Idempotent."""
+        with self._lock:
+            if self._fd >= 0:
+                os.close(self._fd)
+                self._fd = -1
+
+
+# --- manifest seal ----------------------------------------------------------------------------------------------------
+# A file beside RocksDB's MANIFEST, its list of data files, that stores how much of that list is known to be on disk.
+#
+# RocksDB takes a damaged end of the list for a write that a power failure has torn. It then opens without the data
+# files that were listed there, and deletes them. So the list is compared with its seal before RocksDB sees it.
+#
+# A MANIFEST only grows, and each opening begins one with a new name. So an old seal, as after a crash or a run of an
+# earlier version, only weakens the check.
+
+_SEAL_FILE: Final = "pytikv.manifest"
+_SEAL: Final = re.compile(r"(MANIFEST-\d+) (\d+) (\d+)")
+"""The name, the sealed size, and the CRC-32 of these bytes."""
+
+
+def check_manifest(directory: str) -> None:
+    """Raise StorageError if RocksDB would forget data files of the store. Also raises OSError."""
+    folder = Path(directory)
+    current = _text_of(folder / "CURRENT")
+    if not current and any(folder.glob("*.sst")):
+        raise StorageError(
+            f"corrupted data in {directory}: the file CURRENT is empty or missing. Nothing was changed. Restore a "
+            "copy, or write a line with the name of the newest MANIFEST file into it"
+        )
+    seal = _SEAL.fullmatch(_text_of(folder / _SEAL_FILE))
+    if seal is None or seal[1] != current:
+        return
+    size, checksum = int(seal[2]), int(seal[3])
+    if zlib.crc32((folder / current).read_bytes()[:size]) != checksum:
+        raise StorageError(
+            f"corrupted data in {directory}: {current}, the list of data files, is damaged. Nothing was changed. "
+            f"Restore a copy. To see what is left, copy the directory, delete {_SEAL_FILE} in the copy and open that, "
+            "which removes the data that is no longer listed"
+        )
+
+
+class ManifestSeal:
+    """Writes the seal of an open store. Thread-safe. The constructor raises OSError."""
+
+    def __init__(self, directory: str) -> None:
+        folder = Path(directory).absolute()
+        self._lock = mutex()
+        self._path = folder / _SEAL_FILE
+        self._manifest = folder / _text_of(folder / "CURRENT")
+        self._size = 0
+        self._checksum = 0
+        self.renew()
+
+    def renew(self) -> None:
+        """Seal what RocksDB has added to the list, which it does only when its data files change."""
+        try:
+            with self._lock:
+                if os.stat(self._manifest).st_size > self._size:
+                    self._extend()
+        except OSError:
+            # The data is safe, and the old seal remains true.
+            pass_interrupt()
+
+    def _extend(self) -> None:
+        with self._manifest.open("rb") as manifest:
+            manifest.seek(self._size)
+            added = manifest.read()
+            # RocksDB may not have synced these bytes yet, and the seal must not reach the disk before them.
+            os.fsync(manifest.fileno())
+        self._size, self._checksum = self._size + len(added), zlib.crc32(added, self._checksum)
+        draft = self._path.with_suffix(".draft")
+        draft.write_text(f"{self._manifest.name} {self._size} {self._checksum}\n", "ascii")
+        draft.replace(self._path)
+
+
+def _text_of(path: Path) -> str:
+    try:
+        return path.read_text("ascii", "replace").strip()
+    except FileNotFoundError:
+        return ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
@@ -10,8 +11,10 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from pytikv.errors import ClientClosed, StorageError
 from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.rt.interface import Runtime
+from pytikv.server.feed.hub import FeedHub
 from pytikv.server.feed.stream import FeedSource, FeedStream
 from pytikv.server.feed.subscription import has_bounds
+from pytikv.server.metrics.model import Family, by, counter, gauge
 from pytikv.server.requests import decode, encode
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import Route, ServerStream, StreamHandler, Streaming
@@ -104,3 +107,19 @@ class _EventFeed(StreamHandler):
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
         if self._call.done:
             self._feed.close()
+
+
+# --- metrics ----------------------------------------------------------------------------------------------------------
+# The metrics of a store's feeds. Source of the names: TiKV components/cdc/src/metrics.rs.
+
+
+def feed_families(hub: FeedHub) -> Iterator[Family]:
+    """Yield the present values."""
+    with hub.mutex:
+        regions = {queue.region_id for queue in hub.queues}
+    quota = hub.settings.memory_quota_bytes
+    yield gauge("tikv_cdc_captured_region_total", "Regions that somebody watches.", len(regions))
+    yield gauge("tikv_cdc_scan_tasks", "Subscriptions whose scan has not ended.", len(hub.scanning), type="ongoing")
+    yield gauge("tikv_cdc_sink_memory_bytes", "Writes that wait for watchers.", hub.queued_bytes)
+    yield gauge("tikv_cdc_sink_memory_capacity", "Limit of writes that wait for watchers.", quota)
+    yield counter("tikv_cdc_grpc_message_sent_bytes", "Bytes sent to watchers.", by("type", hub.sent_bytes))

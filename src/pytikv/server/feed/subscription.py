@@ -5,7 +5,7 @@ tells whether the snapshot has it too. The scan of the snapshot and the queued w
 
 The *resolved timestamp* is the lower of the last timestamp from the queue and the oldest lock in the range. The locks
 are those of the rows that were made, not those of the engine, which may be ahead. As in TiKV, some locks also count
-after their removal (`lost_locks`).
+after their removal (`hub`).
 
 Sources: TiKV components/cdc/src/{delegate,initializer}.rs.
 """
@@ -20,9 +20,8 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.interface import CF_LOCK, CF_WRITE, Engine, Snapshot
 from pytikv.server.feed import errors
-from pytikv.server.feed.encoding import INITIALIZED
 from pytikv.server.feed.hub import FeedHub, Queue, Tapped
-from pytikv.server.feed.rows import RangeRows, Rows, plain_key
+from pytikv.server.feed.rows import INITIALIZED, RangeRows, Rows, plain_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.types import KeyRange
 

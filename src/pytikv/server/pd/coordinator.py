@@ -24,8 +24,7 @@ from pytikv.rt.locks import mutex
 from pytikv.server.pd.route_maker import check_cluster
 from pytikv.server.pd.scheduling.cluster_view import SHUFFLE_LEADERS
 from pytikv.server.pd.scheduling.orders import Order, Step
-from pytikv.server.pd.scheduling.replicas import Wish
-from pytikv.server.pd.scheduling.scheduler import Scheduler
+from pytikv.server.pd.scheduling.scheduler import Scheduler, Wish
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.settings import Settings, Tuning
 from pytikv.server.pd.state.regions import RegionInfo

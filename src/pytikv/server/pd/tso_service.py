@@ -15,7 +15,7 @@ from typing import Final
 
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
-from pytikv.server.metrics.pd import PdMetrics
+from pytikv.server.metrics.counters import PdMetrics
 from pytikv.server.pd.route_maker import check_cluster
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.tso import BoundReached

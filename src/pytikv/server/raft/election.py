@@ -9,8 +9,7 @@ import enum
 
 from pytikv.server.raft.members import vote_result
 from pytikv.server.raft.messages import NO_ID, Entry, Message, MessageKind
-from pytikv.server.raft.reads import broadcast_heartbeat
-from pytikv.server.raft.replication import append_entries, broadcast_append
+from pytikv.server.raft.replication import append_entries, broadcast_append, broadcast_heartbeat
 from pytikv.server.raft.state import Raft, Role, become_follower, reset, send
 
 _TRANSFER = b"CampaignTransfer"

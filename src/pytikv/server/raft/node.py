@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 
 from pytikv.server.raft import election
 from pytikv.server.raft.errors import RaftError
-from pytikv.server.raft.memory_log import MemoryLog
+from pytikv.server.raft.log import MemoryLog
 from pytikv.server.raft.messages import (
     NO_ID,
     ConfChange,

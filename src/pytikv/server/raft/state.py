@@ -1,6 +1,6 @@
 """One member's state, and the functions that reset it or make the member a follower.
 
-`Raft` is plain data, which the functions of `replication`, `reads`, `election`, `following` and `step` change. They put
+`Raft` is plain data, which the functions of `replication`, `election` and `step` change. They put
 outgoing messages into `messages`, or into `after_save` if entries, term and vote must be on disk first: a member that
 forgot a vote in a crash could vote twice. A member's messages to itself take the same way.
 
@@ -14,9 +14,8 @@ import enum
 from collections.abc import Callable
 
 from pytikv.server.raft.errors import RaftError
-from pytikv.server.raft.log import RaftLog
+from pytikv.server.raft.log import MemoryLog, RaftLog
 from pytikv.server.raft.members import Members
-from pytikv.server.raft.memory_log import MemoryLog
 from pytikv.server.raft.messages import NO_ID, NO_LIMIT, HardState, Message, MessageKind, ReadState
 
 _ELECTION = frozenset(

@@ -18,11 +18,10 @@ from pytikv.server.engine.interface import Engine
 from pytikv.server.raft.election import is_transfer
 from pytikv.server.raft.messages import Message, MessageKind
 from pytikv.server.raft.step import ProposalDropped
-from pytikv.server.raftstore.activity import Activity
+from pytikv.server.raftstore.activity import Activity, Timing
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.replicas import Replicas
 from pytikv.server.raftstore.snapshots import has_arrived, snapshot_region, snapshot_source
-from pytikv.server.raftstore.timing import Timing
 from pytikv.server.raftstore.wire import decode_message
 
 _EARLY_S: Final = 0.3

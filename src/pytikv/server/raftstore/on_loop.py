@@ -14,20 +14,18 @@ from google.protobuf.message import Message
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.pd_client import CALL_ERRORS
-from pytikv.server.raftstore import refusals
 from pytikv.server.raftstore.admin import Admin
-from pytikv.server.raftstore.context import StoreContext
+from pytikv.server.raftstore.context import StoreContext, max_timestamp_not_synced, not_leader, server_is_busy
 from pytikv.server.raftstore.deadlocks import ClusterWaits, Deadlocks
 from pytikv.server.raftstore.leaders import Leaders
+from pytikv.server.raftstore.pd_worker import store_safe_ts
 from pytikv.server.raftstore.peer import Peer
-from pytikv.server.raftstore.resolved import store_safe_ts
 from pytikv.server.raftstore.service import ClusterService, Later, Long, Pending
 from pytikv.server.regions import RegionError, check_peer, check_store
 from pytikv.server.requests import decode
-from pytikv.server.services.durable import DurableGate
 from pytikv.server.services.errors import data_is_not_ready, stale_command
 from pytikv.server.services.kv_service import split_keys, split_response
-from pytikv.server.services.on_loop import ServiceOnLoop
+from pytikv.server.services.on_loop import DurableGate, ServiceOnLoop
 from pytikv.server.services.results import Durable, Result
 from pytikv.server.store import Store
 
@@ -89,7 +87,7 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
             try:
                 serving = await self._leaders.serving(peer, deadline)
             except TimeoutError:
-                busy = refusals.server_is_busy("the region's leader is not confirmed by a majority")
+                busy = server_is_busy("the region's leader is not confirmed by a majority")
                 return self._cluster.refused(later.rpc, busy)
             if serving is None:
                 return await self._serve_as_follower(peer, later, deadline)
@@ -99,7 +97,7 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
                 return self._cluster.decide(peer, serving, later.rpc, later.request, later.arrived)
             if not await self._leaders.sync_max_ts(serving):
                 if not _is_two_phase(later):
-                    return self._cluster.refused(later.rpc, refusals.max_timestamp_not_synced(peer.region_id))
+                    return self._cluster.refused(later.rpc, max_timestamp_not_synced(peer.region_id))
                 wants_sync = False
 
     async def _serve_as_follower(self, peer: Peer, later: Later, deadline: float) -> Result | Long:
@@ -120,7 +118,7 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
             if request.context.stale_read:
                 error = data_is_not_ready(peer.region_id, peer.meta.id, peer.safe_ts, version)
             else:
-                error = refusals.server_is_busy("the region's leader did not answer a follower")
+                error = server_is_busy("the region's leader did not answer a follower")
             return self._cluster.refused(later.rpc, error)
         return self._cluster.decide(peer, reading, later.rpc, later.request, later.arrived)
 
@@ -140,7 +138,7 @@ class ClusterOnLoop(ServiceOnLoop[Pending]):
         except RegionError as refusal:
             return refusal.error
         self._admin.raft.check_leader(peer)
-        return refusals.not_leader(peer.region_id, None if peer.is_leader else peer.leader())
+        return not_leader(peer.region_id, None if peer.is_leader else peer.leader())
 
     async def _split_region(self, peer: Peer, store: Store, data: bytes, deadline: float) -> bytes:
         request = decode(kvrpcpb.SplitRegionRequest, data)

@@ -14,15 +14,21 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from pytikv.proto import eraftpb_pb2 as eraftpb
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.interface import Runtime
 from pytikv.server.pd_client import CALL_ERRORS, PdClient, PdRefusal
-from pytikv.server.raft.progress import ProgressState
+from pytikv.server.raft.members import ProgressState
 from pytikv.server.raftstore.admin import Admin
+from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
-from pytikv.server.regions import RegionError
+from pytikv.server.raftstore.store import RaftStore
+from pytikv.server.regions import RegionError, overlaps
+from pytikv.server.requests import decode, encode
+from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.server.traffic import IDLE, REPORT_S, Traffic
+from pytikv.types import KeyRange
 from pytikv.wire.calls import ClientStream
 from pytikv.wire.errors import RpcError
 
@@ -198,3 +204,102 @@ def _pending(peer: Peer) -> frozenset[int]:
     return frozenset(
         [id for id, progress in members.items() if id != peer.meta.id and progress.state is not ProgressState.REPLICATE]
     )
+
+
+# --- resolved ---------------------------------------------------------------------------------------------------------
+# Reports a store's minimum resolved timestamp to PD: no transaction will commit at or below it in the led regions.
+#
+# The value is the store's last timestamp from PD, or the start of the oldest transaction with a lock. A store that was
+# cut off may still believe that it leads, so its value can be too high. That does no harm, because each stale read
+# checks its region again. Source: TiKV components/raftstore/src/store/worker/pd.rs.
+#
+# Clients ask for the safe timestamp instead, which also covers followers, and stops at a store that is cut off.
+
+_REPORT_EVERY_S: Final = 1.0
+_LONGEST_S: Final = 20.0
+_REST: Final = 20
+"""Reading many locks takes long. The pause before the next report is this many times as long, up to `_LONGEST_S`."""
+
+
+async def report_resolved_ts(rt: Runtime, pd: PdClient, raft: RaftStore, local: TxnStorage) -> None:
+    """Report about once a second until the store stops. `local` reads the regions that have no `Serving`."""
+    pause_s = _REPORT_EVERY_S
+    while True:
+        await rt.sleep(pause_s)
+        if raft.is_stopping:
+            return
+        # A `Serving` also knows the async commits that are not applied yet.
+        led = [
+            (
+                local if peer.serving is None else peer.serving.service.store.txn,
+                KeyRange(peer.region.start_key, peer.region.end_key),
+            )
+            for peer in raft.peers.values()
+            if peer.is_leader
+        ]
+        try:
+            if led:
+                began = rt.now()
+                resolved_ts = await rt.run_blocking(_lowest, led)
+                pause_s = min(max(_REPORT_EVERY_S, _REST * (rt.now() - began)), _LONGEST_S)
+                if not raft.is_stopping:
+                    await pd.report_min_resolved_ts(raft.store_id, resolved_ts)
+        except CALL_ERRORS as error:
+            _log.debug("could not report the resolved timestamp to PD: %s", error)
+
+
+async def store_safe_ts(rt: Runtime, raft: RaftStore, leaders: Leaders, request: bytes) -> bytes:
+    """GetStoreSafeTS: the lowest safe timestamp of the replicas in a range. As in TiKV, 0 counts only if all have 0."""
+    within = decode(kvrpcpb.StoreSafeTSRequest, request).key_range
+    peers = [peer for peer in raft.peers.values() if peer.region.peers and overlaps(peer.region, within)]
+    found = await rt.gather(*map(leaders.advance_safe_ts, peers))
+    return encode(kvrpcpb.StoreSafeTSResponse(safe_ts=min(filter(None, found), default=0)))
+
+
+def _lowest(regions: Sequence[tuple[TxnStorage, KeyRange]]) -> int:
+    return min(txn.ranges.safe_ts(bounds) for txn, bounds in regions)
+
+
+# --- stale replicas ---------------------------------------------------------------------------------------------------
+# Deletes replicas that missed their own removal. PD tells which replicas these are.
+#
+# Usually a replica applies its own removal, or a member responds to its vote request with the news (`inbox`). Neither
+# happens if all members that the replica knows are gone too, or if the replica is a learner or hibernates. Such a
+# replica would keep its data for ever, and block the snapshots of other regions in its range.
+#
+# Source of the idea: TiKV components/raftstore/src/store/worker/pd.rs (`handle_validate_peer`).
+
+_QUERY_EVERY_S: Final = 20.0
+_QUERY_RETRY_S: Final = 1.0
+_PAGE: Final = 256
+
+
+def is_stale(peer: Peer, region: metapb.Region) -> bool:
+    """Return whether PD's version of a region shows that a replica was removed. PD may also be behind the replica."""
+    return region.region_epoch.conf_ver > peer.conf_ver and all(member.id != peer.meta.id for member in region.peers)
+
+
+async def remove_stale_replicas(rt: Runtime, pd: PdClient, raft: RaftStore) -> None:
+    """Compare a store's replicas with PD's regions, at once and then regularly, until the store stops."""
+    due = rt.now()
+    while not raft.is_stopping:
+        if rt.now() >= due:
+            try:
+                await _compare(pd, raft)
+                due = rt.now() + _QUERY_EVERY_S
+            except CALL_ERRORS as error:
+                _log.debug("could not compare the replicas with PD's regions: %s", error)
+        await rt.sleep(_QUERY_RETRY_S)
+
+
+async def _compare(pd: PdClient, raft: RaftStore) -> None:
+    start_key = b""
+    while raft.peers and (regions := await pd.scan_regions(start_key, _PAGE)) and not raft.is_stopping:
+        for region in regions:
+            peer = raft.peers.get(region.id)
+            if peer is not None and is_stale(peer, region):
+                _log.info("region %d: deleting the replica, which its group has removed", region.id)
+                raft.delete(peer, region.region_epoch)
+        start_key = regions[-1].end_key
+        if not start_key:
+            return

@@ -25,7 +25,7 @@ from typing import Final
 
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.interface import CF_RAFT, Engine, Reader, WriteBatch
-from pytikv.server.raft.memory_log import MemoryLog
+from pytikv.server.raft.log import MemoryLog
 from pytikv.server.raft.messages import NO_ID, ConfState, Entry, EntryKind, HardState, Snapshot
 from pytikv.server.raftstore.sizes import DataSize
 

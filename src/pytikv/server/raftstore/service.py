@@ -1,28 +1,29 @@
 """The RPCs of a store in a cluster: passes each request to the `Serving` of its region.
 
 A request normally runs in one step, on a `Serving` with a valid lease. Otherwise its handler returns `Later` or `Long`,
-and `on_loop` finishes the request. `commit_gate` holds responses back until their writes are committed.
+and `on_loop` finishes the request. `CommitGate` holds responses back until their writes are committed.
 """
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from pytikv.codec.envelope import EnvelopeError, read_varint
+from pytikv.errors import StorageError
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.server.raftstore import refusals
-from pytikv.server.raftstore.commit_gate import CommitGate
+from pytikv.server.raftstore import context
 from pytikv.server.raftstore.leaders import Leaders
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Faults
 from pytikv.server.requests import decode, encode
-from pytikv.server.services.errors import region_error_body
+from pytikv.server.services.errors import ProposalLost, region_error_body
 from pytikv.server.services.kv_service import KvService
+from pytikv.server.services.on_loop import Gate, Tell
 from pytikv.server.services.results import Durable, Result, Unfinished
 from pytikv.server.services.txn import DETAILS
 from pytikv.server.storage.api_version import ApiVersion
@@ -103,7 +104,7 @@ class ClusterService:
     def decide(self, peer: Peer, serving: Serving, rpc: str, data: bytes, arrived: float) -> bytes | Durable | Long:
         """Execute a request on the `Serving` of its region."""
         if self._faults.is_disk_full and rpc in _NEED_SPACE and not _may_use_reserve(rpc, data):
-            return self.refused(rpc, refusals.disk_full(self._raft.store_id))
+            return self.refused(rpc, context.disk_full(self._raft.store_id))
         service = serving.service
         service.clock.arrived = arrived
         outcome = service.handlers[rpc](data)
@@ -135,7 +136,7 @@ class ClusterService:
         return self.local.handlers[later.rpc](later.request)
 
     def refused(self, rpc: str, error: errorpb.Error) -> bytes:
-        """Return the response for a region error. It is open, see `services.exec_details`."""
+        """Return the response for a region error. It is open, see `services.response_metrics`."""
         return region_error_body(error) + DETAILS.get(rpc, b"")
 
 
@@ -162,3 +163,48 @@ def _region_id(data: bytes) -> int:
     except (IndexError, EnvelopeError):
         pass
     return 0
+
+
+# --- commit gate ------------------------------------------------------------------------------------------------------
+# Holds responses back until their writes are committed. The writes of one message may belong to several regions.
+
+
+class CommitGate:
+    """The `Gate` of a store in a cluster.
+
+    `note` collects the writes of a message. `when_durable` waits for all writes since its last call, in all regions.
+    """
+
+    def __init__(self) -> None:
+        self._noted: dict[Gate, tuple[int, int]] = {}
+
+    def note(self, source: Gate, answer: Durable) -> Durable:
+        """Record that a response waits until `source` has committed its write, and return the response."""
+        first, last = self._noted.get(source, (answer.ticket, answer.ticket))
+        self._noted[source] = min(first, answer.ticket), max(last, answer.ticket)
+        return answer
+
+    def when_durable(self, ticket: int, tell: Tell) -> None:
+        """Call `tell` when all writes that were noted since the last call have an outcome, whatever `ticket` is."""
+        noted, self._noted = self._noted, {}
+        # If the first and the last write of a region have the same outcome, so have those between.
+        awaited = [(source, one) for source, ends in noted.items() for one in dict.fromkeys(ends)]
+        outcomes: list[StorageError | None] = []
+
+        def tell_one(error: StorageError | None) -> None:
+            outcomes.append(error)
+            if len(outcomes) == len(awaited):
+                tell(_together(outcomes))
+
+        for source, one in awaited:
+            source.when_durable(one, tell_one)
+
+
+def _together(outcomes: Sequence[StorageError | None]) -> StorageError | None:
+    """Return the outcome of several writes. It is unknown if some are lost and others are not."""
+    errors = [error for error in outcomes if error is not None]
+    if not errors:
+        return None
+    if all(isinstance(error, ProposalLost) for error in outcomes):
+        return errors[0]
+    return StorageError(str(errors[0]))

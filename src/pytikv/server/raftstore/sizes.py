@@ -1,7 +1,7 @@
 """The approximate size of a region's data, which PD uses to distribute replicas.
 
 Each replica adds up what it applies. An overwritten key counts again, and the size of a deleted key is a guess, so
-leaders sometimes measure their regions (`growth`).
+leaders sometimes measure their regions (`admin`).
 """
 
 from __future__ import annotations

@@ -1,13 +1,14 @@
 """The RPCs of a store by name: serialized request in, serialized response out.
 
 A handler runs in the calling thread and returns what is left to do (see `results`); it uses neither network nor event
-loop. The hottest commands bypass protobuf (`hot_requests`). `_serve` handles all other raw commands, `services.txn` the
+loop. The hottest commands bypass protobuf. `_serve` handles all other raw commands, `services.txn` the
 transactional commands. Reads wait until the writes that they may have seen are durable (`pending_writes`). Commands
 that crash TiKV (conformance README, item 15) get an error.
 """
 
 from __future__ import annotations
 
+import functools
 import itertools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
@@ -15,23 +16,27 @@ from typing import Any, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from pytikv.codec import memcomparable
+from pytikv.codec.envelope import EnvelopeError, read_varint
 from pytikv.errors import StorageError, TikvError
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import tikvpb_pb2 as tikvpb
-from pytikv.server.metrics.store import StoreMetrics
+from pytikv.server.metrics.counters import StoreMetrics
 from pytikv.server.mvcc.errors import MvccError
-from pytikv.server.mvcc.read_rules import SNAPSHOT, ReadRules
+from pytikv.server.mvcc.scanner import SNAPSHOT, ReadRules
 from pytikv.server.regions import Claim, RegionError, overlaps
 from pytikv.server.requests import check_cluster, decode, encode
-from pytikv.server.services import hot_requests
-from pytikv.server.services.clock import ServiceClock
 from pytikv.server.services.errors import REFUSALS, refusal_body, region_error_of
-from pytikv.server.services.exec_details import FOUND_DETAILS, NOT_FOUND_DETAILS, VALUE_HEADS
 from pytikv.server.services.pending_writes import NothingPending, PendingWrites
 from pytikv.server.services.raw import RawCommands, count
-from pytikv.server.services.response_metrics import AnswerMetrics
+from pytikv.server.services.response_metrics import (
+    FOUND_DETAILS,
+    NOT_FOUND_DETAILS,
+    VALUE_HEADS,
+    AnswerMetrics,
+    ServiceClock,
+)
 from pytikv.server.services.results import Blocking, Durable, Queued, Result
 from pytikv.server.services.txn import DETAILS, TxnCommands
 from pytikv.server.storage.api_version import ApiVersion, check_raw_keys, check_txn_keys
@@ -41,17 +46,108 @@ from pytikv.server.storage.request_cost import RequestCost
 from pytikv.server.store import Store
 from pytikv.wire.errors import RpcError
 
+# --- hot requests -----------------------------------------------------------------------------------------------------
+# Fast decoding and encoding, without protobuf objects, of the most frequent requests: RawGet, RawPut and KvGet.
+#
+# The decoders handle the layout that clients send: fields in order, the context first. For everything else (no context,
+# unknown fields, malformed bytes) they return None, and the caller uses protobuf.
+
+NOT_FOUND = b"\x20\x01"
+"""The response for a missing key, in RawGetResponse and GetResponse."""
+
+_CONTEXT = 0x0A
+_KEY = 0x12
+_VERSION = 0x18
+_FIELD_3 = 0x1A
+_FIELD_4 = 0x22
+
+
+def _context_and_key(data: bytes) -> tuple[bytes, bytes, int]:
+    """Return context and key, and the position after them. Raises IndexError or EnvelopeError for another layout."""
+    if data[0] != _CONTEXT:
+        raise IndexError
+    size, pos = data[1], 2
+    if size > 127:
+        size, pos = read_varint(data, 1, len(data))
+    end = pos + size
+    if data[end] != _KEY:
+        raise IndexError
+    context = data[pos:end]
+    size, pos = data[end + 1], end + 2
+    if size > 127:
+        size, pos = read_varint(data, end + 1, len(data))
+    end = pos + size
+    return context, data[pos:end], end
+
+
+def split_get(data: bytes) -> tuple[bytes, bytes, bytes] | None:
+    """Return context, key and column family of a RawGetRequest."""
+    try:
+        context, key, end = _context_and_key(data)
+        if end == len(data):
+            return context, key, b""
+        if data[end] != _FIELD_3:
+            return None
+        size, pos = read_varint(data, end + 1, len(data))
+        return (context, key, data[pos:]) if pos + size == len(data) else None
+    except (IndexError, EnvelopeError):
+        return None
+
+
+def split_kv_get(data: bytes) -> tuple[bytes, bytes, int] | None:
+    """Return context, key and version of a GetRequest that does not ask for the commit_ts."""
+    try:
+        context, key, end = _context_and_key(data)
+        if data[end] != _VERSION:
+            return None
+        version = _whole_varint(data[end + 1 :])
+        return None if version is None else (context, key, version)
+    except (IndexError, EnvelopeError):
+        return None
+
+
+# The cache works because a snapshot reads all of its keys with one timestamp.
+@functools.lru_cache(maxsize=1024)
+def _whole_varint(data: bytes) -> int | None:
+    """Decode a varint that fills `data`. Return None if it does not fill `data`. Raises EnvelopeError."""
+    number, end = read_varint(data, 0, len(data))
+    return number if end == len(data) else None
+
+
+def split_put(data: bytes) -> tuple[bytes, bytes, bytes, bytes] | None:
+    """Return context, key, value and column family of a RawPutRequest without TTL and `for_cas`."""
+    try:
+        context, key, end = _context_and_key(data)
+        if end == len(data):
+            return context, key, b"", b""
+        value = b""
+        if data[end] == _FIELD_3:
+            size, pos = read_varint(data, end + 1, len(data))
+            end = pos + size
+            value = data[pos:end]
+            if end == len(data):
+                return context, key, value, b""
+        if data[end] != _FIELD_4:
+            return None
+        size, pos = read_varint(data, end + 1, len(data))
+        return (context, key, value, data[pos:]) if pos + size == len(data) else None
+    except (IndexError, EnvelopeError):
+        return None
+
+
+# --- kv service -------------------------------------------------------------------------------------------------------
+
 M = TypeVar("M", bound=Message)
 Handler = Callable[[bytes], Result]
 _TXN = b"\x00"  # prefix for cached contexts of transactions; no serialized context starts with it
-_NOT_FOUND = hot_requests.NOT_FOUND + NOT_FOUND_DETAILS
+_NOT_FOUND = NOT_FOUND + NOT_FOUND_DETAILS
 _LONG_SCAN = 1024  # scans of more pairs run in another thread
 
 
 class KvService:
     """The RPCs of one store: `handlers` by name.
 
-    Call `clock.arrive` before a handler. Its response may be open, see `exec_details`. It raises RpcError: INTERNAL
+    Call `clock.arrive` before a handler. Its response may be open, see `response_metrics`. It raises RpcError: INTERNAL
     (malformed request) or INVALID_ARGUMENT.
 
     `now`: the monotonic clock for measuring requests; by default the store's own.
@@ -136,7 +232,7 @@ class KvService:
     # --- the hot commands ---------------------------------------------------------------------------------------------
 
     def _raw_get(self, data: bytes) -> Result:
-        parts = hot_requests.split_get(data)
+        parts = split_get(data)
         if parts is None:
             return self._raw_get_slowly(data)
         context, key, cf = parts
@@ -153,7 +249,7 @@ class KvService:
         except (StorageRefusal, StorageError, UnicodeDecodeError):
             return self._raw_get_slowly(data)
         if value is None:
-            body = hot_requests.NOT_FOUND
+            body = NOT_FOUND
         else:
             size = len(value)
             body = VALUE_HEADS[size] + value
@@ -168,7 +264,7 @@ class KvService:
         return self._pending.gate(request.key, outcome) if isinstance(outcome, bytes) else outcome
 
     def _raw_put(self, data: bytes) -> Result:
-        parts = hot_requests.split_put(data)
+        parts = split_put(data)
         if parts is None:
             return self._raw_put_slowly(data)
         context, key, value, cf = parts
@@ -202,7 +298,7 @@ class KvService:
         return outcome
 
     def _kv_get(self, data: bytes) -> Result:
-        parts = hot_requests.split_kv_get(data)
+        parts = split_kv_get(data)
         if parts is None:
             return self._kv_get_slowly(data)
         context, key, version = parts

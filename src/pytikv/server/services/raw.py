@@ -15,13 +15,15 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Any, Final
 
 from pytikv.codec import memcomparable
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.server.engine.interface import CF_LOCK, CF_WRITE
+from pytikv.server.mvcc.keys import TS_BYTES
+from pytikv.server.mvcc.records import WriteType
 from pytikv.server.regions import RegionEntry, RegionError, check_key_in_region
-from pytikv.server.services.raw_families import check_raw_change, check_raw_deletion
 from pytikv.server.storage.api_version import ApiVersion, check_raw_keys, check_raw_ranges
 from pytikv.server.storage.errors import FatalRequest, InvalidKeyRanges, KeyOutOfRegion, StorageRefusal
 from pytikv.server.store import Store
@@ -266,3 +268,47 @@ def _fill(region: RegionEntry, field: Any, pairs: Iterable[tuple[bytes, bytes]])
         add(key=key, value=value)
         size_bytes += len(key) + len(value)
     count_read(region, size_bytes, len(field) - before)
+
+
+# --- raw families -----------------------------------------------------------------------------------------------------
+# Reject raw writes that would look like transactional data in the column families ``lock`` and ``write``.
+#
+# TiKV accepts them, but its observers then read them as parts of transactions: some crash the process, others damage
+# transactional data. So this module rejects
+#
+# * all changes in ``lock``, and range deletions in ``write``;
+# * in ``write``: keys in the form of a record's key, values that start like a record, and keys in one batch that differ
+#   only in the eight bytes of the timestamp.
+#
+# Like TiKV, it accepts other raw data in ``write``. Reads are always allowed.
+#
+# Source: TiKV components/resolved_ts/src/cmd.rs (group_row_changes, encode_rows), endpoint.rs.
+
+_RECORDS: Final = frozenset(WriteType)
+"""The first bytes of write records."""
+
+
+def check_raw_change(cf: str, keys: Sequence[bytes], values: Iterable[bytes] = ()) -> None:
+    """Raise FatalRequest if these keys and values must not be written to the column family `cf`."""
+    if cf == CF_LOCK:
+        raise FatalRequest("a raw change in the column family lock")
+    if cf != CF_WRITE:
+        return
+    if any(map(_is_record_key, keys)) or any(value[0] in _RECORDS for value in values if value):
+        raise FatalRequest("a raw change in the column family write that looks like a record of a transaction")
+    stems = [key[:-TS_BYTES] for key in keys if len(key) >= TS_BYTES]
+    if len(set(stems)) != len(stems):
+        raise FatalRequest("raw keys in the column family write that differ only in their last 8 bytes")
+
+
+def check_raw_deletion(cf: str) -> None:
+    """Raise FatalRequest if ranges in the column family `cf` must not be deleted."""
+    if cf in (CF_LOCK, CF_WRITE):
+        raise FatalRequest(f"the raw deletion of a range in the column family {cf}")
+
+
+def _is_record_key(key: bytes) -> bool:
+    try:
+        return len(memcomparable.decode(key)[1]) == TS_BYTES
+    except ValueError:
+        return False

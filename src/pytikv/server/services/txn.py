@@ -5,7 +5,7 @@ stale read whether its timestamp is safe in the region. A key outside is an erro
 each such key. A scan must lie in its region. A scan for locks must start there and stops at the region's end.
 `services.errors` reports errors of the request itself.
 
-Responses include execution details if TiKV's do, and are open until they leave (`exec_details`). A request is not
+Responses include execution details if TiKV's do, and are open until they leave (`response_metrics`). A request is not
 executed if the client's time limit has passed before it starts (`storage.request_cost`).
 
 Long requests (scans and batches of many keys, everything region-wide) run in another thread. A write whose keys others
@@ -26,14 +26,20 @@ from google.protobuf.message import Message
 
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.server.metrics.store import StoreMetrics, command_of
+from pytikv.server.metrics.counters import StoreMetrics, command_of
 from pytikv.server.regions import RegionEntry, RegionError
 from pytikv.server.requests import check_cluster, decode, encode
-from pytikv.server.services.clock import ServiceClock
 from pytikv.server.services.errors import REFUSALS, data_is_not_ready, refusal_body
-from pytikv.server.services.exec_details import details_field, opened, read_parts, write_header, write_parts
 from pytikv.server.services.pending_writes import PendingWrites
 from pytikv.server.services.raw import check_deleted_range, check_seek, count, count_read
+from pytikv.server.services.response_metrics import (
+    ServiceClock,
+    details_field,
+    opened,
+    read_parts,
+    write_header,
+    write_parts,
+)
 from pytikv.server.services.results import Blocking, Durable, Queued, Result, Waits
 from pytikv.server.storage.api_version import check_txn_keys, check_txn_range
 from pytikv.server.storage.errors import InvalidReqRange, KeyOutOfRegion

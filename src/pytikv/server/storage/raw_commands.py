@@ -18,7 +18,9 @@ Sources: TiKV src/storage/mod.rs (raw_*), src/storage/raw/raw_mvcc.rs. Thread-sa
 
 from __future__ import annotations
 
+import functools
 import math
+import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
@@ -26,7 +28,6 @@ from typing import Final, NamedTuple
 from pytikv.codec.columns import Columns
 from pytikv.server.engine.interface import CF_DEFAULT, CommandEngine, ScanTooLarge, WriteBatch
 from pytikv.server.storage.api_version import ApiVersion
-from pytikv.server.storage.crc64 import crc64
 from pytikv.server.storage.errors import EmptyRequest, KeyTooLarge, RaftEntryTooLarge, TtlLenNotEqualsToPairs
 from pytikv.server.storage.latches import Latches
 from pytikv.server.storage.limits import (
@@ -353,3 +354,58 @@ def seconds_left(expire_s: int, now_s: float) -> int | None:
         return 0
     left = expire_s - int(now_s)
     return left if left > 0 else None
+
+
+# --- crc64 ------------------------------------------------------------------------------------------------------------
+# CRC-64/XZ, used by TiKV's raw checksum: the polynomial of ECMA-182, reflected, with all bits inverted at both ends.
+#
+# `fastcrc` computes it at 2 GB/s. Without this package (extra `server`), a table of 65536 entries is used, at about 60
+# ns per byte. Check value of the standard: the CRC of b"123456789" is 0x995DC9BBDF1939FA.
+
+_POLYNOMIAL: Final = 0xC96C5795D7870F42
+_ALL: Final = 0xFFFFFFFFFFFFFFFF
+
+
+@functools.cache
+def _byte_table() -> list[int]:
+    table = []
+    for byte in range(256):
+        crc = byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (_POLYNOMIAL if crc & 1 else 0)
+        table.append(crc)
+    return table
+
+
+@functools.cache
+def _pair_table() -> list[int]:
+    table = _byte_table()
+    return [(first := table[pair & 0xFF]) >> 8 ^ table[(first ^ pair >> 8) & 0xFF] for pair in range(65536)]
+
+
+def crc64_by_table(data: bytes) -> int:
+    """Return the CRC-64/XZ of `data`.
+
+    >>> hex(crc64_by_table(b"123456789"))
+    '0x995dc9bbdf1939fa'
+    """
+    table = _pair_table()
+    crc = _ALL
+    even = len(data) & ~1
+    for pair in struct.unpack(f"<{even // 2}H", data[:even]):
+        crc = crc >> 16 ^ table[(crc ^ pair) & 0xFFFF]
+    if even < len(data):
+        crc = crc >> 8 ^ _byte_table()[(crc ^ data[-1]) & 0xFF]
+    return crc ^ _ALL
+
+
+def _fastest() -> Callable[[bytes], int]:
+    try:
+        from fastcrc import crc64 as variants
+    except ImportError:
+        return crc64_by_table
+    return variants.xz
+
+
+crc64: Final = _fastest()
+"""Return the CRC-64/XZ of some bytes, with the fastest available implementation."""

@@ -7,7 +7,7 @@ request, a stored lock only its key.
 Errors: KvGet and KvScanLock return one `error`. KvBatchGet and KvScan return an error pair for each locked key; an
 error of the whole request is in `error` and, for old clients, also in `pairs[0].error`.
 
-Single keys and the keys of a batch are read from the current state, which is safe (`mvcc.point_getter`). Scans, and
+Single keys and the keys of a batch are read from the current state, which is safe (`mvcc.scanner`). Scans, and
 batches that read "the latest" (2**64 - 1), use a snapshot of the engine.
 
 The caller has checked regions, API versions and key modes. `within` clips ranges to a region, with encoded keys as
@@ -29,13 +29,18 @@ from pytikv.codec.columns import Columns
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import CommandEngine
 from pytikv.server.mvcc.errors import KeyIsLocked, MvccError
-from pytikv.server.mvcc.info import find_key_by_start_ts, mvcc_info
 from pytikv.server.mvcc.keys import TS_MAX, wire_key, wire_keys
-from pytikv.server.mvcc.point_getter import PointGetter, Version, read_version
-from pytikv.server.mvcc.read_rules import SNAPSHOT, ReadRules, check_ts_conflict
-from pytikv.server.mvcc.reader import MvccReader
+from pytikv.server.mvcc.reader import MvccReader, find_key_by_start_ts, mvcc_info
 from pytikv.server.mvcc.records import Lock, LockType
-from pytikv.server.mvcc.scanner import Scanner
+from pytikv.server.mvcc.scanner import (
+    SNAPSHOT,
+    PointGetter,
+    ReadRules,
+    Scanner,
+    Version,
+    check_ts_conflict,
+    read_version,
+)
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.server.storage.errors import FatalRequest, KeyOutOfRegion
 from pytikv.server.storage.request_cost import RequestCost

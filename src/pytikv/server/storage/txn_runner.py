@@ -3,7 +3,7 @@
 *Decide*, under the latches of the keys: a function reads the present state and adds changes to its `Work`, which are
 written in one batch. *Finish*, when readers see the changes: remove memory locks, report released and new locks to the
 lock wait queues, release the latches, carry out the effects on waiters. An engine in the process shows changes at once.
-In a cluster, the group must replicate them first (`raftstore.region_engine`).
+In a cluster, the group must replicate them first (`raftstore.serving`).
 
 As the queues are only used under latches, a waiter never misses the release of a lock that it has seen. Effects may
 resume requests, which run one after the other in this thread. After a failure, memory locks and latches are removed

@@ -28,15 +28,11 @@ from pytikv.server.mvcc.errors import CommittedError, CommitTsExpiredError, Inva
 from pytikv.server.mvcc.keys import TS_MAX, wire_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.txn import MvccTxn
-from pytikv.server.storage.actions.check_secondary_locks import check_secondary_locks
-from pytikv.server.storage.actions.check_txn_status import check_txn_status, max_ts_of
-from pytikv.server.storage.actions.cleanup import cleanup, rollback_all
 from pytikv.server.storage.actions.commands import PrewriteResult, flush_all, prewrite_all
-from pytikv.server.storage.actions.commit import commit_all
+from pytikv.server.storage.actions.commit import commit_all, resolve_lock_lite
 from pytikv.server.storage.actions.model import CommitKind, Mutation, TransactionProperties
-from pytikv.server.storage.actions.pessimistic_rollback import pessimistic_rollback_all
-from pytikv.server.storage.actions.resolve_lock import resolve_lock_lite
-from pytikv.server.storage.actions.txn_heart_beat import txn_heart_beat
+from pytikv.server.storage.actions.rollback import cleanup, pessimistic_rollback_all, rollback_all
+from pytikv.server.storage.actions.txn_status import check_secondary_locks, check_txn_status, max_ts_of, txn_heart_beat
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.server.storage.errors import FatalRequest
 from pytikv.server.storage.txn_status import TxnStatusCache
@@ -267,4 +263,4 @@ WRITES: Final[dict[str, WriteCommand]] = {
         _check_secondary_locks, kvrpcpb.CheckSecondaryLocksResponse, may_repeat_keys=True
     ),
 }
-"""The commands by the name of their RPC. Two of them can also run without keys, see `txn_ranges`."""
+"""The commands by the name of their RPC. Two of them can also run without keys, see `txn_storage`."""

@@ -8,7 +8,7 @@
 * `txns`: transactions of list-append and register operations, with their timestamps;
 * `observations`: anomalies of single transactions and keys (aborted, intermediate and invented reads, lost updates),
   and the order in which each key's versions were written;
-* `dependencies`: the graph of writes, reads and overwrites; `cycles`: the anomalies that are cycles in it;
+* `graph`: the graph of writes, reads and overwrites, and the anomalies that are cycles in it;
 * `timestamps`: compares every read with its snapshot, if start_ts and commit_ts are known;
 * `bank`: checks that every snapshot has the same total; `report`: the summary.
 

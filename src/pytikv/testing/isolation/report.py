@@ -5,8 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Final
 
-from pytikv.testing.isolation.cycles import find_cycles
-from pytikv.testing.isolation.dependencies import build_graph
+from pytikv.testing.isolation.graph import build_graph, find_cycles
 from pytikv.testing.isolation.observations import observe
 from pytikv.testing.isolation.timestamps import check_timestamps
 from pytikv.testing.isolation.txns import Finding, Level, TxnHistory, TxnStatus

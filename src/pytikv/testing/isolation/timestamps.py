@@ -15,7 +15,7 @@ These are TiKV's promises:
 For an undetermined transaction without commit_ts, reads give bounds: the transaction committed before a reader that saw
 its writes, and after the versions that it replaced. If the bounds contradict each other, no commit_ts would explain the
 reads. A read of None shows its deletion only if the snapshot had a value that nobody else can have deleted. When lists
-are compared, its elements are left out; `dependencies` checks their order. Transactions without start_ts are not
+are compared, its elements are left out; `graph` checks their order. Transactions without start_ts are not
 checked.
 """
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import csv
 import dataclasses
+import importlib
 import io
 import json
 from collections import Counter
@@ -18,7 +19,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import ConfigError
-from pytikv.tools.bench.histograms import Histogram
 
 FORMAT: Final = "pytikv-bench/1"
 
@@ -197,3 +197,52 @@ def to_csv(report: Report) -> str:
 
 def _figures(report: Report, which: str) -> list[str]:
     return list(dict.fromkeys(figure for one in report.operations.values() for figure in getattr(one, which)))
+
+
+# --- histograms -------------------------------------------------------------------------------------------------------
+# Latency histograms with three digits, from 1 us to 1 h. The only module that uses `hdrhistogram` (extra `bench`).
+#
+# Values are nanoseconds. Values outside the range count as its limits. `encode` returns HdrHistogram's text format
+# (base64 of its V2 encoding), which other tools can read.
+
+PERCENTILES: Final = (50.0, 90.0, 95.0, 99.0, 99.9, 99.99)
+
+_LOWEST_NS: Final = 1_000
+_HIGHEST_NS: Final = 3_600_000_000_000
+_DIGITS: Final = 3
+
+
+class Histogram:
+    """Latencies of one kind. Not thread-safe."""
+
+    def __init__(self) -> None:
+        try:
+            library = importlib.import_module("hdrh.histogram")
+        except ImportError:
+            raise ConfigError('bench needs hdrhistogram: run pip install "pytikv[bench]"') from None
+        self._inner = library.HdrHistogram(_LOWEST_NS, _HIGHEST_NS, _DIGITS)
+        self._record = self._inner.record_value
+
+    def __len__(self) -> int:
+        return int(self._inner.get_total_count())
+
+    def add(self, nanoseconds: int) -> None:
+        self._record(min(max(nanoseconds, _LOWEST_NS), _HIGHEST_NS))
+
+    def clear(self) -> None:
+        self._inner.reset()
+
+    def percentile_us(self, percent: float) -> float:
+        """Return a percentile in microseconds, 0.0 if there are no latencies."""
+        return float(self._inner.get_value_at_percentile(percent)) / 1000 if len(self) else 0.0
+
+    def summary(self) -> dict[str, float]:
+        """Return mean, percentiles and maximum in microseconds: `mean_us`, `p50_us`, ..., `max_us`."""
+        if not len(self):
+            return {}
+        found = {"mean_us": round(float(self._inner.get_mean_value()) / 1000, 1)}
+        found |= {f"p{percent:g}_us": round(self.percentile_us(percent), 1) for percent in PERCENTILES}
+        return found | {"max_us": round(float(self._inner.get_max_value()) / 1000, 1)}
+
+    def encode(self) -> str:
+        return str(self._inner.encode().decode("ascii"))

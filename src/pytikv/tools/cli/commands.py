@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+from collections.abc import Sequence
 from typing import Annotated, Any, Final
 
 import typer
@@ -11,7 +12,6 @@ from pytikv._version import __version__
 from pytikv.tools.cli.failures import CommandGroup
 from pytikv.tools.cli.help_pages import epilog_of, lay_out
 from pytikv.tools.cli.options import command_name
-from pytikv.tools.cli.word_order import in_usual_order
 
 _PANELS: Final = {
     "Start here": ["demo:demo", "serve:serve", "shell:shell", "cluster:cluster"],
@@ -36,7 +36,7 @@ _PANELS: Final = {
         "monitoring:monitoring",
         "k8s:k8s",
     ],
-    "Single servers": ["pd_server:pd_server", "tikv_server:tikv_server"],
+    "Single servers": ["serve:pd_server", "serve:tikv_server"],
 }
 """The headings of the help, each with the places of its commands, as `module:function`."""
 
@@ -99,3 +99,41 @@ def _options(
 
     Exit codes: 0 success, 1 not found or failed, 2 wrong usage, 3 no connection, 4 a write with an unknown outcome.
     """
+
+
+# --- word order -------------------------------------------------------------------------------------------------------
+
+_SHARED: Final = {"--url": 2, "--tables": 2, "--json": 1}
+"""The options that may stand before a command, with their number of words."""
+
+
+def in_usual_order(root: Any, words: Sequence[str]) -> list[str]:
+    """Return the words with the command first. An option that is given again after the command keeps precedence."""
+    command, rest = root, list(words)
+    path: list[str] = []
+    moved: list[str] = []
+    while rest and _is_group(command):
+        word = rest[0]
+        name = word.partition("=")[0]
+        count = 1 if "=" in word else _SHARED.get(name, 0)
+        if word in command.commands:
+            command = command.commands[word]
+            path.append(rest.pop(0))
+        elif word == "help":
+            return in_usual_order(root, [*path, *rest[1:], "--help"])
+        elif name in _SHARED and count <= len(rest) and not _has_option(command, name):
+            moved, rest = moved + rest[:count], rest[count:]
+        else:
+            break
+    # Without a command that can run, the help or the error about the command is more useful than one about an option.
+    if _is_group(command) and not _has_option(command, "--url"):
+        return [*path, *rest]
+    return [*path, *moved, *rest]
+
+
+def _is_group(command: Any) -> bool:
+    return hasattr(command, "commands")
+
+
+def _has_option(command: Any, name: str) -> bool:
+    return any(name in parameter.opts for parameter in command.params)

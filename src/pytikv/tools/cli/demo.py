@@ -14,11 +14,11 @@ import typer
 from pytikv.settings.disk_support import has_disk_support, require_disk_support
 from pytikv.tools.cli import output
 from pytikv.tools.cli.bench_points import PERCENTILES, print_latencies
-from pytikv.tools.cli.chart import bars
 from pytikv.tools.cli.cluster import BinariesCommand, BinariesOption
 from pytikv.tools.cli.demo_cluster import demo_cluster
 from pytikv.tools.cli.failures import FAILED
 from pytikv.tools.cli.options import JsonOption, command
+from pytikv.tools.cli.output import bars
 from pytikv.tools.cli.session import raw_client, transaction_client
 
 if TYPE_CHECKING:
@@ -334,7 +334,7 @@ def _level(buyers_a_flight: int) -> str:
 
 def _drawing(sales: list[SaleReport]) -> str:
     from pytikv.tools.bench import charts
-    from pytikv.tools.demo.contention import throughputs
+    from pytikv.tools.demo.seats import throughputs
 
     names, series = throughputs(sales)
     return charts.lines_by_name(names, series, unit="bookings per second", x_title="buyers per flight")

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.chart import bars
 from pytikv.tools.cli.failures import FAILED
+from pytikv.tools.cli.output import bars
 
 if TYPE_CHECKING:
     from pytikv.tools.demo.outage import OutageReport

@@ -14,9 +14,8 @@ from pytikv.errors import ConfigError, UnsupportedByServer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import confirm_deletion, keys_text
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
-from pytikv.tools.cli.omissions import has_transactional_data, note_transactional_data
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
-from pytikv.tools.cli.pairs import PairFlags, scan_selected
+from pytikv.tools.cli.pairs import PairFlags, has_transactional_data, note_transactional_data, scan_selected
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.escape import escape, unescape
 

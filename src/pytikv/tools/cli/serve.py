@@ -1,4 +1,4 @@
-"""`serve`: run a development server, PD and one store in one process."""
+"""`serve`, `pd-server` and `tikv-server`: run a development server, or one server of a cluster."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from pytikv.tools.cli.options import command
+from pytikv.tools.cli.options import JsonOption, command
 
 ApiVersion = Literal["1", "1ttl", "2"]
 CertOption = Annotated[str | None, typer.Option(metavar="FILE", help="Certificate of the server (PEM). Enables TLS.")]
@@ -84,3 +84,118 @@ def serve(
     # Invalid options exit with code 2, and problems of the machine with code 1.
     config.check()
     raise typer.Exit(main_serve(config))
+
+
+# --- pd server --------------------------------------------------------------------------------------------------------
+
+
+@command(
+    "pytikv pd-server --data-dir /var/lib/pd-dev", "pytikv pd-server --client-urls http://127.0.0.1:0 --config pd.toml"
+)
+def pd_server(
+    name: Annotated[str | None, typer.Option(metavar="NAME", help="Name of this PD. Default: pd.")] = None,
+    data_dir: Annotated[str | None, typer.Option(metavar="PATH", help="Data directory. Default: default.NAME.")] = None,
+    client_urls: Annotated[
+        str | None,
+        typer.Option(metavar="URLS", help="Addresses to listen on. Default: http://127.0.0.1:2379."),
+    ] = None,
+    advertise_client_urls: Annotated[
+        str | None,
+        typer.Option(metavar="URLS", help="Addresses for clients. Default: the client URLs."),
+    ] = None,
+    peer_urls: Annotated[
+        str | None, typer.Option(metavar="URLS", help="Only displayed, since this PD has no peers.")
+    ] = None,
+    config: Annotated[
+        str | None, typer.Option("--config", metavar="FILE", help="TOML file with options of the real PD.")
+    ] = None,
+    cacert: CaOption = None,
+    cert: CertOption = None,
+    key: KeyOption = None,
+    insecure: InsecureOption = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Run only a PD, for `pytikv tikv-server` or real TiKV stores.
+
+    When it is ready, it prints one line, `ready http://HOST:PORT`. SIGINT and SIGTERM stop it. `pytikv cluster up`
+    starts a PD together with its stores.
+    """
+    from pytikv.rt.main import log_to_stderr
+    from pytikv.server.pd.config import gather_config
+    from pytikv.server.pd_process import main_pd
+
+    # Logging starts first, because reading the configuration logs ignored options.
+    log_to_stderr()
+    flags = {
+        "name": name,
+        "data-dir": data_dir,
+        "client-urls": client_urls,
+        "advertise-client-urls": advertise_client_urls,
+        "peer-urls": peer_urls,
+        "security.cacert-path": cacert,
+        "security.cert-path": cert,
+        "security.key-path": key,
+    }
+    given = {option: value for option, value in flags.items() if value is not None}
+    gathered = gather_config(config, given, insecure=insecure)
+    gathered.check()
+    raise typer.Exit(main_pd(gathered, as_json=as_json))
+
+
+# --- tikv server ------------------------------------------------------------------------------------------------------
+
+
+@command(
+    "pytikv tikv-server --pd 127.0.0.1:2379 --data-dir /var/lib/tikv-dev",
+    "pytikv tikv-server --pd 127.0.0.1:2379 --addr 127.0.0.1:0 --config tikv.toml",
+)
+def tikv_server(
+    pd_endpoints: Annotated[
+        str | None,
+        typer.Option("--pd-endpoints", "--pd", metavar="HOST:PORT,...", help="Address of PD. Default: 127.0.0.1:2379."),
+    ] = None,
+    addr: Annotated[
+        str | None,
+        typer.Option("--addr", "-A", metavar="HOST:PORT", help="Address to listen on. Default: 127.0.0.1:20160."),
+    ] = None,
+    advertise_addr: Annotated[
+        str | None, typer.Option(metavar="HOST:PORT", help="Address for clients and other stores. Default: --addr.")
+    ] = None,
+    status_addr: StatusOption = None,
+    advertise_status_addr: Annotated[
+        str | None, typer.Option(metavar="HOST:PORT", help="Status address for others. Default: --status-addr.")
+    ] = None,
+    data_dir: Annotated[
+        str | None, typer.Option("--data-dir", "-s", metavar="PATH", help="Data directory. Default: in memory.")
+    ] = None,
+    config: Annotated[
+        str | None, typer.Option("--config", "-C", metavar="FILE", help="TOML file with options of the real TiKV.")
+    ] = None,
+    labels: Annotated[str | None, typer.Option(metavar="KEY=VALUE,...", help="Location labels for PD.")] = None,
+    insecure: InsecureOption = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Run one store of a cluster. Its regions are replicated to the other stores.
+
+    When the store is ready, it prints one line, `ready HOST:PORT`. SIGINT and SIGTERM stop it. `pytikv cluster up`
+    starts stores together with their PD.
+    """
+    from pytikv.rt.main import log_to_stderr
+    from pytikv.server.store_config import gather_store_config
+    from pytikv.server.store_server import main_store_server
+
+    # Logging starts first, because reading the configuration logs ignored options.
+    log_to_stderr()
+    flags = {
+        "pd.endpoints": pd_endpoints,
+        "server.addr": addr,
+        "server.advertise-addr": advertise_addr,
+        "server.status-addr": status_addr,
+        "server.advertise-status-addr": advertise_status_addr,
+        "storage.data-dir": data_dir,
+        "server.labels": labels,
+    }
+    given = {option: value for option, value in flags.items() if value is not None}
+    gathered = gather_store_config(config, given, insecure=insecure)
+    gathered.check()
+    raise typer.Exit(main_store_server(gathered, as_json=as_json))

@@ -14,18 +14,17 @@ import typer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
 from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, warn_of_formulas
-from pytikv.tools.cli.omissions import note_transactional_data, noting_expiry
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, command
-from pytikv.tools.cli.pairs import scan_selected
+from pytikv.tools.cli.pairs import note_transactional_data, noting_expiry, scan_selected
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
 from pytikv.transfer.dialects import Given
 from pytikv.transfer.dump_text import as_plain_csv
 from pytikv.transfer.dumper import dump
-from pytikv.transfer.encodings import check_encoding
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.loader import Loader, LoadOptions, LoadReport
+from pytikv.transfer.opening import check_encoding
 from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
 from pytikv.transfer.template import ENCODINGS
 from pytikv.transfer.workbooks import Sheet, read_sheet

@@ -6,22 +6,24 @@ complete. The rows stay in the store under `pytikv-demo/`. Flights that the quer
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import random
+import threading
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
-from typing import Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
-from pytikv import TransactionClient
-from pytikv.model import Table
-from pytikv.tools.demo import contention, dataset, loading
-from pytikv.tools.demo.examples import Example, examples
-from pytikv.tools.demo.queries import Answers, Questions, Source
-from pytikv.tools.demo.rules import show_rules
-from pytikv.tools.demo.seats import Sale, SaleReport, sell
-from pytikv.tools.demo.tables import TABLES, airports, flights
+from pytikv import IncompleteWrite, Transaction, TransactionClient
+from pytikv.introspection.collector import fewer_collections
+from pytikv.model import RowError, Table, UniqueViolation, bulk
+from pytikv.tools.demo import dataset
+from pytikv.tools.demo.queries import Answers, Example, Questions, Source, examples
+from pytikv.tools.demo.seats import SEATS, Sale, SaleReport, plan_sales, sell
+from pytikv.tools.demo.tables import PREFIX, TABLES, airports, flights
 
 R = TypeVar("R")
 _STEP = 1024
@@ -47,7 +49,7 @@ class Plan:
     days: int | None = 90
     questions: int = 1_000
     buyers: int = 32
-    seats: int = contention.SEATS
+    seats: int = SEATS
     jobs: int = 4
     seed: int = 2013
     compare: bool = False
@@ -121,14 +123,14 @@ class Demo:
         self._listener.stage("clear the tables", None)
         # Seats refer to offers, so they must go first.
         for table in reversed(TABLES):
-            loading.clear(self._db, table, self._listener.step)
+            clear(self._db, table, self._listener.step)
 
     def _load(self, data: dataset.DataSet[R]) -> list[R]:
         self._listener.stage(f"read {data.name}", None)
         records = list(islice(dataset.read(data, self._plan.days), self._plan.rows))
         self._listener.stage(f"load {data.name}", len(records))
         started = time.perf_counter()
-        self.report.rows[data.name] = loading.load(
+        self.report.rows[data.name] = load(
             self._db, data.table, records, jobs=self._plan.jobs, step=self._listener.step
         )
         self.report.load_seconds += time.perf_counter() - started
@@ -185,7 +187,7 @@ class Demo:
         if not names or not buyers:
             return
         if self._plan.compare:
-            sales = contention.plan_sales(names, buyers, self._plan.seats)
+            sales = plan_sales(names, buyers, self._plan.seats)
         else:
             wanted = names[:_FLIGHTS_ON_SALE]
             sales = [Sale(wanted, "optimistic", buyers, max(1, self._plan.seats // len(wanted)))]
@@ -193,3 +195,126 @@ class Demo:
         for number, sale in enumerate(sales, 1):
             self.report.sales.append(sell(self._db, sale))
             self._listener.step(number)
+
+
+# --- loading ----------------------------------------------------------------------------------------------------------
+# Load the demo's tables, and delete the rows of an earlier run.
+
+_ROWS_A_TRANSACTION: Final = 2048
+
+
+def clear(db: TransactionClient, table: Table[Any], step: Callable[[int], None]) -> None:
+    """Delete all rows of a table with their index entries. `step` is called with the number of rows so far."""
+    table.truncate(db, batch=_ROWS_A_TRANSACTION, on_progress=lambda progress: step(progress.rows))
+
+
+def load(
+    db: TransactionClient, table: Table[R], records: Iterable[R], *, jobs: int, step: Callable[[int], None]
+) -> int:
+    """Write records in bulk, `jobs` transactions at once; return how many were written.
+
+    `step` is called with the number of records so far. Raises the error of the store, or RowError if the table refuses
+    a record, which means that the data is not as expected.
+    """
+    try:
+        with fewer_collections():
+            report = bulk.load(db, table, records, concurrency=jobs, on_progress=lambda report: step(report.rows))
+    except IncompleteWrite as incomplete:
+        # The cause says more, and decides the command's exit code.
+        report = incomplete.result
+    if report.error is not None:
+        raise report.error
+    for refused in report.errors:
+        raise RowError(f"row {refused.line} of table {table.name!r} was refused: {refused.reason}", table=table.name)
+    return report.rows
+
+
+# --- rules ------------------------------------------------------------------------------------------------------------
+# Show that rules hold under concurrency, and that two releases of a program can share a table.
+#
+# Each scene returns what happened as text, and compares it with what must happen. The client must be strict.
+
+_GUESTS: Final = 8
+_SEATS: Final = 3
+_MEETING_S: Final = 5.0
+
+
+@dataclasses.dataclass
+class Booking:
+    flight: str
+    guest: int
+
+
+@dataclasses.dataclass
+class Guest:
+    id: int
+    email: str
+    city: str
+
+
+@dataclasses.dataclass
+class GuestWithMiles(Guest):
+    """The class of the next release."""
+
+    miles: int = 0
+
+
+bookings = Table("booking", Booking, key=("flight", "guest"), prefix=PREFIX)
+old_guests = Table("guest", Guest, key="id", unique=["email"], prefix=PREFIX)
+new_guests = Table("guest", GuestWithMiles, key="id", unique=["email"], prefix=PREFIX)
+
+
+def show_rules(db: TransactionClient, answers: Answers) -> dict[str, str]:
+    """Play all scenes on empty tables. Return the outcome of each by its title."""
+    bookings.truncate(db)
+    old_guests.truncate(db)
+    return {
+        f"{_GUESTS} guests count the bookings at the same moment, and each sees a free seat": _book(db, answers),
+        f"{_GUESTS} guests register with the same email at once": _register(db, answers),
+        "A new release adds the field miles, while the old release still writes the row": _deploy(db, answers),
+    }
+
+
+def _book(db: TransactionClient, answers: Answers) -> str:
+    all_have_counted = threading.Barrier(_GUESTS)
+    attempts: list[int] = []
+
+    def book(txn: Transaction, guest: int) -> None:
+        sold = bookings.select(flight="UA15").count(txn)
+        if guest not in attempts:
+            # Without this meeting, each guest could be done before the next thread starts.
+            with contextlib.suppress(threading.BrokenBarrierError):
+                all_have_counted.wait(_MEETING_S)
+        attempts.append(guest)
+        if sold < _SEATS:
+            bookings.insert(txn, Booking("UA15", guest))
+
+    with ThreadPoolExecutor(_GUESTS) as pool:
+        list(pool.map(lambda guest: db.run(book, guest), range(_GUESTS)))
+    sold = bookings.select(flight="UA15").count(db)
+    answers.compare(f"{sold} bookings for {_SEATS} seats", sold, _SEATS)
+    return f"{sold} of {_SEATS} seats sold, after {len(attempts) - _GUESTS} automatic retries"
+
+
+def _register(db: TransactionClient, answers: Answers) -> str:
+    def register(guest: int) -> bool:
+        try:
+            old_guests.insert(db, Guest(guest, "bob@example.org", "Rome"))
+        except UniqueViolation:
+            return False
+        return True
+
+    with ThreadPoolExecutor(_GUESTS) as pool:
+        accepted = sum(pool.map(register, range(_GUESTS)))
+    answers.compare(f"{accepted} guests with one email", accepted, 1)
+    return f"{accepted} accepted, {_GUESTS - accepted} refused with UniqueViolation"
+
+
+def _deploy(db: TransactionClient, answers: Answers) -> str:
+    ada = Guest(_GUESTS, "ada@example.org", "Oslo")
+    old_guests.insert(db, ada)
+    new_guests.update(db, ada.id, miles=1400)
+    old_guests.put(db, dataclasses.replace(ada, city="Bergen"))
+    found = new_guests.get(db, ada.id)
+    answers.compare(f"the row of two releases, {found}", found, GuestWithMiles(ada.id, ada.email, "Bergen", 1400))
+    return f"the new one sets the miles, the old one the city: {found}"

@@ -21,7 +21,7 @@ from pytikv.model import Desc
 from pytikv.model.storage.tuples import encode
 from pytikv.tools.demo.dataset import FIRST_DAY
 from pytikv.tools.demo.tables import PREFIX, airports, flights
-from pytikv.tools.heat.parts import split_keys_of
+from pytikv.tools.heat.atlas import split_keys_of
 
 _REGIONS: Final = 30
 """For the rows of the flights."""

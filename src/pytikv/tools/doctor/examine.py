@@ -17,7 +17,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.tools.doctor import backups, data, duties, gather, judges, runs, tables, tls
+from pytikv.tools.doctor import backups, data, duties, gather, judges, runs, tables
 from pytikv.tools.doctor.findings import CheckResult, Finding, Report
 from pytikv.tools.doctor.scope import Scope
 from pytikv.tools.doctor.site import CannotCheck, Site, open_site
@@ -41,7 +41,7 @@ class Check(NamedTuple):
 
 CHECKS: Final[tuple[Check, ...]] = (
     Check("endpoints", "Endpoints", gather.endpoints, judges.endpoints),
-    Check("tls", "TLS", tls.certificates, judges.certificates),
+    Check("tls", "TLS", gather.certificates, judges.certificates),
     Check("versions", "Versions", gather.versions, judges.versions),
     Check("clock", "Clock compared with PD", gather.clocks, judges.clocks),
     Check("latency", "Latency by store", gather.latencies, judges.latencies),

@@ -8,11 +8,17 @@ Sources of the endpoints: PD server/api/router.go (stores, hotspot, version); kv
 
 from __future__ import annotations
 
+import base64
+import dataclasses
+import datetime
 import re
+import socket
+import ssl
 import sys
 import threading
 import time
 from collections import Counter
+from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv._version import __version__
@@ -23,24 +29,26 @@ from pytikv.client.connections.rpcs import KV_GET
 from pytikv.client.pd.discovery import ask_members
 from pytikv.client.pd_http import ask_pd
 from pytikv.client.regions.features import OLDEST_TESTED, is_untested, safe_for_watch_instead
+from pytikv.client.regions.forwarding import reaches
+from pytikv.client.regions.leader_probe import Channel, probe_leader
 from pytikv.client.regions.replica_selector import is_tiflash
 from pytikv.client.requests.by_region import Piece
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.sender import RegionStale
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.errors import TikvError
+from pytikv.errors import ConnectionFailed, TikvError
 from pytikv.observe import state
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
-from pytikv.rt.tls import load_client_tls
+from pytikv.rt.tls import TLS, load_client_tls, read_certificate
+from pytikv.settings.url import is_loopback, split_endpoint
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.data import all_pieces
-from pytikv.tools.doctor.forwarders import with_forwarder
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s, status_address
-from pytikv.tools.doctor.leaders import find_leaders
 from pytikv.tools.doctor.site import EMBEDDED, CannotCheck, Site
 from pytikv.types import Region, Store
 from pytikv.wire.errors import RpcError
+from pytikv.wire.ways import join_way
 
 _REGION_PAGES: Final = 16
 _PAGE: Final = 1024
@@ -393,3 +401,120 @@ def _wake_delays() -> tuple[list[float], float]:
         time.sleep(_TICK_S)
         delays.append(max(0.0, time.perf_counter() - wanted))
     return delays, (time.process_time() - cpu) / (time.perf_counter() - began)
+
+
+# --- forwarders -------------------------------------------------------------------------------------------------------
+
+_FORWARDERS: Final = 3
+_RESPONSE_S: Final = 1.5
+
+
+async def with_forwarder(site: Site, store: ev.Endpoint, others: Sequence[str], deadline: float) -> ev.Endpoint:
+    """Return the endpoint of a store, with `reached_by` if it has an error and one of `others` reaches it."""
+    if not store.error:
+        return store
+    pool, until = site.need_cluster().pool, min(deadline, site.rt.now() + _RESPONSE_S)
+
+    async def tried(forwarder: str) -> str:
+        return forwarder if await reaches(pool, store.store_id, join_way(store.address, forwarder), until) else ""
+
+    found = await site.rt.gather(*map(tried, others[:_FORWARDERS]))
+    return store._replace(reached_by=next(filter(None, found), ""))
+
+
+# --- leaders ----------------------------------------------------------------------------------------------------------
+# Tries the regions whose leader PD does not know. For a minute after PD's restart, healthy regions are among them.
+
+_AT_ONCE: Final = 128
+_PROBE_S: Final = 2.0
+
+
+async def find_leaders(
+    site: Site, stores: Sequence[Store], regions: Sequence[Region], deadline: float
+) -> tuple[list[Region], set[int]]:
+    """Return `regions` with the leaders that served a read, and the ids of the regions that were not tried in time."""
+    rt, pool = site.rt, site.need_cluster().pool
+    addresses = {store.id: store.address for store in stores}
+    found = {region.id: region for region in regions}
+
+    async def probe(region: Region, until: float) -> None:
+        async def channel_to(store_id: int) -> Channel:
+            if store_id not in addresses:
+                raise ConnectionFailed(f"PD does not know store {store_id}")
+            return await pool.channel(addresses[store_id], until)
+
+        found[region.id] = dataclasses.replace(region, leader=await probe_leader(rt, region, channel_to, until))
+
+    waiting = [region for region in regions if region.leader is None]
+    # A region counts as leaderless only if its stores had the full time to respond.
+    while waiting and (until := rt.now() + _PROBE_S) <= deadline:
+        await rt.gather(*(probe(region, until) for region in waiting[:_AT_ONCE]))
+        del waiting[:_AT_ONCE]
+    return list(found.values()), {region.id for region in waiting}
+
+
+# --- tls --------------------------------------------------------------------------------------------------------------
+# Collect the servers' certificates. The client's connections do not keep them, so this opens sockets of its own.
+
+_HANDSHAKE_S: Final = 2.0
+_PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END", re.DOTALL)
+# The two times of `Validity` in DER. Each is a UTCTime or a GeneralizedTime (RFC 5280, 4.1.2.5).
+_VALIDITY: Final = re.compile(rb"\x30[\x1e\x20\x22](?:(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z){2}")
+
+
+async def certificates(site: Site, deadline: float) -> ev.Certificates:
+    """Read the certificates of all servers. Without TLS, list the hosts with unencrypted connections.
+
+    If no client could connect, read only the certificates of the given PDs.
+    """
+    addresses, tls = list(site.target.endpoints), site.config.tls
+    if site.cluster is not None or tls is None:
+        cluster = site.need_cluster()
+        metas = await cluster.pd.get_all_stores(deadline)
+        addresses = list(dict.fromkeys([*cluster.pd.endpoints, *(meta.address for meta in metas)]))
+    if tls is None:
+        hosts = [address for address in addresses if not is_loopback(address)]
+        return ev.Certificates(False, site.rt.time(), plaintext_hosts=tuple(hosts))
+    timeout_s = min(_HANDSHAKE_S, deadline - site.rt.now())
+    asked = await site.rt.gather(*(site.rt.run_blocking(_certificate, site, tls, one, timeout_s) for one in addresses))
+    found = tuple(one for one in asked if one is not None)
+    now = site.rt.time()
+    own = expiry_of(await site.rt.run_blocking(read_certificate, tls))
+    # An expired certificate may be the reason why no server responds.
+    if not found and (own is None or own > now):
+        raise CannotCheck("no server could be reached")
+    return ev.Certificates(True, now, found, own_expires_at=own)
+
+
+def expiry_of(content: bytes) -> float | None:
+    """Return when the first certificate in a PEM file expires, which the ssl module tells only of a peer."""
+    pem = _PEM.search(content)
+    validity = None if pem is None else _VALIDITY.search(base64.b64decode(pem[1]))
+    if validity is None:
+        return None
+    digits = validity[1].decode()
+    # Years with two digits run from 1950 to 2049.
+    if len(digits) == 12:
+        digits = ("20" if digits < "50" else "19") + digits
+    return datetime.datetime.strptime(digits + "+0000", "%Y%m%d%H%M%S%z").timestamp()
+
+
+def _certificate(site: Site, tls: TLS, address: str, timeout_s: float) -> ev.Certificate | None:
+    """Verify and return the certificate of an address, or None if it could not be reached. Blocks."""
+    host, port = split_endpoint(address)
+    # The context may be changed, because it is not shared.
+    context = load_client_tls(tls).context()
+    context.set_alpn_protocols(["http/1.1"])
+    try:
+        with (
+            socket.create_connection(site.locate(host, port), timeout_s) as plain,
+            context.wrap_socket(plain, server_hostname=site.config.tls_server_name or host) as encrypted,
+        ):
+            shown: Any = encrypted.getpeercert()
+    except ssl.SSLCertVerificationError as error:
+        return ev.Certificate(address, error=str(error))
+    except OSError:
+        # The port is unreachable, has no TLS, or requires a client certificate.
+        return None
+    names = tuple(name for _, name in shown.get("subjectAltName", ()))
+    return ev.Certificate(address, ssl.cert_time_to_seconds(shown["notAfter"]), names)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from pytikv.client.txn.admin.followers import BARRIER_PREFIX, NOTE_PREFIX, decode_note
 from pytikv.client.txn.backend.interface import GcBarrier
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.gc import pd_etcd
+from pytikv.client.txn.gc import pd_gc
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.errors import StorageError, format_key
 from pytikv.jobs.stored import list_jobs
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 async def has_tidb(site: Site, deadline: float) -> bool:
     """Return whether TiDB collects the garbage of the cluster."""
-    return site.cluster is not None and await pd_etcd.has_tidb(site.cluster.pd, None, deadline)
+    return site.cluster is not None and await pd_gc.has_tidb(site.cluster.pd, None, deadline)
 
 
 async def collection(site: Site, deadline: float) -> ev.Collection:

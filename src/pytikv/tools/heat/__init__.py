@@ -2,11 +2,9 @@
 
 | module | job |
 |---|---|
-| `recording` | takes samples until the end; the only module that knows the clock |
-| `sampling`, `repeats` | read regions and buckets from PD's HTTP API; recognize outdated figures |
-| `naming` | finds the tables of the keyspaces that have traffic |
-| `parts`, `atlas` | the key ranges of a table; the name of any range |
-| `spans`, `history` | the samples in bounded memory |
+| `recording` | takes samples from PD's HTTP API, and finds their tables; the only module that knows the clock |
+| `atlas` | the key ranges of a table; the name of any range |
+| `spans`, `history` | the samples in bounded memory, without the figures that PD only repeats |
 | `hottest` | the hottest ranges, and what helps |
 | `picture`, `terminal`, `page` | rows and cells; their two renderings |
 

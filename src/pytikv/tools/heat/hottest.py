@@ -15,9 +15,8 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from pytikv.settings.units import size_text
-from pytikv.tools.heat.atlas import Atlas, Label, listed, printable
+from pytikv.tools.heat.atlas import CATALOG, Atlas, Label, Part, listed, printable
 from pytikv.tools.heat.history import History
-from pytikv.tools.heat.parts import CATALOG, Part
 from pytikv.tools.heat.spans import KINDS, Kind, Span
 from pytikv.transfer.escape import escape
 

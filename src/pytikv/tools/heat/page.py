@@ -14,9 +14,9 @@ import importlib.resources
 import json
 from typing import Any, Final
 
+from pytikv.tools.heat.atlas import END
 from pytikv.tools.heat.history import MAX_BORDERS
 from pytikv.tools.heat.hottest import HotRange, hottest
-from pytikv.tools.heat.parts import END
 from pytikv.tools.heat.picture import PALETTE, RANGE, lay_out, summary, without_traffic
 from pytikv.tools.heat.recording import Recording
 from pytikv.tools.heat.spans import Span

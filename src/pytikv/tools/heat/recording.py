@@ -6,10 +6,14 @@ import asyncio
 import contextlib
 import dataclasses
 import heapq
+import itertools
 import time
-from collections.abc import AsyncIterator, Callable
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
+from urllib.parse import quote
 
+from pytikv import AsyncRawClient, AsyncTransactionClient
 from pytikv.client.base import client_config
 from pytikv.client.keyspaces import keyspaces_of
 from pytikv.client.kubernetes import plain_target
@@ -17,17 +21,20 @@ from pytikv.client.pd.keyspaces import load_keyspace
 from pytikv.client.pd_http import ask_pd
 from pytikv.client.regions.store_config import agreed_version
 from pytikv.client.requests.cluster import Cluster, open_cluster
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.codec import api, memcomparable
 from pytikv.codec.api import keyspace_ranges
 from pytikv.errors import ConfigError, ServerError, TikvError, UnsupportedByServer
+from pytikv.model.catalog.row import CatalogRow, marked_version
+from pytikv.model.upkeep.discovery import stored_tables
+from pytikv.model.upkeep.footprint import Place, footprint, place_of
 from pytikv.rt.aio import AioRuntime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
-from pytikv.tools.heat import sampling
-from pytikv.tools.heat.atlas import Atlas, printable
-from pytikv.tools.heat.history import History
-from pytikv.tools.heat.naming import Namer
-from pytikv.tools.heat.parts import END
-from pytikv.tools.heat.repeats import Repeats
+from pytikv.tools.heat.atlas import END, Atlas, Part, printable, table_parts
+from pytikv.tools.heat.history import History, Repeats
+from pytikv.tools.heat.spans import Span
+from pytikv.transfer.escape import escape
 
 _EVERY_S: Final = 10.0
 """The regions of TiKV report at different moments of a minute, and buckets every 10 s."""
@@ -168,7 +175,7 @@ class _Recorder:
         recording, time_s = self._recording, time.time()
         self._repeats.begin(time.monotonic())
         try:
-            found = await sampling.sample(self._pd.get, self._ranges, recording.heartbeat_s, self._repeats)
+            found = await sample(self._pd.get, self._ranges, recording.heartbeat_s, self._repeats)
         except TikvError as error:
             if not recording.history.samples:
                 raise
@@ -209,3 +216,239 @@ class _Recorder:
         if self._naming is not None:
             self._naming.cancel()
             await asyncio.wait([self._naming])
+
+
+# --- sampling ---------------------------------------------------------------------------------------------------------
+# Read the traffic of all regions, and of hot buckets, from PD's HTTP API.
+#
+# A region has the amounts of its last heartbeat, and a bucket has rates. PD lists only the buckets that have been hot
+# for some time. Regions are read in pages, so they can split and merge while a sample is taken.
+#
+# Sources: PD server/api/region.go, pkg/response/region.go, pkg/statistics/buckets/hot_bucket_cache.go.
+
+Get = Callable[[str], Awaitable[Any]]
+"""Returns the JSON at a path of PD."""
+
+_PAGE: Final = 500
+"""With keys of the largest size, a page just fits the limit of a response."""
+_ALL_BUCKETS_UP_TO: Final = 2_000
+"""If more regions have buckets, only those of the `_BUSIEST` are read."""
+_BUSIEST: Final = 200
+_LEAST_RATE: Final = 10
+"""PD ignores a change of less than 500 bytes in a heartbeat, so an idle region can keep such a figure for ever."""
+
+
+class Sample(NamedTuple):
+    """The borders of all regions and hot buckets, and the spans that have traffic."""
+
+    borders: list[bytes]
+    spans: list[Span]
+    regions: int
+    has_buckets: bool
+
+
+async def sample(get: Get, ranges: Sequence[tuple[bytes, bytes]], heartbeat_s: float, repeats: Repeats) -> Sample:
+    """Return the traffic of the regions that overlap the sorted ranges. Raises ServerError, and what `get` does."""
+    borders: list[bytes] = []
+    spans: list[Span] = []
+    with_buckets: list[Span] = []
+    try:
+        async for start, end, region in _regions(get, ranges):
+            written, read = _rate(region["written_bytes"], heartbeat_s), _rate(region["read_bytes"], heartbeat_s)
+            store_id = int((region.get("leader") or {}).get("store_id", 0))
+            span = Span(start, end, written, read, written, read, 1, int(region["id"]), store_id)
+            (with_buckets if region.get("buckets") else spans).append(repeats.fresh(span))
+            borders += (start, end)
+        regions = len(spans) + len(with_buckets)
+        hot = await _hot_buckets(get, with_buckets)
+        for span in with_buckets:
+            spans += _by_buckets(span, hot.get(str(span.region_id), ()))
+    except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
+        raise ServerError(f"PD's list of regions has an unknown form ({error!r:.200})") from error
+    borders += (border for span in spans if span.is_bucket for border in span.borders)
+    return Sample(borders, [span for span in spans if span.written or span.read], regions, bool(with_buckets))
+
+
+async def _regions(get: Get, ranges: Sequence[tuple[bytes, bytes]]) -> AsyncIterator[tuple[bytes, bytes, Any]]:
+    """Yield the start, the end and the JSON of each region. No two overlap."""
+    done = b""
+    for low, high in ranges:
+        while (position := max(low, done)) < high:
+            end_key = "" if high == END else quote(high, safe="")
+            query = f"key={quote(position, safe='')}&end_key={end_key}&limit={_PAGE}"
+            page = await get(f"/pd/api/v1/regions/key?{query}")
+            for region in page["regions"] or ():
+                start, end = _range(region)
+                # A region that was merged since the page before begins before `done`.
+                if end > done and start < high:
+                    yield max(done, start), end, region
+                    done = end
+            if done <= position:
+                break
+
+
+def _rate(amount: int, heartbeat_s: float) -> float:
+    rate = amount / heartbeat_s
+    return rate if rate >= _LEAST_RATE else 0.0
+
+
+def _range(found: Any) -> tuple[bytes, bytes]:
+    return bytes.fromhex(found["start_key"]), bytes.fromhex(found["end_key"]) or END
+
+
+async def _hot_buckets(get: Get, regions: Sequence[Span]) -> Any:
+    if not regions:
+        return {}
+    path = "/pd/api/v1/hotspot/buckets"
+    if len(regions) > _ALL_BUCKETS_UP_TO:
+        busiest = heapq.nlargest(_BUSIEST, regions, key=lambda span: span.written + span.read)
+        path += "?" + "&".join(f"region_id={span.region_id}" for span in busiest)
+    try:
+        return await get(path) or {}
+    except UnsupportedByServer:
+        # PD before 7.3 does not list buckets, so all traffic counts for the region.
+        return {}
+
+
+def _by_buckets(region: Span, buckets: Sequence[Any]) -> list[Span]:
+    """Return the hot buckets of a region, and a span over the whole region for traffic that they do not explain."""
+    spans = []
+    for bucket in buckets:
+        start, end = _range(bucket)
+        written, read = float(bucket["write_bytes"]), float(bucket["read_bytes"])
+        # After a split, PD has the buckets of the former region until the next report.
+        if region.start <= start < end <= region.end:
+            spans.append(region._replace(start=start, end=end, is_bucket=True).with_rates(written, read))
+    if len(spans) == 1 and spans[0].borders == region.borders:
+        return [spans[0]._replace(is_bucket=False)]
+    written = _unexplained(region.written, sum(span.written for span in spans))
+    read = _unexplained(region.read, sum(span.read for span in spans))
+    return [*spans, region.with_rates(written, read)]
+
+
+def _unexplained(of_region: float, of_buckets: float) -> float:
+    """The two figures are from different periods, so only a large difference means anything."""
+    return of_region - of_buckets if of_region > 2 * of_buckets else 0.0
+
+
+# --- naming -----------------------------------------------------------------------------------------------------------
+# Find the tables of the keyspaces that have traffic. This only reads.
+#
+# A search costs a few requests for each table, and reads at most `discovery.MAX_OTHER_KEYS` keys of no table. It is
+# repeated for tables that appear later, but rarely enough to take only a hundredth of the time.
+
+_SEARCH_S: Final = 30.0
+_AGAIN_S: Final = 30.0
+_PAUSE_FACTOR: Final = 100
+"""A keyspace is searched again after so many times the duration of its search, and at least after `_AGAIN_S`."""
+_AT_ONCE: Final = 8
+"""The most keyspaces to search after one sample."""
+
+
+class Namer:
+    """Keeps `atlas` up to date. `keyspaces` has the ids by name, and is empty with API v1."""
+
+    def __init__(self, url: str, keyspaces: Mapping[str, int]) -> None:
+        self._url = url
+        self._ids = keyspaces
+        self._whole = {name: _whole(name, keyspace_id) for name, keyspace_id in self._ids.items()}
+        self._keyspaces = Atlas(itertools.chain.from_iterable(self._whole.values()))
+        self._found: dict[str, list[Part]] = {}
+        self._next_at: dict[str, float] = {}
+        self.atlas = self._make_atlas()
+        self.problems: dict[str, str] = {}
+        """By keyspace: why some of its tables may have no name."""
+
+    def _make_atlas(self) -> Atlas:
+        parts = itertools.chain.from_iterable((self._whole | self._found).values())
+        return Atlas(parts, self._keyspaces if self._ids else None)
+
+    async def look(self, busiest: Sequence[Span]) -> None:
+        """Search the keyspaces of some spans that are due. New keyspaces come first, in the order of the spans."""
+        touched = (part.keyspace for span in busiest for part in self._keyspaces.parts_in(span.start, span.end))
+        names = dict.fromkeys(touched) if self._ids else [""]
+        due = [name for name in names if time.monotonic() >= self._next_at.get(name, 0.0)]
+        due.sort(key=lambda name: name in self._next_at)
+        for name in due[:_AT_ONCE]:
+            began = time.monotonic()
+            self.problems.pop(name, None)
+            try:
+                async with asyncio.timeout(_SEARCH_S):
+                    self._found[name] = await self._search(name, busiest)
+            except (TikvError, TimeoutError, ValueError, TypeError, AttributeError) as error:
+                # The last three come from a damaged catalog row, or borders that are not those of transactions.
+                self.problems[name] = str(error) or f"the search took more than {_SEARCH_S:.0f} s"
+            self.atlas = self._make_atlas()
+            self._next_at[name] = began + max(_AGAIN_S, _PAUSE_FACTOR * (time.monotonic() - began))
+
+    async def _search(self, name: str, busiest: Sequence[Span]) -> list[Part]:
+        options: dict[str, Any] = {"keyspace": name} if name else {}
+        codec = api.v2(self._ids[name], is_raw=False) if name else api.txn_v1()
+        async with AsyncTransactionClient.connect(self._url, **options) as db:
+            places, is_complete = await _places(db, _user_keys(codec, busiest))
+            parts = await _parts(await db.snapshot(), places)
+        if not is_complete:
+            self.problems[name] = "the search ended after many keys of no table"
+        found = [_with_borders(part, codec)._replace(keyspace=name) for part in parts]
+        if name:
+            async with AsyncRawClient.connect(self._url, **options) as raw:
+                if await _first_key(raw.scan(limit=1, keys_only=True)) is not None:
+                    found.append(self._whole[name][0])
+        return found
+
+
+def _whole(name: str, keyspace_id: int) -> list[Part]:
+    raw, transactional = api.keyspace_ranges(keyspace_id)
+    return [Part(*raw, "raw keys", keyspace=name), Part(*transactional, "transactional keys", keyspace=name)]
+
+
+def _with_borders(part: Part, codec: api.KeyCodec) -> Part:
+    start, end = codec.encode_range(part.start, b"" if part.end == END else part.end)
+    return part._replace(start=codec.region_border(start), end=codec.region_border(end) or END)
+
+
+def _user_keys(codec: api.KeyCodec, spans: Sequence[Span]) -> list[bytes]:
+    """Return those borders of the spans that are keys of a keyspace."""
+    keys = []
+    for border in (border for span in spans for border in span.borders):
+        with contextlib.suppress(ValueError):
+            keys.append(codec.decode_key(memcomparable.decode(border)[0]))
+    return keys
+
+
+async def _places(db: AsyncTransactionClient, hints: Sequence[bytes]) -> tuple[set[Place], bool]:
+    """Return the tables, and whether these are all. If the search ends early, `hints` are keys of further tables."""
+    found, is_complete = await stored_tables(db)
+    if not is_complete:
+        for head in {place.head for place in map(place_of, hints) if place and not place.is_text}:
+            found += (await stored_tables(db, head))[0]
+    return {table.place for table in found}, is_complete
+
+
+async def _parts(snapshot: AsyncSnapshot, places: set[Place]) -> list[Part]:
+    """Return the parts of the tables, and one for each range between them that has keys."""
+    catalogs = await snapshot.batch_get([place.catalog_key for place in places])
+    parts: list[Part] = []
+    taken = [(END, END)]
+    counts = Counter(place.name for place in places)
+    for place in places:
+        catalog = catalogs.get(place.catalog_key)
+        row, keys = CatalogRow.decode(catalog), footprint(place, catalog)
+        indexes = [name for name in row.indexes if not marked_version(name)]
+        own = table_parts(place, indexes, int(row.rows.get("shards", 0)), has_groups=bool(row.rows.get("groups")))
+        shown = place.name if counts[place.name] == 1 else printable(escape(place.prefix), 24) + place.name
+        parts += [part._replace(name=shown) for part in own]
+        taken += [*keys.data, *keys.notes, *keys.sequences, (place.catalog_key, place.catalog_key + b"\0")]
+    position = b""
+    for start, end in sorted(taken):
+        if position < start:
+            first = await _first_key(snapshot.scan(position, None if start == END else start, limit=1, keys_only=True))
+            if first is not None:
+                parts.append(Part(position, start, "other keys", f"such as {printable(escape(first), 24)}"))
+        position = max(position, end)
+    return parts
+
+
+async def _first_key(pairs: AsyncIterator[tuple[bytes, bytes]]) -> bytes | None:
+    keys = [key async for key, _ in pairs]
+    return keys[0] if keys else None

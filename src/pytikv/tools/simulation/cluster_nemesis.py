@@ -13,7 +13,7 @@ from typing import Final, cast
 from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
-from pytikv.server.pd.scheduling.replicas import Wish
+from pytikv.server.pd.scheduling.scheduler import Wish
 from pytikv.server.raftstore.peer import Peer
 from pytikv.server.store_server import StoreServer
 from pytikv.testing.sim import SimRuntime

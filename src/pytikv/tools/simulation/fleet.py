@@ -31,11 +31,11 @@ from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.health import health_routes
-from pytikv.server.pd.members import VERSION
 from pytikv.server.pd.scheduling.cluster_view import Schedule
 from pytikv.server.pd.server import PdConfig, PdServer
 from pytikv.server.pd.services import pd_routes
-from pytikv.server.raftstore import refusals
+from pytikv.server.pd.store_service import VERSION
+from pytikv.server.raftstore import context
 from pytikv.server.regions import Claim, RegionEntry, RegionError, RegionTable, split_parts
 from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.services.kv_service import Handler, KvService
@@ -73,7 +73,7 @@ class Leaders:
 
     def not_leader(self, region: RegionEntry) -> RegionError:
         """Return the response of a store that is not the leader of `region`."""
-        return RegionError(refusals.not_leader(region.id, self.peer(region.meta)))
+        return RegionError(context.not_leader(region.id, self.peer(region.meta)))
 
     def peer(self, region: metapb.Region) -> metapb.Peer:
         store_id = self.by_region[region.id]

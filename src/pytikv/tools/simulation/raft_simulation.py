@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from pytikv.server.raft.memory_log import MemoryLog
+from pytikv.server.raft.log import MemoryLog
 from pytikv.server.raft.messages import (
     ConfChange,
     ConfChangeKind,

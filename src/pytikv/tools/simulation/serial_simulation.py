@@ -14,7 +14,7 @@ import dataclasses
 import json
 import random
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
@@ -22,8 +22,10 @@ from pytikv import errors
 from pytikv.calls.interceptors import Proceed, RpcInfo
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.locks.decisions import MANAGED_TTL_MS
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.writes.cleanup import release_locks
+from pytikv.client.txn.writes.retry_locks import TTL_MS
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
@@ -32,7 +34,6 @@ from pytikv.tools.simulation.serial_history import Played, replay
 from pytikv.tools.simulation.serial_workload import KEYS, SerialProcess
 from pytikv.tools.simulation.simulated import Outcome, attempt
 from pytikv.tools.simulation.store_records import commit_records
-from pytikv.tools.simulation.turn_holders import TurnLocks
 from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnRun
 from pytikv.wire.errors import ConnectionLost
@@ -167,3 +168,37 @@ def run_serial(seed: int, options: TxnRunOptions | None = None) -> SerialOutcome
 def run_cluster_serial(seed: int, options: TxnRunOptions | None = None) -> SerialOutcome:
     """Run one simulation on a cluster. Errors of the simulated code are in the outcome."""
     return ClusterSerialRun(seed, milder(options or TxnRunOptions.draw(seed))).outcome()
+
+
+# --- turn holders -----------------------------------------------------------------------------------------------------
+
+
+class TurnLocks:
+    """Follows the requests of one client. `on_taken` is called whenever a retry has got locks."""
+
+    def __init__(self, on_taken: Callable[[TurnLocks, kvrpcpb.PessimisticLockRequest], None]) -> None:
+        self._on_taken = on_taken
+        self.keys: set[bytes] = set()
+        """The encoded keys that retries have asked for."""
+        self.held: set[int] = set()
+        """The ids that have locks, and have not begun to release or to commit them."""
+
+    async def intercept(self, rpc: RpcInfo, proceed: Proceed) -> bytes:
+        if rpc.name == "KVPessimisticRollback":
+            self.held.discard(kvrpcpb.PessimisticRollbackRequest.FromString(rpc.request).start_version)
+        if rpc.name == "KvPrewrite":
+            self.held.discard(kvrpcpb.PrewriteRequest.FromString(rpc.request).start_version)
+        if rpc.name != "KvPessimisticLock":
+            return await proceed(rpc)
+
+        request = kvrpcpb.PessimisticLockRequest.FromString(rpc.request)
+        # The locks of pessimistic transactions have other TTLs.
+        if not request.check_existence or not TTL_MS <= request.lock_ttl < MANAGED_TTL_MS:
+            return await proceed(rpc)
+        self.keys.update(mutation.key for mutation in request.mutations)
+        answer = await proceed(rpc)
+        response = kvrpcpb.PessimisticLockResponse.FromString(answer)
+        if not response.errors and not response.HasField("region_error"):
+            self.held.add(request.start_version)
+            self._on_taken(self, request)
+        return answer

@@ -10,7 +10,7 @@ Kinds: `raw` data and `txn` (transactions) on one server; `fleet`: raw data on s
 `raft`: one Raft group; `cluster-raw` and `cluster-txn`: data on stores that replicate; `watch` and
 `cluster-watch`: watches beside the transactions of `txn` and `cluster-txn`; `zones-raw` and `zones-txn`: clusters with
 cut links and slow stores, and clients that forward and divert; `serial` and `cluster-serial`: serializable
-transactions beside those of other levels; `overload` (`overload_report`).
+transactions beside those of other levels; `overload`.
 
 Seeds run in parallel processes (`--jobs`), on all cores by default. The exit code is 1 if a seed failed. Ctrl-C stops
 the run with exit code 130, and the summary says how to continue (`--start`).
@@ -35,7 +35,7 @@ from collections import Counter
 from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from pytikv.tools.simulation import overload_report
+from pytikv.tools.simulation import overload
 from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_cluster_txn
 from pytikv.tools.simulation.fleet_simulation import run_fleet
 from pytikv.tools.simulation.raft_simulation import run_raft
@@ -92,7 +92,7 @@ def main(
     """
     options = _parser(kinds, command).parse_args(arguments)
     if options.kind == _OVERLOAD:
-        return overload_report.show(options.seed or 0, as_json=options.json, svg=options.svg)
+        return overload.show(options.seed or 0, as_json=options.json, svg=options.svg)
     chosen = list(kinds) if options.kind == "all" else [options.kind]
     if options.seed is not None:
         return max(_show(kind, kinds[kind](options.seed), history=options.history) for kind in chosen)

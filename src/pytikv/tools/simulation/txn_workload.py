@@ -10,7 +10,7 @@ Every value is new, so that a read identifies its writer (a balance contains the
 too long for a write record. The kind of transaction is also random: optimistic, pessimistic or pipelined; 2PC, async
 commit or 1PC; causal or not. So are its operations: gets, batches, scans in both directions, locking reads, savepoints
 that are rolled back, rollbacks, and commits that time out or are cancelled. Snapshots, some of them of the past, read
-at the same time. `txn_collisions` adds a rare case, `txn_fresh_reads` reads without a snapshot.
+at the same time. `txn_fresh_reads` adds a rare case, and reads without a snapshot.
 
 After an error a client continues, and the outcome that the error reports is in the history. If an error and its
 transaction report different outcomes, the simulation fails.

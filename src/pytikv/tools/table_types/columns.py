@@ -13,8 +13,7 @@ from pytikv.model.records.hints import arms_but_none, choices_of
 from pytikv.model.records.paths import hint_of
 from pytikv.model.records.terms import FUNCTIONS
 from pytikv.model.schemas.source import is_plain_name
-from pytikv.tools.table_types.annotations import Annotations, element_hints, generic_parts
-from pytikv.tools.table_types.namespace import Namespace
+from pytikv.tools.table_types.annotations import Annotations, Namespace, element_hints, generic_parts
 
 BASES: Final = "pytikv.model.typed"
 _LIBRARIES: Final = ("pydantic", "sqlmodel", "google")

@@ -14,7 +14,16 @@ writes. PUSH_PROMISE is refused; PRIORITY and unknown frames are ignored. The re
 as data arrives, that of a stream as data arrives or, with `auto_window` False, as the owner calls `consume`; both when
 half of the window is used. Late frames on streams that this side has reset are dropped.
 
-`limits.Http2Config` limits what the peer sends. The owner limits what this side sends; see `output`.
+`Http2Config` limits what the peer sends. Frames that cost the peer little are counted, and too many of them end the
+connection.
+
+`out` holds frames that may be sent now, in order. DATA without a window waits in its stream's queue until WINDOW_UPDATE
+or SETTINGS open the window; streams take turns, frame by frame. Headers and trailers never overtake queued DATA of
+their stream. The engine never refuses to queue: owners check `unsent_bytes` (in `out`) and `queued_bytes` (waiting for
+a window) and pause.
+
+Invariants: a stream is in `_blocked` exactly while it has a queue or a queued end; `queued_bytes` is the sum over
+them; a stream leaves `streams` when its state becomes CLOSED.
 
 Source: RFC 9113 sections 3.4, 5.1, 5.2, 6; CVE-2019-9512 ... 9518, CVE-2023-44487, CVE-2024-27316, CVE-2025-8671.
 """
@@ -25,11 +34,27 @@ from collections.abc import Callable
 from typing import Final
 
 from pytikv.wire.http2 import frames
-from pytikv.wire.http2.frames import HEADER, ErrorCode, Flag, FrameType, ProtocolError, Setting, StreamError
-from pytikv.wire.http2.header_input import HeaderInput, check_dependency
-from pytikv.wire.http2.input import ConnectionHandler
-from pytikv.wire.http2.limits import Http2Config
-from pytikv.wire.http2.streams import Stream, StreamSink
+from pytikv.wire.http2.frames import (
+    HEADER,
+    U32,
+    Bucket,
+    ErrorCode,
+    Flag,
+    FrameType,
+    Http2Config,
+    ProtocolError,
+    Setting,
+    StreamError,
+)
+from pytikv.wire.http2.headers import (
+    Header,
+    HeaderDecoder,
+    content_length,
+    plain_fields_problem,
+    request_problem,
+    response_problem,
+)
+from pytikv.wire.http2.streams import MAY_RECEIVE, MAY_SEND, NO_SINK, State, Stream, StreamSink
 
 _BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))
 """The PING with which a server in Go, such as PD, finds out whether to enlarge its windows. It has no timeout.
@@ -42,15 +67,69 @@ Source: grpc-go, internal/transport/bdp_estimator.go.
 """
 
 
-class Connection(HeaderInput):
+class ConnectionHandler:
+    """Receives the events of the whole connection. Called from `receive_data`; must not raise.
+
+    An event is ignored unless a subclass handles it.
+    """
+
+    def on_request(self, stream: Stream, headers: list[Header], end_stream: bool) -> StreamSink:
+        """Server: a request arrived. Return the sink of its stream. The owner may respond at once."""
+        raise AssertionError("a client received a request")
+
+    def on_goaway(self, last_stream_id: int, code: int, debug: bytes) -> None:
+        """The peer accepts no more streams. The sinks of streams that the peer will not process were informed."""
+
+    def on_pong(self, opaque: bytes) -> None:
+        """The peer acknowledged a `ping`."""
+
+    def on_settings(self) -> None:
+        """The peer's SETTINGS arrived. `max_streams` may have changed."""
+
+
+class Connection:
     """The state of one HTTP/2 connection, for a client or a server. It does no I/O.
 
     `max_streams` (client): how many streams the peer allows. `highest_id`: the highest stream id of the peer so far.
+    `block_stream`: the stream whose header block is incomplete, or 0.
     """
 
     def __init__(self, *, client: bool, handler: ConnectionHandler, config: Http2Config | None = None) -> None:
-        super().__init__(handler, config or Http2Config(), client=client)
-        self.max_streams = self.config.assumed_max_streams
+        config = config or Http2Config()
+        self.config = config
+        self.streams: dict[int, Stream] = {}
+        self.out: list[bytes | memoryview] = []
+        self.unsent_bytes = 0
+        self.queued_bytes = 0
+        self.send_window = frames.DEFAULT_WINDOW
+        self.peer_max_frame_size = frames.DEFAULT_MAX_FRAME_SIZE
+        self.peer_stream_window = frames.DEFAULT_WINDOW
+        self.closed = False
+        self._blocked: dict[int, Stream] = {}
+        self._unsent_replies = 0
+        self._reset_ids: dict[int, None] = {}
+        self._block_prefix = b""
+
+        self.client = client
+        self.handler = handler
+        self.highest_id = 0
+        self.next_id = 1
+        self.settings_seen = False
+        self.goaway_sent: int | None = None
+        self.goaway_received: int | None = None
+        self.recv_left = config.connection_window
+        self.recv_low = config.connection_window // 2
+        self._cheap = Bucket(config.cheap_frames_burst, config.cheap_frames_per_second)
+        self._resets = Bucket(config.resets_burst, config.resets_per_second)
+        self._recv_left_then = self.recv_left
+        self._now = 0.0
+
+        self._decoder = HeaderDecoder(config.max_header_list_size)
+        self.block_stream = 0
+        self._block_end_stream = False
+        self._block: list[bytes] = []
+
+        self.max_streams = config.assumed_max_streams
         self.rest = b""
         self._owes_pong = False
         self._preface_left = b"" if client else frames.PREFACE
@@ -114,6 +193,148 @@ class Connection(HeaderInput):
         if self.goaway_sent is None and not self.closed:
             self.goaway_sent = self.highest_id
             self.out.append(frames.goaway_frame(self.highest_id, code, debug))
+
+    def data_to_send(self) -> bytes:
+        """Return all frames that may be sent now, and remove them."""
+        out = self.out
+        if not out:
+            return b""
+        data = b"".join(out)
+        out.clear()
+        self.unsent_bytes = 0
+        self._unsent_replies = 0
+        return data
+
+    # --- headers and data -----------------------------------------------------------------------------------------
+
+    def send_headers(self, stream: Stream, block: bytes, end_stream: bool = False) -> None:
+        """Send an encoded header block (`headers.encode_headers`) of a response, or trailers with `end_stream`.
+
+        Raises StreamError if the stream cannot send any more.
+        """
+        self._check_may_send(stream)
+        if stream.queue:
+            if not end_stream:
+                raise StreamError(ErrorCode.INTERNAL_ERROR, "headers after data without END_STREAM")
+            stream.end_queued = block
+            return
+        self._put_headers(stream, block, end_stream)
+
+    def send_data(self, stream: Stream, data: bytes, end_stream: bool = False) -> None:
+        """Send `data` as far as the windows allow and queue the rest. Raises StreamError like `send_headers`."""
+        self._check_may_send(stream)
+        size = len(data)
+        fits = size <= stream.send_window and size <= self.send_window and size <= self.peer_max_frame_size
+        # A window may be negative after SETTINGS. An empty frame needs none.
+        if not stream.queue and (fits or not size):
+            if end_stream:
+                self._sent_end(stream)
+            elif not size:
+                return
+            stream.send_window -= size
+            self.send_window -= size
+            self.unsent_bytes += size
+            self.out.append(frames.data_frame(stream.id, data, end_stream))
+            return
+        if size:
+            stream.queue.append(memoryview(data))
+            stream.queued_bytes += size
+            self.queued_bytes += size
+        if end_stream:
+            stream.end_queued = True
+        self._blocked[stream.id] = stream
+        self._pump(stream)
+
+    def reset(self, stream: Stream, code: ErrorCode) -> None:
+        """End the stream at once with RST_STREAM, without telling its sink. No effect on a closed stream."""
+        if stream.state is State.CLOSED:
+            return
+        self._close(stream)
+        self._put_reset(stream.id, code)
+
+    def _check_may_send(self, stream: Stream) -> None:
+        if stream.state not in MAY_SEND or stream.end_queued or self.closed:
+            raise StreamError(ErrorCode.STREAM_CLOSED, f"stream {stream.id} cannot send: it is {stream.state.name}")
+
+    def _put_headers(self, stream: Stream, block: bytes, end_stream: bool) -> None:
+        if end_stream:
+            self._sent_end(stream)
+        if self._block_prefix:
+            block = self._block_prefix + block
+            self._block_prefix = b""
+        data = frames.headers_frames(stream.id, block, end_stream, self.peer_max_frame_size)
+        self.unsent_bytes += len(data)
+        self.out.append(data)
+
+    def _put_reset(self, stream_id: int, code: int) -> None:
+        self.out.append(frames.rst_stream_frame(stream_id, code))
+        remembered = self._reset_ids
+        if len(remembered) >= self.config.remembered_resets:
+            del remembered[next(iter(remembered))]
+        remembered[stream_id] = None
+
+    def _sent_end(self, stream: Stream) -> None:
+        if stream.state is State.OPEN:
+            stream.state = State.HALF_CLOSED_LOCAL
+        else:
+            self._close(stream)
+
+    def _close(self, stream: Stream) -> None:
+        stream.state = State.CLOSED
+        self.streams.pop(stream.id, None)
+        if self._blocked.pop(stream.id, None) is not None:
+            self.queued_bytes -= stream.queued_bytes
+            stream.queued_bytes = 0
+            stream.queue.clear()
+
+    # --- data that waits for a window -------------------------------------------------------------------------------
+
+    def _pump(self, stream: Stream) -> None:
+        while self._pump_frame(stream):
+            pass
+
+    def _pump_all(self) -> None:
+        turn = list(self._blocked.values())
+        while turn and self.send_window > 0:
+            turn = [stream for stream in turn if self._pump_frame(stream)]
+
+    def _pump_frame(self, stream: Stream) -> bool:
+        """Send one frame of the stream's queue. Return False if the stream can send nothing more now."""
+        if not stream.queue:
+            return False
+        room = min(stream.send_window, self.send_window, self.peer_max_frame_size)
+        if room <= 0:
+            return False
+        chunk = stream.queue[0]
+        if len(chunk) > room:
+            stream.queue[0] = chunk[room:]
+            chunk = chunk[:room]
+        else:
+            stream.queue.popleft()
+        size = len(chunk)
+        stream.send_window -= size
+        self.send_window -= size
+        stream.queued_bytes -= size
+        self.queued_bytes -= size
+        self.unsent_bytes += size
+        last = not stream.queue
+        flags = Flag.END_STREAM if last and stream.end_queued is True else 0
+        self.out.append(frames.frame_header(size, FrameType.DATA, flags, stream.id))
+        self.out.append(chunk)
+        if last:
+            self._drained(stream)
+        return not last
+
+    def _drained(self, stream: Stream) -> None:
+        self._blocked.pop(stream.id, None)
+        end = stream.end_queued
+        stream.end_queued = False
+        if isinstance(end, bytes):
+            self._put_headers(stream, end, True)
+        elif end:
+            self._sent_end(stream)
+        if stream.state is not State.CLOSED:
+            stream.sink.on_drained()
 
     # --- input ------------------------------------------------------------------------------------------------------
 
@@ -184,7 +405,7 @@ class Connection(HeaderInput):
             raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0")
         if len(payload) != 5:
             raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "PRIORITY with a wrong size")
-        check_dependency(payload, stream_id)
+        _check_dependency(payload, stream_id)
         self._take_cheap()
 
     def _on_rst_stream(self, payload: bytes, _flags: int, stream_id: int) -> None:
@@ -314,3 +535,235 @@ class Connection(HeaderInput):
             stream.send_window += increment
             if stream.queue:
                 self._pump(stream)
+
+    # --- received data ------------------------------------------------------------------------------------------------
+
+    def consume(self, stream: Stream, size: int) -> None:
+        """Report that `size` received bytes of a stream with `auto_window` False have been processed."""
+        stream.consumed += size
+        if stream.consumed * 2 >= stream.recv_window and stream.state in MAY_RECEIVE:
+            self.out.append(frames.window_update_frame(stream.id, stream.consumed))
+            stream.recv_left += stream.consumed
+            stream.consumed = 0
+
+    def _on_data(self, data: bytes, pos: int, stop: int, flags: int, stream_id: int) -> None:
+        size = stop - pos
+        self.recv_left -= size
+        if self.recv_left <= self.recv_low:
+            if self.recv_left < 0:
+                raise ProtocolError(ErrorCode.FLOW_CONTROL_ERROR, "more data than the connection's window allows")
+            self.out.append(frames.window_update_frame(0, self.config.connection_window - self.recv_left))
+            self.recv_left = self.config.connection_window
+        if flags & Flag.PADDED:
+            if pos >= stop or data[pos] >= size:
+                raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "padding longer than its frame")
+            stop -= data[pos]
+            pos += 1
+        end_stream = bool(flags & Flag.END_STREAM)
+        if pos == stop and not end_stream:
+            self._take_cheap()
+        stream = self.streams.get(stream_id)
+        if stream is None or stream.state not in MAY_RECEIVE:
+            self._data_on_closed(stream_id)
+        elif not stream.received_headers:
+            self._stream_error(stream_id, ErrorCode.PROTOCOL_ERROR, "data before headers")
+        elif self._count_data(stream, size, stop - pos, end_stream):
+            if end_stream:
+                self._received_end(stream)
+            stream.sink.on_data(data[pos:stop], end_stream)
+
+    def _count_data(self, stream: Stream, size: int, payload_size: int, end_stream: bool) -> bool:
+        """Count a DATA frame against the stream's window and content-length. Return False if it exceeds them."""
+        stream.recv_left -= size
+        if stream.recv_left < 0:
+            self._stream_error(stream.id, ErrorCode.FLOW_CONTROL_ERROR, "more data than the stream's window allows")
+            return False
+        if stream.body_left is not None:
+            stream.body_left -= payload_size
+            if stream.body_left < 0 or (end_stream and stream.body_left):
+                self._stream_error(stream.id, ErrorCode.PROTOCOL_ERROR, "data and content-length differ")
+                return False
+        if stream.auto_window:
+            if stream.recv_left <= stream.recv_low and not end_stream:
+                self.out.append(frames.window_update_frame(stream.id, stream.recv_window - stream.recv_left))
+                stream.recv_left = stream.recv_window
+        elif size != payload_size:
+            self.consume(stream, size - payload_size)
+        return True
+
+    def _data_on_closed(self, stream_id: int) -> None:
+        if not stream_id or self._is_idle(stream_id):
+            raise ProtocolError(ErrorCode.PROTOCOL_ERROR, f"DATA on stream {stream_id}, which is not open")
+        if stream_id in self._reset_ids or self._is_refused(stream_id):
+            self._take_cheap()
+            return
+        self._stream_error(stream_id, ErrorCode.STREAM_CLOSED, "data after the end of the stream")
+
+    def _is_refused(self, stream_id: int) -> bool:
+        return not self.client and self.goaway_sent is not None and stream_id > self.goaway_sent
+
+    def _received_end(self, stream: Stream) -> None:
+        if stream.state is State.OPEN:
+            stream.state = State.HALF_CLOSED_REMOTE
+        else:
+            self._close(stream)
+
+    # --- rules ------------------------------------------------------------------------------------------------------
+
+    def _take_cheap(self) -> None:
+        if self.recv_left != self._recv_left_then:
+            # Data arrived since the last cheap frame, perhaps through a `receive_short`: useful work.
+            self._recv_left_then = self.recv_left
+            self._cheap.give()
+        if not self._cheap.take(self._now):
+            raise ProtocolError(ErrorCode.ENHANCE_YOUR_CALM, "too many frames without data")
+
+    def _take_reset(self) -> None:
+        if not self._resets.take(self._now):
+            raise ProtocolError(ErrorCode.ENHANCE_YOUR_CALM, "too many streams ended early")
+
+    def _count_reply(self) -> None:
+        self._unsent_replies += 1
+        if self._unsent_replies > self.config.max_unsent_replies:
+            raise ProtocolError(ErrorCode.ENHANCE_YOUR_CALM, "the peer requests answers but does not read them")
+
+    def _is_idle(self, stream_id: int) -> bool:
+        """Return whether the stream has never been opened."""
+        if self.client:
+            return not stream_id & 1 or stream_id >= self.next_id
+        return not stream_id & 1 or stream_id > self.highest_id
+
+    def _stream_error(self, stream_id: int, code: ErrorCode, reason: str) -> None:
+        """Reset a stream whose rules the peer broke, and tell its sink."""
+        self._take_reset()
+        self._count_reply()
+        stream = self.streams.get(stream_id)
+        if stream is None:
+            self._put_reset(stream_id, code)
+            return
+        self.reset(stream, code)
+        stream.sink.on_reset(code, False, reason)
+
+    # --- received headers ---------------------------------------------------------------------------------------------
+
+    def _on_headers(self, payload: bytes, flags: int, stream_id: int) -> None:
+        if not stream_id:
+            raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "HEADERS on stream 0")
+        if flags & (Flag.PADDED | Flag.PRIORITY):
+            payload = _strip(payload, flags, stream_id)
+        end_stream = bool(flags & Flag.END_STREAM)
+        if flags & Flag.END_HEADERS:
+            self._on_block(stream_id, payload, end_stream)
+            return
+        self.block_stream = stream_id
+        self._block_end_stream = end_stream
+        self._block = [payload]
+
+    def _on_continuation(self, payload: bytes, flags: int, stream_id: int) -> None:
+        if not self.block_stream:
+            raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "CONTINUATION without HEADERS")
+        self._block.append(payload)
+        size = sum(map(len, self._block))
+        config = self.config
+        if size > config.max_header_block_size or len(self._block) > config.max_continuation_frames + 1:
+            raise ProtocolError(ErrorCode.ENHANCE_YOUR_CALM, "a header block exceeds the limit")
+        if flags & Flag.END_HEADERS:
+            block = b"".join(self._block)
+            self.block_stream = 0
+            self._block = []
+            self._on_block(stream_id, block, self._block_end_stream)
+
+    def _on_block(self, stream_id: int, block: bytes, end_stream: bool) -> None:
+        # Always decode: the compression state belongs to the connection, even if the stream is gone.
+        headers = self._decoder.decode(block)
+        stream = self.streams.get(stream_id)
+        if stream is None:
+            if self.client or not stream_id & 1 or stream_id <= self.highest_id:
+                self._headers_on_closed(stream_id)
+            else:
+                self._new_request(stream_id, headers, end_stream)
+        elif stream.state not in MAY_RECEIVE:
+            self._stream_error(stream_id, ErrorCode.STREAM_CLOSED, "headers after the end of the stream")
+        elif stream.received_headers:
+            self._on_trailers(stream, headers, end_stream)
+        else:
+            self._on_response(stream, headers, end_stream)
+
+    def _headers_on_closed(self, stream_id: int) -> None:
+        if self._is_idle(stream_id):
+            raise ProtocolError(ErrorCode.PROTOCOL_ERROR, f"HEADERS on stream {stream_id}, which cannot be opened")
+        if self.client or stream_id in self._reset_ids or self._is_refused(stream_id):
+            self._take_cheap()
+            return
+        raise ProtocolError(ErrorCode.STREAM_CLOSED, f"HEADERS on stream {stream_id}, which is closed")
+
+    def _new_request(self, stream_id: int, headers: list[Header], end_stream: bool) -> None:
+        self.highest_id = stream_id
+        if self.goaway_sent is not None:
+            return
+        if len(self.streams) >= self.config.max_concurrent_streams:
+            self._stream_error(stream_id, ErrorCode.REFUSED_STREAM, "too many streams")
+            return
+        length = content_length(headers)
+        problem = request_problem(headers)
+        if problem or length == -1 or (end_stream and length):
+            self._stream_error(stream_id, ErrorCode.PROTOCOL_ERROR, problem or "a malformed content-length")
+            return
+        stream = Stream(stream_id, NO_SINK, self.peer_stream_window, self.config.stream_window)
+        stream.received_headers = True
+        stream.body_left = length
+        if end_stream:
+            self._received_end(stream)
+        self.streams[stream_id] = stream
+        stream.sink = self.handler.on_request(stream, headers, end_stream)
+
+    def _on_response(self, stream: Stream, headers: list[Header], end_stream: bool) -> None:
+        problem = response_problem(headers)
+        length = content_length(headers)
+        if problem or length == -1:
+            self._stream_error(stream.id, ErrorCode.PROTOCOL_ERROR, problem or "a malformed content-length")
+            return
+        if headers[0][1][:1] == b"1":
+            if end_stream:
+                self._stream_error(stream.id, ErrorCode.PROTOCOL_ERROR, "an informational response ends the stream")
+            else:
+                self._take_cheap()
+            return
+        stream.received_headers = True
+        stream.body_left = length
+        if end_stream:
+            self._received_end(stream)
+        stream.sink.on_headers(headers, end_stream)
+
+    def _on_trailers(self, stream: Stream, headers: list[Header], end_stream: bool) -> None:
+        problem = plain_fields_problem(headers)
+        if problem or not end_stream or stream.body_left:
+            reason = problem or "trailers without END_STREAM, or a body shorter than content-length"
+            self._stream_error(stream.id, ErrorCode.PROTOCOL_ERROR, reason)
+            return
+        self._received_end(stream)
+        stream.sink.on_headers(headers, True)
+
+
+def _strip(payload: bytes, flags: int, stream_id: int) -> bytes:
+    """Remove padding and priority from a HEADERS frame."""
+    start, stop = 0, len(payload)
+    if flags & Flag.PADDED:
+        if not payload:
+            raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "a padded frame without a length")
+        start = 1
+        stop -= payload[0]
+    if flags & Flag.PRIORITY:
+        if start + 5 > stop:
+            raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "a HEADERS frame too short for its priority")
+        _check_dependency(payload[start:], stream_id)
+        start += 5
+    if start > stop:
+        raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "padding longer than its frame")
+    return payload[start:stop]
+
+
+def _check_dependency(payload: bytes, stream_id: int) -> None:
+    """Raise ProtocolError if a PRIORITY field makes the stream depend on itself."""
+    if U32.unpack_from(payload)[0] & 0x7FFFFFFF == stream_id:
+        raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "a stream depends on itself")

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.client.txn.admin import mvcc, ranges, split
+from pytikv.client.txn.admin import mvcc, ranges
 from pytikv.client.txn.admin.locks import list_locks
 from pytikv.client.txn.admin.range_task import Progress
-from pytikv.client.txn.backend.scattering import scatter_one
+from pytikv.client.txn.backend.key_batches import scatter_one
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.cases import only
 from tests.support.txn_world import Fault, error_of, simulated
@@ -93,13 +93,13 @@ async def test_scattering_is_waited_for_within_the_time_of_a_call(node, seconds,
         return region_id == 1 or node.rt.now() >= began + seconds
 
     node.is_scattered, began = is_scattered, node.rt.now()
-    await split.scatter(node, [1, 2], wait=False)
+    await ranges.scatter(node, [1, 2], wait=False)
     assert node.rt.now() == began
     if is_done:
-        await split.scatter(node, [1, 2], wait=True)
+        await ranges.scatter(node, [1, 2], wait=True)
         assert seconds <= node.rt.now() - began <= seconds * 1.05
     else:
-        assert "still scattering 1 of 2" in str(await error_of(split.scatter(node, [1, 2], wait=True)))
+        assert "still scattering 1 of 2" in str(await error_of(ranges.scatter(node, [1, 2], wait=True)))
         assert 9.8 < node.rt.now() - began <= 10
 
 
@@ -112,7 +112,7 @@ async def test_only_an_unknown_region_is_offered_to_pd_again(node, caplog, text,
         return region_id != 2
 
     node.scatter_region = scatter_region
-    for call in (scatter_one(node, 1, node.rt.now() + 10), split.scatter(node, [1, 2, 3, 4], wait=False)):
+    for call in (scatter_one(node, 1, node.rt.now() + 10), ranges.scatter(node, [1, 2, 3, 4], wait=False)):
         began = node.rt.now()
         error = await error_of(call)
         assert seconds - 0.15 < node.rt.now() - began <= seconds
@@ -122,12 +122,12 @@ async def test_only_an_unknown_region_is_offered_to_pd_again(node, caplog, text,
 
 @simulated
 async def test_a_split_sends_a_limited_number_of_keys_in_a_request(node, monkeypatch):
-    monkeypatch.setattr(split, "KEYS_A_REQUEST", 2)
-    await split.split(node, [node.codec.encode_key(key) for key in (b"a", b"b", b"c")])
+    monkeypatch.setattr(ranges, "KEYS_A_REQUEST", 2)
+    await ranges.split(node, [node.codec.encode_key(key) for key in (b"a", b"b", b"c")])
     assert {len(one.split_keys) for one in node.requests("SplitRegion")} == {1, 2}
     node.known = list(node.store.places)
     node.respond("SplitRegion", kvrpcpb.SplitRegionResponse(errors=[{"abort": "first"}, {"abort": "second"}]))
-    assert str(await error_of(split.split(node, [node.codec.encode_key(b"d")]))) == "first"
+    assert str(await error_of(ranges.split(node, [node.codec.encode_key(b"d")]))) == "first"
 
 
 @simulated

@@ -14,7 +14,7 @@ from pytikv.client.txn.locks.decisions import (
     read_verdict,
     status_of,
 )
-from pytikv.client.txn.locks.status_cache import MAX_STATUSES, TxnStatusCache
+from pytikv.client.txn.locks.resolver import MAX_STATUSES, TxnStatusCache
 from pytikv.errors import ServerError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import MAX_TIMESTAMP, Timestamp

@@ -9,8 +9,7 @@ import pytest
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.locks.decisions import LITE_BELOW_KEYS
-from pytikv.client.txn.locks.joint_resolve import JointResolve
-from pytikv.client.txn.locks.removal import TOGETHER
+from pytikv.client.txn.locks.removal import TOGETHER, JointResolve
 from pytikv.client.txn.writes.prewrite import settle_locks
 from pytikv.errors import ConnectionFailed, KeyLocked, Outcome, ServerError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

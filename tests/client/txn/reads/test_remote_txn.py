@@ -40,7 +40,7 @@ from pytikv.proto import etcdserverpb_pb2 as etcdserverpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.clock import ambient_clock
-from pytikv.server.pd.members import VERSION
+from pytikv.server.pd.store_service import VERSION
 from pytikv.settings.client_config import ClientConfig
 from pytikv.types import Store
 from pytikv.wire.errors import RpcError, Status

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 import pytikv
-from pytikv.client.txn.remote import safe_ts
+from pytikv.client.txn.remote import backend
 from pytikv.cluster import LocalCluster
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
@@ -26,7 +26,7 @@ SHARED_CLUSTER = pytest.mark.own_server("the locks that other tests leave in a r
 
 @pytest.fixture(autouse=True)
 def short_pause(monkeypatch):
-    monkeypatch.setattr(safe_ts, "_PAUSE_S", 0.02)
+    monkeypatch.setattr(backend, "_PAUSE_S", 0.02)
 
 
 @SHARED_CLUSTER
@@ -64,7 +64,7 @@ def simulate(test, monkeypatch, reported):
         return kvrpcpb.StoreSafeTSResponse(safe_ts=reported[service.store.id]).SerializeToString()
 
     monkeypatch.setattr(KvService, "_get_store_safe_ts", respond)
-    monkeypatch.setattr(safe_ts, "_PAUSE_S", 1.0)
+    monkeypatch.setattr(backend, "_PAUSE_S", 1.0)
     with World(1) as world:
         fleet = Fleet(world)
         fleet.start()
@@ -218,8 +218,8 @@ def test_on_real_stores_it_advances_while_one_is_cut_off(real_binaries, leave_lo
 
 
 def test_only_real_timestamps_count():
-    assert safe_ts.lowest([0, 1, 7]) == 1
-    assert safe_ts.lowest([0, 2**64 - 1]) == 0
+    assert backend.lowest([0, 1, 7]) == 1
+    assert backend.lowest([0, 2**64 - 1]) == 0
 
 
 def test_it_waits_for_the_first_one_and_then_asks_once_a_second_despite_failures(monkeypatch):

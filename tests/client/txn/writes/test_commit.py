@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.client.txn.writes import presplit
+from pytikv.client.txn.writes import committer
 from pytikv.client.txn.writes.plan import mutation_key
 from pytikv.errors import (
     AssertionFailed,
@@ -469,7 +469,7 @@ def test_a_region_splits_before_a_step(store: Store, options: dict[str, Any], na
 
 def test_a_region_is_split_before_a_very_large_write(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        "pytikv.client.txn.writes.presplit.split_keys", lambda items: [mutation_key(items[len(items) // 2])]
+        "pytikv.client.txn.writes.committer.split_keys", lambda items: [mutation_key(items[len(items) // 2])]
     )
     node = store.node()
 
@@ -628,7 +628,7 @@ async def test_a_commit_that_runs_out_of_time_names_the_locks_in_its_way(node, k
 @pytest.mark.parametrize("fault", [None, "stale", "fail"])
 @simulated
 async def test_only_regions_with_enough_writes_are_split_and_failures_are_ignored(node, monkeypatch, fault):
-    monkeypatch.setattr(presplit, "split_keys", partial(presplit.split_keys, limit=1))
+    monkeypatch.setattr(committer, "split_keys", partial(committer.split_keys, limit=1))
     node.store.split(b"c")
     node.known = list(node.store.places)
     node.faults = [Fault("SplitRegion", fault)]

@@ -8,7 +8,7 @@ import pytikv
 from pytikv.client.txn.for_tables.access import conditions_of
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.state.conditions import ensure
-from pytikv.client.txn.writes.commit_ts import new_commit_ts
+from pytikv.client.txn.writes.committer import new_commit_ts
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
 from tests.support.txn_world import simulated
@@ -21,7 +21,7 @@ def test_a_transaction_does_not_commit_at_its_start_timestamp(monkeypatch):
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         txn = db.begin(async_commit=False, one_pc=False)
         txn.put(b"key", b"value")
-        monkeypatch.setattr("pytikv.client.txn.writes.commit_ts.later_timestamp", at_start)
+        monkeypatch.setattr("pytikv.client.txn.writes.committer.later_timestamp", at_start)
         with pytest.raises(pytikv.InvalidArgument, match="is in the future"):
             txn.commit()
         assert db.snapshot().get(b"key") is None

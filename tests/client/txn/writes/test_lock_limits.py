@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import pytikv
-from pytikv.client.txn.writes import lock_places
+from pytikv.client.txn.writes import lock_requests
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.testing.sim import World
@@ -73,7 +73,7 @@ def test_requests_with_streams_of_their_own_wait_outside_the_limits_too(fleet, r
 
 
 def test_waiters_beyond_the_side_channel_wait_in_the_client(fleet, rt, monkeypatch):
-    monkeypatch.setattr(lock_places, "MAX_SIDE_REQUESTS", 2)
+    monkeypatch.setattr(lock_requests, "MAX_SIDE_REQUESTS", 2)
     assert run(fleet, rt, {"bulkhead": 2}, lambda db: crowd(rt, db, 6)) < 0.4
 
 

@@ -8,7 +8,7 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.backend.background import Background
-from pytikv.client.txn.for_tables.portions import flush_portion
+from pytikv.client.txn.for_tables.access import flush_portion
 from pytikv.errors import InvalidArgument, KeyExists, Outcome, TransactionAborted, WriteConflict
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.txn_world import Fault, Store, error_of, simulated

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pytikv.client.txn.locks import quick_beat
+from pytikv.client.txn.locks import decisions
 from pytikv.client.txn.writes import committer
 from pytikv.client.txn.writes.plan import BASE_TTL_BYTES, UNKNOWN_TXN_SIZE
 from tests.support.txn_world import Fault
@@ -114,8 +114,8 @@ def test_a_slow_check_lives_as_long_as_its_client(store, pessimistic, shape, die
 
 @pytest.mark.parametrize("size", [0, 1, 511, 512, 1 << 40, UNKNOWN_TXN_SIZE])
 def test_the_mark_keeps_the_number_of_keys(size):
-    marked = quick_beat.with_mark(size)
-    assert (quick_beat.has_mark(size), quick_beat.has_mark(marked)) == (False, True)
-    assert quick_beat.without_mark(size) == size
-    assert min(quick_beat.without_mark(marked), 1 << 40) == min(size, 1 << 40)
+    marked = decisions.with_mark(size)
+    assert (decisions.has_mark(size), decisions.has_mark(marked)) == (False, True)
+    assert decisions.without_mark(size) == size
+    assert min(decisions.without_mark(marked), 1 << 40) == min(size, 1 << 40)
     assert marked < 1 << 64

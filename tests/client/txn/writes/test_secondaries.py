@@ -11,7 +11,7 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.backend.background import Background
-from pytikv.client.txn.writes.secondaries import Post
+from pytikv.client.txn.writes.cleanup import Post
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import CF_LOCK
 from tests.support.txn_world import Fault, simulated

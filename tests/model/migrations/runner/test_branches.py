@@ -7,7 +7,7 @@ from pytikv.model import SchemaError
 from pytikv.model.catalog import leases
 from pytikv.model.migrations.files import load, replay
 from pytikv.model.storage.dispatch import in_client
-from pytikv.tools.doctor.migrations import unfinished_migrations
+from pytikv.tools.doctor.tables import unfinished_migrations
 from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, Order, column, orders, rows, stored_schema, texts, users
 

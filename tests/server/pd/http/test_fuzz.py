@@ -15,7 +15,7 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.server.engine.memory import MemoryEngine
 from pytikv.server.engine.meta import EngineMeta
 from pytikv.server.http import HttpRequest
-from pytikv.server.metrics.pd import PdMetrics
+from pytikv.server.metrics.counters import PdMetrics
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.http.api import _ROUTES, PdApi
 from pytikv.server.pd.server import PdServer

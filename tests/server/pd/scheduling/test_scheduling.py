@@ -21,8 +21,7 @@ from pytikv.server.pd.scheduling.cluster_view import (
     view_stores,
 )
 from pytikv.server.pd.scheduling.orders import Order, Step
-from pytikv.server.pd.scheduling.replicas import Wish
-from pytikv.server.pd.scheduling.scheduler import RETRY_S, Scheduler
+from pytikv.server.pd.scheduling.scheduler import RETRY_S, Scheduler, Wish
 from pytikv.server.pd.settings import EVICT_LEADER, GRANT_LEADER, Tuning
 from pytikv.server.pd.state.regions import RegionInfo
 

@@ -37,11 +37,8 @@ from pytikv.server.mvcc.keys import TS_MAX, split_data_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType, WriteType, decode_lock, decode_write
 from pytikv.server.storage.actions.acquire_pessimistic_lock import KeyToLock, PessimisticLockParameters
-from pytikv.server.storage.actions.check_secondary_locks import check_secondary_locks
-from pytikv.server.storage.actions.check_txn_status import StatusQuery, check_txn_status, max_ts_of
-from pytikv.server.storage.actions.cleanup import rollback_all
 from pytikv.server.storage.actions.commands import lock_all, prewrite_all
-from pytikv.server.storage.actions.commit import commit_all
+from pytikv.server.storage.actions.commit import commit_all, resolve_lock_lite, resolve_locks, scan_locks_to_resolve
 from pytikv.server.storage.actions.model import (
     DO_CONSTRAINT_CHECK,
     DO_PESSIMISTIC_CHECK,
@@ -50,9 +47,14 @@ from pytikv.server.storage.actions.model import (
     Mutation,
     TransactionProperties,
 )
-from pytikv.server.storage.actions.pessimistic_rollback import pessimistic_rollback_all
-from pytikv.server.storage.actions.resolve_lock import resolve_lock_lite, resolve_locks, scan_locks_to_resolve
-from pytikv.server.storage.actions.txn_heart_beat import txn_heart_beat
+from pytikv.server.storage.actions.rollback import pessimistic_rollback_all, rollback_all
+from pytikv.server.storage.actions.txn_status import (
+    StatusQuery,
+    check_secondary_locks,
+    check_txn_status,
+    max_ts_of,
+    txn_heart_beat,
+)
 from tests.support.actions_transcript import Store, enc
 
 T = TypeVar("T")

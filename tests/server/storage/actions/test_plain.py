@@ -16,8 +16,8 @@ from pytikv.server.mvcc.errors import MvccError
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions import commands, commit, plain
-from pytikv.server.storage.actions.cleanup import cleanup
 from pytikv.server.storage.actions.model import CommitKind, Mutation, TransactionProperties
+from pytikv.server.storage.actions.rollback import cleanup
 
 Op = kvrpcpb.Op
 KEYS = [b"", b"a", b"a\0", b"b", b"12345678", b"123456789"]

@@ -153,12 +153,12 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         `scatter` asks PD to spread them over the stores, `wait` waits until this is done. Keys where a region already
         begins are skipped. An embedded store has no regions and returns none.
         """
-        from pytikv.client.txn.admin import split
+        from pytikv.client.txn.admin import ranges
 
         wanted = check_keys(keys)
-        made = await split.split(self._backend, sorted(self._backend.codec.encode_key(key) for key in wanted if key))
+        made = await ranges.split(self._backend, sorted(self._backend.codec.encode_key(key) for key in wanted if key))
         if scatter and made:
-            await split.scatter(self._backend, made, wait=wait)
+            await ranges.scatter(self._backend, made, wait=wait)
         return made
 
     @recorded
@@ -167,10 +167,10 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
 
         Raises ServerError at the end if some regions do not exist any more.
         """
-        from pytikv.client.txn.admin import split
+        from pytikv.client.txn.admin import ranges
 
         wanted = [check_count("region_ids", region_id) for region_id in take_all(region_ids)]
-        await split.scatter(self._backend, wanted, wait=wait)
+        await ranges.scatter(self._backend, wanted, wait=wait)
 
     @recorded
     async def mvcc(self, key: bytes) -> MvccInfo:

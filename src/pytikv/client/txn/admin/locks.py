@@ -28,7 +28,7 @@ from pytikv.client.requests.call import Call
 from pytikv.client.txn.admin.range_task import OnProgress, Progress, RangeTask
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_errors import key_error, user_key
-from pytikv.client.txn.locks.quick_beat import without_mark
+from pytikv.client.txn.locks.decisions import without_mark
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.codec.api import KeyCodec
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

@@ -67,7 +67,7 @@ class Background:
         self._is_gathering = False
         self._idle: SharedFuture[None] | None = None
         self.unanswered: dict[object, Job] = {}
-        """Jobs whose requests were sent without waiting for the responses (`writes.secondaries`)."""
+        """Jobs whose requests were sent without waiting for the responses (`writes.cleanup`)."""
 
     @classmethod
     def of(cls, backend: TxnBackend) -> Background:

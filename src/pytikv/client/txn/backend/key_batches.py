@@ -16,6 +16,7 @@ from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.backend.sizes import BATCH_BYTES, batches
+from pytikv.errors import ServerError
 from pytikv.rt.tracebacks import to_raise
 
 COMMITTER_CONCURRENCY: Final = 128
@@ -76,3 +77,27 @@ async def for_each_batch(
         failed = await run_by_region(backend.rt, items, call, divide, send, limit=COMMITTER_CONCURRENCY, stops=stops)
         if failed:
             raise to_raise(failed[0][1])
+
+
+# --- scattering -------------------------------------------------------------------------------------------------------
+
+CHECK_EVERY_S: Final = 0.1
+UNREPORTED_S: Final = 2.0
+"""How long PD may not know a new region: until its leader is elected and has reported the region."""
+_UNKNOWN_REGION: Final = ("not found", "empty region")
+"""PD's texts for a region that it does not know. Up to 7.5 it drops the id, and then complains of an empty list."""
+
+
+async def scatter_one(backend: TxnBackend, region_id: int, deadline: float, patient_until: float | None = None) -> bool:
+    """Ask PD to spread a region, which may be new. Return False if PD declines. Raises ServerError."""
+    rt = backend.rt
+    end = min(deadline, rt.now() + UNREPORTED_S if patient_until is None else patient_until)
+    while True:
+        try:
+            return await backend.scatter_region(region_id, deadline)
+        except ServerError as error:
+            if not any(text in str(error) for text in _UNKNOWN_REGION):
+                raise
+            if rt.now() + CHECK_EVERY_S >= end:
+                raise ServerError("not found by PD") from error
+        await rt.sleep(CHECK_EVERY_S)

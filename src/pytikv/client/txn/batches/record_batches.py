@@ -55,8 +55,8 @@ from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.shared_state import Slot
 from pytikv.client.txn.batches.step_size import check_step
-from pytikv.client.txn.retries.escalation import Runner, run_escalating
-from pytikv.client.txn.state.open_blocks import check_write
+from pytikv.client.txn.retries.loop import Runner, run_escalating
+from pytikv.client.txn.state.nesting import check_write
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, InvalidArgument, KeyExists, TikvError, TransactionTooLarge
 from pytikv.observe.tables import METHOD_PREFIX

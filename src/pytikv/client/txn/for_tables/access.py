@@ -28,17 +28,16 @@ from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
 from pytikv.client.txn.retries.arguments import check_keywords as check_keywords
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
-from pytikv.client.txn.serializable.parts import Part as Part
-from pytikv.client.txn.serializable.parts import existence as existence
 from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
 from pytikv.client.txn.serializable.read_log import Progress as Progress
 from pytikv.client.txn.serializable.read_log import Unused as Unused
+from pytikv.client.txn.serializable.stretches import Part as Part
+from pytikv.client.txn.serializable.stretches import existence as existence
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.state.buffer import MUST_NOT_EXIST
 from pytikv.client.txn.state.conditions import OWN_STORE, Condition
 from pytikv.client.txn.state.lifecycle import OPEN, Lifecycle
-from pytikv.client.txn.state.sharing.callers import count_call
-from pytikv.client.txn.state.sharing.tracker import READS, Intent, TableCall, table_call
+from pytikv.client.txn.state.sharing.tracker import READS, Intent, TableCall, count_call, table_call
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, KeyExists, KeyLocked, Outcome, TikvError, WriteConflict
 from pytikv.observe.telemetry import Telemetry
@@ -548,3 +547,17 @@ def telemetry_of(db: AsyncTransactionClient) -> Telemetry | None:
 def note_source(txn: AsyncTransaction, values: object) -> None:
     """Note that a transaction has written all items of an argument; see `calls.iterators`."""
     txn._note_source(values)
+
+
+# --- portions ---------------------------------------------------------------------------------------------------------
+
+
+async def flush_portion(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None]) -> None:
+    """Send writes to the stores now. None deletes. Raises UnsupportedByServer before TiKV 8.0.
+
+    Unlike `put`, this takes empty values. Only the transaction's own reads would mistake them for deletions.
+    """
+    with txn._life:
+        for key, value in writes.items():
+            txn._buffer.delete(key) if value is None else txn._buffer.put(key, value)
+        await txn._writes.flush()

@@ -13,8 +13,8 @@ from typing import Any
 from pytikv.client.pages import Pages, Pair, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.operations.reads import QueryView
-from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import IsVoid, Unused
+from pytikv.client.txn.serializable.stretches import Part
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 

@@ -7,7 +7,7 @@ first raises `txn_safe_point` as far as barriers allow, then resolves the locks 
 PD 9 has calls for both. An older PD refuses them as unimplemented and gets the older calls instead: its
 transaction safe point is what UpdateServiceGCSafePoint grants the service `gc_worker`, and a barrier is another
 service's safe point. Such a PD does not publish the transaction safe point, so the client writes it to etcd for the
-readers (`pd_etcd`).
+readers.
 
 PD 9 keeps separate safe points and barriers for a keyspace with `gc_management_type=keyspace_level`, but stores obey
 only the cluster's GC safe point. So the cluster's safe points never pass what such a keyspace needs (`_prepare`). Other
@@ -29,11 +29,12 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.calls.outcome import count_writes
 from pytikv.client.pd.client import PdClient
+from pytikv.client.pd.etcd import call_etcd, read_range
 from pytikv.client.pd.status import check_header
 from pytikv.client.txn.backend.interface import GcBarrier, GcState
-from pytikv.client.txn.gc import pd_etcd
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.errors import InvalidArgument, ServerError, UnsupportedByServer
+from pytikv.proto import etcdserverpb_pb2 as etcd
 from pytikv.proto import pdpb_pb2 as pdpb
 
 _PD: Final = "/pdpb.PD/"
@@ -86,7 +87,7 @@ class PdGc:
                 self._is_old = False
                 return GcState(state.txn_safe_point, state.gc_safe_point, is_keyspace_level=state.is_keyspace_level_gc)
         gc_safe_point = (await self._call("GetGCSafePoint", pdpb.GetGCSafePointRequest(), deadline)).safe_point
-        return GcState(max(gc_safe_point, await pd_etcd.txn_safe_point(self._pd, deadline)), gc_safe_point)
+        return GcState(max(gc_safe_point, await txn_safe_point(self._pd, deadline)), gc_safe_point)
 
     # --- collecting ---------------------------------------------------------------------------------------------------
 
@@ -95,7 +96,7 @@ class PdGc:
         state = await self._state_of(_CLUSTER, deadline, may_be_upgraded=True)
         if target <= state.txn_safe_point:
             return state
-        if await pd_etcd.has_tidb(self._pd, None, deadline):
+        if await has_tidb(self._pd, None, deadline):
             return dataclasses.replace(state, blocker=_TIDB)
         limit = await self._prepare(target, deadline)
         if limit.ts <= state.txn_safe_point:
@@ -130,7 +131,7 @@ class PdGc:
             return _Limit(target)
         limit = min([_Limit(target), *map(_limit_of, _barriers_of(states))])
         for scope, state in separate.items():
-            if state.gc_safe_point < limit.ts and await pd_etcd.has_tidb(self._pd, scope, deadline):
+            if state.gc_safe_point < limit.ts and await has_tidb(self._pd, scope, deadline):
                 limit = _Limit(state.gc_safe_point, _in_keyspace(_TIDB, scope))
         for scope, state in separate.items():
             if state.txn_safe_point < limit.ts:
@@ -168,7 +169,7 @@ class PdGc:
         if lowest < target:
             # PD has stored the target. Once the barrier has ended, it would refuse barriers for data that still exists.
             await self._update_service(_GC_WORKER, lowest, _FOREVER_S, deadline)
-        safe_point = await pd_etcd.raise_txn_safe_point(self._pd, min(target, lowest), deadline)
+        safe_point = await raise_txn_safe_point(self._pd, min(target, lowest), deadline)
         return _Limit(safe_point, _barrier_text(holder, lowest) if lowest < target else "")
 
     # --- barriers -----------------------------------------------------------------------------------------------------
@@ -282,3 +283,57 @@ def _check_in_time(barrier_ts: int, safe_point: int) -> None:
         raise InvalidArgument(
             f"the GC barrier at {barrier_ts} is too late: the transaction safe point is already {safe_point}"
         )
+
+
+# --- pd etcd ----------------------------------------------------------------------------------------------------------
+# Garbage collection data in PD's etcd, which TiDB and older PDs use. etcd listens on PD's port.
+#
+# * The transaction safe point, a decimal number. Newer PDs write this key themselves (`pd_gc`). With older PDs, the
+#   client that collects garbage writes the key for all readers.
+# * The signs of TiDB, which collects the garbage of its cluster or keyspace itself. The list of its servers is empty
+#   while they restart, but its schema version stays for good.
+#
+# A keyspace with its own safe points has both under a prefix. The functions raise like `PdClient`. Sources: client-go
+# tikv/compatible_txn_safe_point_loader.go, PD pkg/utils/keypath; TiDB pkg/ddl/util; etcd api/etcdserverpb.
+
+_SAFE_POINT: Final = "/tidb/store/gcworker/saved_safe_point"
+_TIDB_SERVERS: Final = "/tidb/server/info/"
+_TIDB_SCHEMA: Final = "/tidb/ddl/global_schema_version"
+
+
+async def txn_safe_point(pd: PdClient, deadline: float) -> int:
+    """Return the cluster's transaction safe point, or 0 if there is none yet."""
+    return (await _saved(pd, deadline))[0]
+
+
+async def raise_txn_safe_point(pd: PdClient, target: int, deadline: float) -> int:
+    """Raise the safe point to at least `target` and return the resulting safe point."""
+    while True:
+        safe_point, revision = await _saved(pd, deadline)
+        if safe_point >= target:
+            return safe_point
+        key = _SAFE_POINT.encode()
+        put = etcd.PutRequest(key=key, value=str(target).encode())
+        unchanged = etcd.Compare(target=etcd.Compare.MOD, key=key, mod_revision=revision)
+        request = etcd.TxnRequest(compare=[unchanged], success=[etcd.RequestOp(request_put=put)])
+        await call_etcd(pd, "Txn", request, etcd.TxnResponse.FromString, deadline)
+
+
+async def has_tidb(pd: PdClient, keyspace_id: int | None, deadline: float) -> bool:
+    """Return whether TiDB uses the keyspace (None: the cluster without keyspaces), even if TiDB is not running."""
+    prefix = "" if keyspace_id is None else f"/keyspaces/tidb/{keyspace_id}"
+    servers = prefix + _TIDB_SERVERS
+    try:
+        if await read_range(pd, prefix + _TIDB_SCHEMA, deadline):
+            return True
+        # The range covers the prefix, because "0" comes directly after "/".
+        return bool(await read_range(pd, servers, deadline, end=servers[:-1] + "0"))
+    except UnsupportedByServer:
+        return False
+
+
+async def _saved(pd: PdClient, deadline: float) -> tuple[int, int]:
+    """Return the safe point and the revision of its last change."""
+    for pair in await read_range(pd, _SAFE_POINT, deadline):
+        return int(pair.value or b"0"), pair.mod_revision
+    return 0, 0

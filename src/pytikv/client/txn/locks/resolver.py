@@ -8,9 +8,9 @@ an expired transaction. Then the locks are handled as `decisions` says:
 * **Committed or rolled back**: the locks are removed (`removal`). Readers do not wait for that: they ignore the locks
   or read the new value behind them.
 * **Async commit, expired**: the secondaries decide; they are checked region by region.
-* **Silent, after it promised a quick heartbeat** (`quick_beat`): the transaction is ended before its TTL.
+* **Silent, after it promised a quick heartbeat** (`decisions`): the transaction is ended before its TTL.
 * **An optimistic commit that needs a key of the pessimistic caller**: it is ended, because both would wait for each
-  other. Only commits of other clients get here; ours withdraw (`writes.withdrawal`).
+  other. Only commits of other clients get here; ours withdraw (`writes.ending`).
 * **Primary not found** (TxnNotFound): its prewrite may still arrive. Or the transaction was rolled back, and the record
   of this is gone from a key that is written often. After `_MAX_CHECKS` the caller repeats its own request, because the
   lock may be gone as well. After the lock's TTL the transaction is rolled back for good.
@@ -19,7 +19,7 @@ an expired transaction. Then the locks are handled as `decisions` says:
   is resolved like the others.
 
 The time comes from PD and is at most `_TIME_AGE_S` old. Identical requests at the same time are sent once for all tasks
-and threads (`client.connections.shared_loads`). Up to `status_cache.MAX_STATUSES` final statuses are cached. The
+and threads (`client.connections.shared_loads`). Up to `MAX_STATUSES` final statuses are cached. The
 caller's deadline limits everything.
 
 Source of the protocol: client-go txnkv/txnlock/lock_resolver.go.
@@ -27,6 +27,7 @@ Source of the protocol: client-go txnkv/txnlock/lock_resolver.go.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -52,9 +53,9 @@ from pytikv.client.txn.locks.decisions import (
     status_of,
 )
 from pytikv.client.txn.locks.removal import LockRemoval
-from pytikv.client.txn.locks.status_cache import TxnStatusCache
 from pytikv.errors import ServerError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.locks import mutex
 from pytikv.types import MAX_TIMESTAMP
 
 _MAX_CHECKS: Final = 3
@@ -374,3 +375,40 @@ class LockResolver:
 
         settled, keys = await self._loads.run(("recover", group.start_ts), load, call.backoffer.deadline)
         return settled, [*keys, group.primary]
+
+
+# --- status cache -----------------------------------------------------------------------------------------------------
+# Caches the final statuses of transactions by start_ts, so that the lock resolver need not ask again.
+#
+# Committed and rolled back never change, so entries cannot be outdated. Past `MAX_STATUSES` the oldest is removed.
+
+MAX_STATUSES: Final = 2048  # as client-go, txnkv/txnlock/lock_resolver.go
+
+
+class TxnStatusCache:
+    """The final statuses of transactions, by start_ts. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = mutex()
+        self._statuses: OrderedDict[int, TxnStatus] = OrderedDict()
+
+    def get(self, start_ts: int) -> TxnStatus | None:
+        """Return the final status, or None if it is not known."""
+        return self._statuses.get(start_ts)
+
+    def put(self, start_ts: int, status: TxnStatus) -> None:
+        """Store a status if it is final. Raises ServerError if it contradicts the known status."""
+        if not status.is_final:
+            return
+        with self._lock:
+            known = self._statuses.setdefault(start_ts, TxnStatus.final(status.commit_ts))
+            if len(self._statuses) > MAX_STATUSES:
+                self._statuses.popitem(last=False)
+        if (known.fate, known.commit_ts) != (status.fate, status.commit_ts):
+            raise ServerError(
+                f"stores contradict each other about transaction {start_ts}: {known.fate.value} at {known.commit_ts}, "
+                f"and {status.fate.value} at {status.commit_ts}"
+            )
+
+    def __len__(self) -> int:
+        return len(self._statuses)

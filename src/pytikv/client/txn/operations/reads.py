@@ -9,19 +9,21 @@ The caller has checked the arguments, and holds the transaction's token (`state.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+import dataclasses
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any
 
 from pytikv.calls.current import end_of_call
-from pytikv.client.pages import Pages, ScanSpec
+from pytikv.client.pages import Pages, Pair, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.serializable.logged_scan import LoggedScan
-from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import IsVoid, Reads, Unused
+from pytikv.client.txn.serializable.stretches import Part
 from pytikv.client.txn.state.buffer import BufferView, FrozenWrites, WriteBuffer
+from pytikv.client.txn.state.lifecycle import Lifecycle
 from pytikv.errors import InvalidArgument
 
 
@@ -204,3 +206,34 @@ def _merged_scan(reader: engine.SnapshotReader, buffer: WriteBuffer, spec: ScanS
         spec = spec._replace(paging=spec.paging._replace(first=first))
     stored = engine.SnapshotScan(reader, spec._replace(limit=most))
     return MergedScan(stored, buffer.view(spec.start, spec.end, reverse=spec.reverse), spec)
+
+
+# --- scan -------------------------------------------------------------------------------------------------------------
+
+
+@dataclasses.dataclass(slots=True, eq=False, repr=False)
+class TransactionScan:
+    """A scan in which each page counts as an operation of the transaction, with the checks of `Lifecycle`.
+
+    The scan starts with its first page. Only then does it call `start`, which looks at the transaction's writes.
+    """
+
+    life: Lifecycle
+    wait: Callable[[], Awaitable[None]]
+    start: Callable[[ScanSpec], Awaitable[Pages]]
+    spec: ScanSpec
+    scan: Pages | None = None
+
+    @property
+    def is_done(self) -> bool:
+        """See `Pages`."""
+        return self.scan is not None and self.scan.is_done
+
+    async def next_page(self) -> Sequence[Pair]:
+        """See `Pages`."""
+        if not self.life.token:
+            await self.wait()
+        with self.life:
+            if self.scan is None:
+                self.scan = await self.start(self.spec)
+            return await self.scan.next_page()

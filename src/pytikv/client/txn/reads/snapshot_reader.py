@@ -34,8 +34,7 @@ from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.locks.decisions import longest_pause_s
-from pytikv.client.txn.locks.resolver import LockResolver
-from pytikv.client.txn.locks.status_cache import TxnStatusCache
+from pytikv.client.txn.locks.resolver import LockResolver, TxnStatusCache
 from pytikv.client.txn.options import ReadOptions
 from pytikv.errors import InvalidArgument, Outcome, TikvError
 from pytikv.observe.telemetry import as_step

@@ -26,11 +26,23 @@ from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.retries import wording
 from pytikv.client.txn.retries.admission import Admission, Arrival
-from pytikv.client.txn.retries.policy import Policy, early_start, has_time_to_queue, is_nearly_over, last_start
+from pytikv.client.txn.retries.policy import (
+    LOCK_ADVICE,
+    Policy,
+    add_text,
+    early_start,
+    has_time_to_queue,
+    is_nearly_over,
+    last_start,
+    never_started,
+    say_conflicts,
+    say_gave_up,
+    snapshot_advice,
+    turn_advice,
+)
 from pytikv.client.txn.retries.turns import Place
-from pytikv.client.txn.serializable.conflicts import must_wait
+from pytikv.client.txn.serializable.decisions import must_wait
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
 from pytikv.client.txn.state.lifecycle import FAILED
@@ -110,7 +122,7 @@ class Attempts:
         is_admitted = await backend.shared[Admission].wait(self._arrival, until)
         # A call with a number of attempts makes them also after its timeout.
         if not is_admitted and self._policy().until <= until:
-            error = DeadlineExceeded(wording.never_started(backend.rt.now() - self._began))
+            error = DeadlineExceeded(never_started(backend.rt.now() - self._began))
             gave_up(error)
             raise error
 
@@ -230,7 +242,7 @@ class Attempts:
         self.replaceable_keys = ()
         if self._conflicts is not None and isinstance(error, DeadlineExceeded):
             count, last_at, last = self._conflicts
-            wording.say_conflicts(error, count, last_at - self._began, last, self._advice)
+            say_conflicts(error, count, last_at - self._began, last, self._advice)
             containing(error, last)
         if txn._writes.nest is not None:
             self._note_inner(error, txn, txn._writes.nest)
@@ -274,7 +286,7 @@ class Attempts:
         self._inner_conflicts = self._inner_conflicts.union(txn._inner_conflicts(error))
         # The refusal of a repeated inner commit ends the call, whose earlier attempt has left writes behind.
         if nest.earlier_conflicts.keys and isinstance(error, WriteConflict) and not error.retryable:
-            wording.add_text(error, f". {nesting.applied_text(self._inner_applied)}")
+            add_text(error, f". {nesting.applied_text(self._inner_applied)}")
             settle(error, self._inner_applied)
 
     def _choose_turns(self, error: BaseException, writes: TransactionWrites) -> bool:
@@ -292,12 +304,12 @@ class Attempts:
         if not isinstance(error, ReadConflict) or writes.log is None:
             return ""
         keys, stretches = writes.log.used()
-        return wording.snapshot_advice(len(keys) + sum(stretch.length for stretch in stretches))
+        return snapshot_advice(len(keys) + sum(stretch.length for stretch in stretches))
 
     def _give_up(self, error: BaseException, advice: str) -> None:
-        wording.say_gave_up(error, self.made, self._backend.rt.now() - self._began, advice)
+        say_gave_up(error, self.made, self._backend.rt.now() - self._began, advice)
         if self._inner_applied:
-            wording.add_text(error, f". {nesting.applied_text(self._inner_applied)}")
+            add_text(error, f". {nesting.applied_text(self._inner_applied)}")
         gave_up(error)
 
     async def wait(self, error: BaseException) -> bool:
@@ -328,7 +340,7 @@ class Attempts:
         place.give_up_turn()
         if not is_cut_short and policy.allows_another(self.made, now()):
             return True
-        self._give_up(error, wording.turn_advice(name, now() - began))
+        self._give_up(error, turn_advice(name, now() - began))
         return False
 
 
@@ -336,4 +348,4 @@ def _lock_advice(error: BaseException, txn: AsyncTransaction) -> str:
     """Return the advice to lock, unless a pessimistic transaction would conflict too or be refused."""
     options = txn._options
     would_help = options.start_ts is None and not options.pipelined and options.isolation != "serializable"
-    return wording.LOCK_ADVICE if isinstance(error, WriteConflict) and would_help and not options.pessimistic else ""
+    return LOCK_ADVICE if isinstance(error, WriteConflict) and would_help and not options.pessimistic else ""

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+import weakref
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, Protocol, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import TxnOptions
@@ -37,3 +38,68 @@ async def run_retried(
                     raise
     finally:
         attempts.end()
+
+
+# --- escalation -------------------------------------------------------------------------------------------------------
+# Transactions that the library runs by itself, and that become pessimistic if that is the only way to commit.
+#
+# The first attempt is optimistic, which needs fewer round trips. Some work cannot win that way against steady writers,
+# such as the delete of a row that keeps getting children, or a write of more busy rows than turns can cover.
+
+_LOST_WRITES: Final = 40
+"""A write of many rows takes locks after so many attempts in a row have lost at a row that they write.
+
+Locks are its last resort, because they hold up the other writers of all its rows.
+"""
+_LATE_ATTEMPTS: Final = 3
+"""Once the call has used half of its time, it takes locks after this many lost attempts."""
+_WAITS_S: Final = (0.25, 0.5, 1.0, 1.0)
+"""How long each of the first pessimistic attempts waits for a locked row before it releases its own locks.
+
+Later attempts use the shortest wait, because the row's owner is probably waiting for one of those locks.
+"""
+
+_asking: Final[weakref.WeakSet[AsyncTransaction]] = weakref.WeakSet()
+
+
+class Runner(Protocol):
+    """What this module needs of the transaction client, which imports it."""
+
+    def _txn_options(self, pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions: ...
+
+    def _attempts(self, limit: int | None) -> Attempts: ...
+
+    def _run(
+        self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
+    ) -> Awaitable[T]: ...
+
+
+def ask_for_locks(txn: AsyncTransaction) -> None:
+    """If `run_escalating` must repeat this transaction, let it use a pessimistic one."""
+    _asking.add(txn)
+
+
+def _keeps_losing(tries: Attempts) -> bool:
+    return tries.lost_writes >= _LOST_WRITES or (tries.lost_writes >= _LATE_ATTEMPTS and tries.is_past_half_time())
+
+
+async def run_escalating(
+    db: Runner, work: Callable[..., Awaitable[T]], *args: object, has_many_rows: bool = False, **given: object
+) -> T:
+    """Like `db.run`, for work that locks what it reads if its transaction is pessimistic."""
+    tries, has_asked, waits_s = db._attempts(None), False, iter(_WAITS_S)
+
+    async def attempt(txn: AsyncTransaction, *args: object) -> T:
+        nonlocal has_asked
+        # The program did not choose the order of these locks, so they must not give its transactions a deadlock.
+        if txn._writes.locks is not None and not has_asked:
+            txn._writes.locks.gives_way_after_s = next(waits_s, _WAITS_S[0])
+        try:
+            return await work(txn, *args)
+        finally:
+            has_asked |= txn in _asking
+
+    def options() -> TxnOptions:
+        return db._txn_options(has_asked or (has_many_rows and _keeps_losing(tries)), given)
+
+    return await db._run(attempt, args, tries, options)

@@ -11,10 +11,12 @@ below its own locks.
 
 from __future__ import annotations
 
+import contextlib
+import copy
 import dataclasses
 import itertools
 import operator
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -23,20 +25,15 @@ from pytikv.client.arguments import MAX_SCAN_PAGE
 from pytikv.client.pages import Paging, Pair, ScanSpec, drain
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.options import TxnOptions, at_leaders
 from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.client.txn.serializable import conflicts
-from pytikv.client.txn.serializable.decisions import (
-    Wave,
-    lock_to_yield_to,
-    may_take_long,
-    patience_s,
-)
-from pytikv.client.txn.serializable.either_way import compare_past_locks
+from pytikv.client.txn.serializable import decisions
+from pytikv.client.txn.serializable.decisions import Wave, lock_to_yield_to, may_take_long, patience_s
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Digest, Parts, Range, Seen, Stretch, is_as_seen
+from pytikv.errors import ReadConflict
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
@@ -120,7 +117,7 @@ class ReadCheck:
         for key, seen in keys:
             value = found.get(key)
             if value != seen and not is_as_seen(seen, value):
-                raise conflicts.key_changed(key, self._read_ts)
+                raise decisions.key_changed(key, self._read_ts)
 
     async def _check_stretch(self, reader: SnapshotReader, stretch: Stretch) -> None:
         compare = partial(self._compare_stretch, stretch)
@@ -143,7 +140,7 @@ class ReadCheck:
         await run_bounded(self._backend.rt, [partial(read, at) for at in range(len(ranges))], self._concurrency())
         stored = parts[0] if len(parts) == 1 else list(itertools.chain.from_iterable(parts))
         if not stretch.is_same(stored):
-            raise conflicts.range_changed(stretch, stretch.first_change(stored), self._read_ts)
+            raise decisions.range_changed(stretch, stretch.first_change(stored), self._read_ts)
 
     async def _by_region(self, stretch: Stretch) -> list[Range]:
         """Divide a stretch at the known borders of regions, because a scan would ask them one after another."""
@@ -160,4 +157,75 @@ class ReadCheck:
         lock = lock_to_yield_to(locks, self._own_id, is_patience_over=is_patience_over)
         if lock is not None:
             key = self._backend.codec.decode_key(lock.key)
-            raise conflicts.key_is_changing(key, self._read_ts, lock.lock_version)
+            raise decisions.key_is_changing(key, self._read_ts, lock.lock_version)
+
+
+# --- either way -------------------------------------------------------------------------------------------------------
+# Lets a check pass the lock of a writer that does not change what was read, without waiting for its outcome.
+#
+# A locked key has one of two values at the check's timestamp: the one in the lock, or the one below it. A store returns
+# the first to a request that names the writer in `committed_locks`, and the second if it is in `resolved_locks`. If a
+# read holds with both, it holds whatever the writer does. Whoever locks the key after these reads commits after the
+# timestamp.
+#
+# This is tried only for reads of a part of a value, because a write nearly always changes the whole one.
+
+Compare = Callable[[SnapshotReader], Awaitable[None]]
+"""Repeats some reads, and raises ReadConflict if they differ."""
+
+
+class _Holds(Exception):
+    """Ends a comparison that need not wait any more."""
+
+
+class _OtherLock(Exception):
+    """Ends a comparison that has met a further writer."""
+
+
+async def compare_past_locks(reader: SnapshotReader, compare: Compare, is_part: Callable[[bytes], bool]) -> None:
+    """Run a comparison. `is_part` tells whether only a part of a key's value was read."""
+    tried: set[int] = set()
+
+    async def try_both_values(locks: Sequence[kvrpcpb.LockInfo]) -> None:
+        writers = {lock.lock_version for lock in locks}
+        if writers <= tried or not all(is_part(reader.backend.codec.decode_key(lock.key)) for lock in locks):
+            return
+        tried.update(writers)
+        if await _holds_either_way(own_reader, compare, tuple(sorted(writers))):
+            raise _Holds
+
+    own_reader = copy.copy(reader)
+    own_reader.before_resolve = try_both_values
+    try:
+        with contextlib.suppress(_Holds):
+            await compare(own_reader)
+    finally:
+        # The reader and the function refer to each other.
+        own_reader.before_resolve = None
+
+
+async def _holds_either_way(reader: SnapshotReader, compare: Compare, writers: tuple[int, ...]) -> bool:
+    context = reader.context
+    committed = dataclasses.replace(context, committed_locks=(*context.committed_locks, *writers))
+    rolled_back = dataclasses.replace(context, resolved_locks=(*context.resolved_locks, *writers))
+    jobs = [partial(_compare_in, reader, one, compare) for one in (committed, rolled_back)]
+    # A key may pass from one writer to another between the two reads. Only a later read below the locks then shows
+    # what the first writer has left.
+    at_once = 2 if len(writers) == 1 else 1
+    try:
+        await run_bounded(reader.backend.rt, jobs, at_once)
+    except (ReadConflict, _OtherLock):
+        return False
+    return True
+
+
+async def _compare_in(reader: SnapshotReader, context: RequestContext, compare: Compare) -> None:
+    # These values rest on an assumption, so they must stay out of the cache of the check's reader.
+    assuming = SnapshotReader(reader.backend, reader.start_ts, reader.options)
+    assuming.context = context
+    assuming.before_resolve = _give_up
+    await compare(assuming)
+
+
+async def _give_up(locks: Sequence[kvrpcpb.LockInfo]) -> None:
+    raise _OtherLock

@@ -13,9 +13,8 @@ from typing import Final
 
 from pytikv.client.pages import Pages, Pair, ScanSpec, after_key
 from pytikv.client.txn.reads.restores import hides_records
-from pytikv.client.txn.serializable.parts import Part
 from pytikv.client.txn.serializable.read_log import CountedPage, Reads, SeenPage
-from pytikv.client.txn.serializable.stretches import Kind, Range
+from pytikv.client.txn.serializable.stretches import Kind, Part, Range
 from pytikv.client.txn.state.buffer import FrozenWrites
 
 _OWN_CHUNK: Final = 1024

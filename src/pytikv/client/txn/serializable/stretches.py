@@ -11,10 +11,9 @@ import marshal
 import operator
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from pytikv.client.pages import Pair
-from pytikv.client.txn.serializable.parts import Part, is_same_part
 
 PAIR_BYTES: Final = 130
 """The memory that a pair takes beside its key and value."""
@@ -226,3 +225,31 @@ def _join(first: Stretch, second: Stretch) -> Stretch | None:
         return None
     pairs = first.pairs + second.pairs[bisect_left(second.pairs, first.end, key=_key_of) :]
     return Stretch(first.kind, first.start, second.end, pairs, len(pairs), first.own | second.own)
+
+
+# --- parts ------------------------------------------------------------------------------------------------------------
+# Reads that use only a part of a value, such as some fields of a row.
+#
+# The caller knows the format of its values, and says what it has used with a function, a `Part`. The check calls that
+# function only if the bytes have changed. So a value that is kept costs no decoding unless somebody writes it.
+
+
+class Part(Protocol):
+    """What a read uses of a value. Two objects for the same part are equal, and have the same hash."""
+
+    def __call__(self, value: bytes, /) -> bytes | None:
+        """Return bytes that decide what the read makes of a value, or None if all of it may matter. Never raises."""
+        ...
+
+
+def existence(value: bytes) -> bytes:
+    """The part of a read that only asks whether a key exists."""
+    return b""
+
+
+def is_same_part(part: Part, old: bytes, new: bytes) -> bool:
+    """Tell whether two values would be read alike."""
+    if old == new:
+        return True
+    before = part(old)
+    return before is not None and before == part(new)

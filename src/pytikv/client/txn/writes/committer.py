@@ -28,33 +28,37 @@ from __future__ import annotations
 import dataclasses
 import logging
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Coroutine, Sequence
 from functools import partial
 from types import CoroutineType
 from typing import Any, Final, Protocol
 
-from pytikv.client.connections.rpcs import KV_CHECK_TXN_STATUS, KV_COMMIT
+from pytikv.client.connections import backoff
+from pytikv.client.connections.backoff import Backoffer
+from pytikv.client.connections.rpcs import KV_CHECK_TXN_STATUS, KV_COMMIT, SPLIT_REGION
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
-from pytikv.client.txn.backend.key_batches import send_to_key
+from pytikv.client.txn.backend.key_batches import scatter_one, send_to_key
 from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.gc.visibility import Visibility
-from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS
+from pytikv.client.txn.locks.decisions import MANAGED_TTL_MS
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.check import ReadCheck
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.state.conditions import Condition, ensure
 from pytikv.client.txn.writes.cleanup import (
+    Committed,
+    Part,
+    commit_secondaries,
     end_transaction,
     release_locks,
     resolve_keys,
     resolve_range,
     roll_back_keys,
 )
-from pytikv.client.txn.writes.commit_ts import later_timestamp, new_commit_ts
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.client.txn.writes.plan import (
     BASE_TTL_BYTES,
@@ -66,13 +70,13 @@ from pytikv.client.txn.writes.plan import (
     max_commit_ts,
     mutation_key,
     needs_quick_beat,
+    split_keys,
 )
-from pytikv.client.txn.writes.presplit import presplit
 from pytikv.client.txn.writes.prewrite import Prewrite
-from pytikv.client.txn.writes.secondaries import Committed, Part, commit_secondaries
 from pytikv.errors import (
     ClientClosed,
     CommitUndetermined,
+    InvalidArgument,
     Outcome,
     TikvError,
     TransactionAborted,
@@ -423,3 +427,82 @@ class Committer:
             await Background.of(self.backend).submit(work, name)
         except ClientClosed:
             logger.info(_CLOSED, self.terms.start_ts)
+
+
+# --- commit ts --------------------------------------------------------------------------------------------------------
+# The timestamps of a commit: above start_ts, `commit_wait_until` and what the store demands.
+#
+# A store refuses a commit timestamp that is not larger than the min_commit_ts that readers pushed. Then a new timestamp
+# is fetched. If the store wants a timestamp that is more than an hour ahead, the commit fails, because no correct clock
+# does this.
+
+_LEAP: Final = Timestamp.compose(3_600_000)
+
+
+def later_timestamp(backend: TxnBackend, options: TxnOptions, call: Call) -> Coroutine[Any, Any, Timestamp]:
+    """Return a new timestamp that is larger than the option `commit_wait_until`."""
+    if options.commit_wait_until is None:
+        return backend.timestamp(call.backoffer.deadline)
+    return _above(options.commit_wait_until, options.commit_wait_timeout_ms, backend, call)
+
+
+async def _above(until: int, timeout_ms: int, backend: TxnBackend, call: Call) -> Timestamp:
+    deadline = call.backoffer.deadline
+    now_ts = await backend.timestamp(deadline)
+    lag_ms = Timestamp(until).physical_ms - now_ts.physical_ms
+    if lag_ms > timeout_ms:
+        raise TransactionAborted(
+            f"PD's time is {lag_ms} ms behind commit_wait_until={until}, which is more than "
+            f"commit_wait_timeout_ms={timeout_ms}: the transaction was rolled back"
+        )
+    waiting = Backoffer(backend.rt, min(deadline, backend.rt.now() + timeout_ms / 1000), call.backoffer.rules)
+    while now_ts <= until:
+        await waiting.backoff(backoff.COMMIT_TS_LAG, "PD's time is behind commit_wait_until")
+        now_ts = await backend.timestamp(deadline)
+    return now_ts
+
+
+async def new_commit_ts(
+    backend: TxnBackend,
+    options: TxnOptions,
+    start_ts: int,
+    call: Call,
+    expired: kvrpcpb.CommitTsExpired | None = None,
+    least: int = 0,
+) -> Timestamp:
+    """Return a new commit timestamp, at least `least`. `expired`: the store's refusal of the last timestamp."""
+    wanted = least if expired is None else max(least, expired.min_commit_ts)
+    if expired is not None and expired.min_commit_ts - expired.attempted_commit_ts > _LEAP:
+        raise TransactionAborted(
+            f"the store demands a commit timestamp of at least {wanted}, which is over an hour in the future: "
+            "check the clocks"
+        )
+    while True:
+        commit_ts = await later_timestamp(backend, options, call)
+        if commit_ts <= start_ts:
+            raise InvalidArgument(f"start_ts {start_ts} is in the future: PD's time is {int(commit_ts)}")
+        if options.commit_ts_check is not None and not options.commit_ts_check(commit_ts):
+            raise TransactionAborted(f"commit_ts_check refused the commit timestamp {int(commit_ts)}")
+        if commit_ts >= wanted:
+            return commit_ts
+        await call.backoffer.backoff(backoff.COMMIT_TS_LAG, f"the store demands a commit timestamp of {wanted}")
+
+
+# --- presplit ---------------------------------------------------------------------------------------------------------
+
+
+async def presplit(backend: TxnBackend, plan: Plan, options: TxnOptions, call: Call) -> None:
+    """Split and scatter regions that would get `presplit_keys` writes or more at once. Failures are ignored."""
+    for region, items in await backend.group(plan.mutations, mutation_key, call):
+        keys = split_keys(items) if len(items) >= options.presplit_keys else []
+        if not keys:
+            continue
+        request = kvrpcpb.SplitRegionRequest(split_keys=keys)
+        try:
+            answer = await backend.send(SPLIT_REGION, region, request, call, options.write_context())
+            for made in answer.regions:
+                await scatter_one(backend, made.id, call.backoffer.deadline)
+        except RegionStale:
+            pass
+        except TikvError as error:
+            logger.info("could not split a region before a large write: %s", error)

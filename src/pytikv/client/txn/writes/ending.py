@@ -3,24 +3,30 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Sequence
-from typing import Final, Protocol
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from typing import Any, Final, Protocol
 
+from pytikv.calls.current import deadline
+from pytikv.client.connections import backoff
+from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
 from pytikv.client.requests.call import Call
-from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
+from pytikv.client.txn.backend.key_batches import for_each_batch
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions, at_leaders
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.serializable.anchors import Anchors
 from pytikv.client.txn.serializable.check import ReadCheck, check_now
-from pytikv.client.txn.serializable.conflicts import must_wait
+from pytikv.client.txn.serializable.decisions import Guard, must_wait, unguarded, waves
 from pytikv.client.txn.serializable.expiring import NotExpired
 from pytikv.client.txn.serializable.read_log import ReadLog
-from pytikv.client.txn.serializable.stretches import Stretch
+from pytikv.client.txn.serializable.stretches import Seen, Stretch, is_as_seen
 from pytikv.client.txn.state.buffer import ASSERT_EXIST, MUST_NOT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
 from pytikv.client.txn.state.conditions import Condition
 from pytikv.client.txn.state.savepoint import Savepoints
+from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.client.txn.writes.committer import Committer, DirectCommit
-from pytikv.client.txn.writes.guarded_reads import check_of
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.client.txn.writes.pipelined import Pipeline
 from pytikv.client.txn.writes.plan import (
@@ -30,14 +36,15 @@ from pytikv.client.txn.writes.plan import (
     add_missing,
     broken_assertion,
     choose_primary,
+    is_locked_by_prewrite,
     is_only_checked,
     lock_ttl_ms,
+    mutation_key,
     plan_mutations,
     taking_over,
 )
-from pytikv.client.txn.writes.prewrite import MustWithdraw
+from pytikv.client.txn.writes.prewrite import MustWithdraw, settle_locks
 from pytikv.client.txn.writes.retry_locks import HeldKeys
-from pytikv.client.txn.writes.withdrawal import wait_for_keys
 from pytikv.errors import AssertionFailed, KeyExists, Outcome, TikvError, WriteConflict, format_key
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
@@ -269,3 +276,151 @@ def _broken_assertion(buffer: WriteBuffer, start_ts: Timestamp) -> AssertionFail
     claim = "exists, but it does not" if flag == ASSERT_EXIST else "does not exist, but it does"
     text = f"the transaction asserted that key {format_key(key)} {claim}"
     return AssertionFailed(text, key=key, start_ts=start_ts)
+
+
+# --- withdrawal -------------------------------------------------------------------------------------------------------
+# Lets an optimistic commit wait for a pessimistic transaction without holding a lock.
+#
+# The rule: **a commit that may hold locks never waits for a pessimistic lock.** The owner of that lock is still
+# running, and may lock or read any key next. A store finds only deadlocks between lock requests, so both would wait
+# until the commit's locks expire. A prewrite of one request holds nothing while it is refused, and waits where it is.
+#
+# Any other commit *withdraws*: it rolls back, waits here, and prewrites again. So it still succeeds if the owner leaves
+# its keys alone, and the pessimistic transaction loses nothing.
+#
+# A transaction id that was rolled back cannot be used again. But a prewrite with a new id finds only the records after
+# that id. So the time between both ids is checked here, with a lock request whose for_update_ts is the old id. A store
+# refuses that request for the same records as the old prewrite. A read would miss those of transactions that only
+# locked a key. The request has an id of its own, so that a late duplicate cannot disturb the commit.
+#
+# Source: TiKV src/storage/txn/actions/acquire_pessimistic_lock.rs.
+
+_NO_WAIT: Final = -1
+_PROBE_TTL_MS: Final = 1
+"""The locks of a probe protect nothing, so whoever meets one that was not released may remove it."""
+
+
+async def wait_for_keys(backend: TxnBackend, options: TxnOptions, plan: Plan, old_id: int, call: Call) -> Timestamp:
+    """Wait until the keys of a commit that has withdrawn are free, and return its new id.
+
+    Raises WriteConflict if a key has a record after `old_id`, KeyLocked when the time is over, and the errors of reads.
+    """
+    keys = list(map(mutation_key, plan.mutations))
+    end = call.backoffer.deadline
+    try:
+        # The probe is the older one, so that the commit does not give way to a lock that the probe has left.
+        probe = _Probe(backend, options.write_context(), plan, old_id, await backend.timestamp(end))
+        new_id = await backend.timestamp(end)
+        # After this read, no async commit of these keys can get a timestamp below the new id.
+        reader = SnapshotReader(backend, new_id, at_leaders(options.read_options()))
+        with deadline(max(0.0, end - backend.rt.now())):
+            await reader.batch_get(list(map(backend.codec.decode_key, keys)))
+        await for_each_batch(backend, keys, call, probe.send, stops=True)
+        # Garbage collection may have removed a conflicting deletion.
+        await Visibility.of(backend).ensure(old_id, end)
+    except TikvError as error:
+        error.outcome = Outcome.NOT_APPLIED
+        raise
+    return new_id
+
+
+@dataclasses.dataclass(slots=True)
+class _Probe:
+    """Locks keys for a moment, to learn that they are free and have no record after `old_id`."""
+
+    backend: TxnBackend
+    context: RequestContext
+    plan: Plan
+    old_id: int
+    own_id: int
+
+    async def send(self, region: Any, keys: Sequence[bytes], call: Call) -> None:
+        """Probe keys of one region until they are free. A refused request locks none of them."""
+        backend = self.backend
+        request = self._request(keys)
+        while errors := (await backend.send(KV_PESSIMISTIC_LOCK, region, request, call, self.context)).errors:
+            for error in errors:
+                if error.HasField("conflict"):
+                    # The caller gets the error that its prewrite would have got.
+                    error.conflict.start_ts = self.old_id
+                    error.conflict.reason = kvrpcpb.WriteConflict.Optimistic
+            await settle_locks(
+                backend,
+                errors,
+                self.old_id,
+                call,
+                may_wait_for_younger=False,
+                can_avoid=self.plan.can_avoid,
+                kind=backoff.TXN_LOCK_FAST,
+            )
+        await release_locks(backend, keys, self.own_id, self.context, call)
+
+    def _request(self, keys: Sequence[bytes]) -> kvrpcpb.PessimisticLockRequest:
+        return kvrpcpb.PessimisticLockRequest(
+            mutations=[kvrpcpb.Mutation(op=kvrpcpb.PessimisticLock, key=key) for key in keys],
+            primary_lock=keys[0],
+            start_version=self.own_id,
+            for_update_ts=self.old_id,
+            lock_ttl=_PROBE_TTL_MS,
+            wait_timeout=_NO_WAIT,
+        )
+
+
+# --- guarded reads ----------------------------------------------------------------------------------------------------
+# Decides which reads of a serializable transaction its own locks guard, and makes the check of the others.
+
+
+class HeldLocks(Protocol):
+    """The locks of a pessimistic transaction."""
+
+    def is_unchanged_since(self, key: bytes, ts: int) -> bool:
+        """Return whether a key is locked, and has no version after `ts`."""
+        ...
+
+    def stored(self, key: bytes) -> tuple[bool, bytes] | None:
+        """Return whether a locked key exists, and its value. None if that is not known."""
+        ...
+
+
+def check_of(
+    backend: TxnBackend,
+    options: TxnOptions,
+    log: ReadLog,
+    buffer: WriteBuffer,
+    locks: HeldLocks | None,
+    own_id: int,
+) -> ReadCheck | None:
+    """Return the check that a commit needs, or None if its locks guard all its reads. Raises ReadConflict."""
+    keys, stretches = log.used()
+    if locks is None:
+        keys = _left_by_prewrite(keys, buffer, log.owners)
+    else:
+        keys = unguarded(keys, buffer, partial(_guard_of_lock, locks, log.read_ts), log.read_ts)
+    if not keys and not stretches:
+        return None
+    return ReadCheck(backend, options, waves(keys, stretches), stretches, log.read_ts, own_id)
+
+
+def _left_by_prewrite(
+    keys: list[tuple[bytes, Seen]], buffer: WriteBuffer, owners: Mapping[bytes, bytes]
+) -> list[tuple[bytes, Seen]]:
+    """Return the reads that no lock of an optimistic prewrite guards."""
+    unlocked = {key: flags for key, flags in buffer.flagged() if not is_locked_by_prewrite(flags)}
+    if unlocked:
+        # A key that was inserted and deleted again must not exist, but gets no lock that would keep it so.
+        keys = keys + [(key, None) for key in sorted(unlocked) if is_only_checked(unlocked[key])]
+    if not keys:
+        return keys
+    locked = set(buffer.sorted_keys()).difference(unlocked)
+    return [(key, seen) for key, seen in keys if key not in locked and owners.get(key) not in locked]
+
+
+def _guard_of_lock(locks: HeldLocks, read_ts: int, key: bytes, seen: Seen) -> Guard:
+    # Whether a key exists may have been learned at a later timestamp than `read_ts`.
+    if not isinstance(seen, bool) and locks.is_unchanged_since(key, read_ts):
+        return Guard.HOLDS
+    found = locks.stored(key)
+    if found is None:
+        return Guard.NONE
+    exists, value = found
+    return Guard.HOLDS if is_as_seen(seen, value if exists else None) else Guard.BROKEN

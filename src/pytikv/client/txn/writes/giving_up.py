@@ -12,8 +12,7 @@ from typing import Final
 from pytikv.calls.outcome import may_retry
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.check import check_now
-from pytikv.client.txn.writes.ending import Writes
-from pytikv.client.txn.writes.guarded_reads import check_of
+from pytikv.client.txn.writes.ending import Writes, check_of
 from pytikv.errors import ClientClosed, ConnectionFailed, DeadlineExceeded, ReadConflict, TikvError
 
 logger: Final = logging.getLogger("pytikv")

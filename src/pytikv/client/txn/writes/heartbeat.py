@@ -3,7 +3,7 @@
 One `Heartbeats` per connection serves all transactions of a client. A heartbeat is sent every `PERIOD_S`, so a shorter
 transaction costs no request. A failed heartbeat is repeated after `_RETRY_S`, well before the TTL is over. The new TTL
 is the transaction's age plus `MANAGED_TTL_MS`. The age is measured in PD's time, not by this machine's clock.
-A commit that holds up readers changes to a shorter period (`Beat.quicken`, `locks.quick_beat`).
+A commit that holds up readers changes to a shorter period (`Beat.quicken`, `locks.decisions`).
 
 No heartbeat waits for another heartbeat or for background jobs, so a silent region costs no other transaction its lock.
 Heartbeats use the side channel, because on a slow link the pool's connections may have many seconds of writes queued.
@@ -30,7 +30,7 @@ from pytikv.client.connections.rpcs import KV_TXN_HEART_BEAT
 from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service
 from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.client.txn.backend.key_errors import key_error
-from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS, QUICK_PERIOD_S
+from pytikv.client.txn.locks.decisions import MANAGED_TTL_MS, QUICK_PERIOD_S
 from pytikv.errors import TikvError, TransactionAborted
 from pytikv.observe.telemetry import forget_record
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb

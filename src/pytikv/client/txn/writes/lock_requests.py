@@ -11,7 +11,6 @@ owner shows no sign of life; an owner that was active within `_ALIVE_MS` is left
 after the wait, so the first wait takes only `_FIRST_WAIT_S`: most locks are released by then, and locks of dead clients
 are found early. Queues are ordered by start_ts, so repeating a request loses no position. With `wait_s` 0 the call
 raises KeyLocked at once, unless the owner is dead. When the time is over, the call raises LockTimeout.
-`lock_places` keeps these waits from using up the client's limits.
 
 *Giving way.* A store fails whichever transaction closes a cycle of queued requests. So a transaction that must not fail
 others queues only for its first lock. It polls for further locks, and raises LockTimeout after `gives_way_after_s`.
@@ -38,8 +37,9 @@ task at a time.
 
 from __future__ import annotations
 
+import enum
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, KeysView, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, NoReturn
 
@@ -48,26 +48,20 @@ from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
 from pytikv.client.requests.call import Call
 from pytikv.client.requests.contexts import rpc_timeout_s
-from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.resilience.bulkhead import Bulkhead
+from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.backend.key_batches import for_each_batch
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry, user_key
-from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS
+from pytikv.client.txn.locks.decisions import MANAGED_TTL_MS
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
-from pytikv.client.txn.writes.lock_places import LockPlaces, Place
-from pytikv.errors import (
-    CircuitOpen,
-    InvalidArgument,
-    KeyLocked,
-    LockTimeout,
-    Overloaded,
-    ServerError,
-    format_key,
-)
+from pytikv.errors import CircuitOpen, InvalidArgument, KeyLocked, LockTimeout, Overloaded, ServerError, format_key
 from pytikv.observe.telemetry import current_record, status_of
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture, settle_with
+from pytikv.settings.client_config import ClientConfig
 
 _ALIVE_MS: Final = 300
 _FIRST_WAIT_S: Final = 0.1
@@ -420,3 +414,83 @@ class LockRequests:
         if wish.wait_s == 0:
             raise KeyLocked(f"{holder}, and wait=0 was given", key=key, lock_ts=lock.lock_version)
         raise LockTimeout(f"could not lock in time: {holder}", key=key, lock_ts=lock.lock_version)
+
+
+# --- lock places ------------------------------------------------------------------------------------------------------
+# Decides where a lock request waits. The rule: no limit of the client holds back a lock's owner behind its waiters.
+#
+# A request that waits at a store keeps a connection busy, and a slot of the bulkhead. So only half of each may wait.
+# The others cannot wait in the client instead: a store finds a deadlock only among the requests in its queues, and
+# forgets a wait when it ends (TiKV src/server/lock_manager/waiter_manager.rs). They use a side channel
+# (`connections.side_channels`), which no limit counts.
+#
+# That way is open only to transactions that want or hold a *contended* key: one at which a running call of this client
+# has met another transaction. So the limits still refuse new calls to a store that is merely slow.
+
+MAX_SIDE_REQUESTS: Final = 10_000
+_PD_STREAMS: Final = 3  # for timestamps, regions and resource groups; each may keep a connection
+
+
+class Place(enum.Enum):
+    """Where a lock request waits."""
+
+    POOL = "on a connection of the pool, within the limits"
+    SIDE = "on the side channel"
+    NOWHERE = "nowhere: the store is asked to respond at once"
+
+
+def places_in_pool(config: ClientConfig) -> int:
+    """Return how many lock requests may wait within the limits of a client."""
+    tightest = max(0, config.max_connections - _PD_STREAMS)
+    if config.bulkhead is not None:
+        tightest = min(tightest, config.bulkhead.max_in_flight)
+    return tightest // 2
+
+
+class LockPlaces:
+    """The places and the contended user keys of one client. Thread-safe.
+
+    A *holder* is any object that stands for the requests for one batch of keys. It must `leave` in the end.
+    """
+
+    def __init__(self, backend: TxnBackend) -> None:
+        self.pool = Bulkhead(backend.rt, places_in_pool(backend.config), max_queue=0, max_queue_s=0.0)
+        self.side = Bulkhead(backend.rt, MAX_SIDE_REQUESTS, max_queue=0, max_queue_s=0.0)
+        self._lock = mutex()
+        self._keys_of: dict[object, set[bytes]] = {}
+        self._waiters_at: dict[bytes, set[object]] = {}
+
+    @classmethod
+    def of(cls, backend: TxnBackend) -> LockPlaces:
+        """Return the instance that all views of this connection share."""
+        return shared_service(backend, cls, cls)
+
+    def note_contended(self, holder: object, keys: Iterable[bytes]) -> None:
+        """Count keys as contended until `holder` leaves."""
+        with self._lock:
+            for key in keys:
+                self._keys_of.setdefault(holder, set()).add(key)
+                self._waiters_at.setdefault(key, set()).add(holder)
+
+    def step_aside(self, holder: object, wanted: Iterable[bytes], held: KeysView[bytes]) -> Place:
+        """Return where a request waits if the limits are reached. Its transaction has locked the keys in `held`."""
+        self.pool.leave(holder)
+        with self._lock:
+            contended = self._waiters_at.keys()
+            is_unrelated = contended.isdisjoint(wanted) and contended.isdisjoint(held)
+        if is_unrelated or not self.side.try_enter(holder):
+            return Place.NOWHERE
+        return Place.SIDE
+
+    def leave(self, holder: object) -> None:
+        """Free the place of `holder`, and forget its keys."""
+        self.pool.leave(holder)
+        self.side.leave(holder)
+        if holder not in self._keys_of:
+            return
+        with self._lock:
+            for key in self._keys_of.pop(holder):
+                waiters = self._waiters_at.pop(key, set())
+                waiters.discard(holder)
+                if waiters:
+                    self._waiters_at[key] = waiters

@@ -34,7 +34,7 @@ from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_batches import for_each_batch, send_to_key
 from pytikv.client.txn.backend.key_errors import key_error, refused_entry
-from pytikv.client.txn.locks.quick_beat import MANAGED_TTL_MS
+from pytikv.client.txn.locks.decisions import MANAGED_TTL_MS
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.writes.cleanup import resolve_range

@@ -41,7 +41,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from pytikv.client.txn.backend.sizes import BATCH_BYTES, batches
-from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS, MANAGED_TTL_MS, with_mark
+from pytikv.client.txn.locks.decisions import BASE_TTL_MS, MANAGED_TTL_MS, with_mark
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.state.buffer import (
     ASSERT_EXIST,
@@ -323,7 +323,7 @@ class Terms:
     makes_readers_wait: bool = False
     """Whether readers cannot push the commit timestamp, because each new one would need another check of the reads."""
     has_quick_beat: bool = False
-    """Whether the locks promise a quick heartbeat; see `locks.quick_beat`."""
+    """Whether the locks promise a quick heartbeat; see `locks.decisions`."""
     takes_over_locks: bool = False
     """Whether the transaction is optimistic, and has a for_update_ts only for the locks of its retry."""
 

@@ -3,7 +3,7 @@
 Each batch is sent until it gets a response. If its region changes, its keys are grouped again. If a batch meets a lock,
 the lock is resolved or waited for. An optimistic transaction that meets the lock of a younger transaction gives up at
 once, because it would conflict anyway. It does not wait for a pessimistic lock while other batches may hold locks
-(`withdrawal`), or if a retry can do without the key. A prewrite that takes over the locks of a retry never waits. The
+(`ending`), or if a retry can do without the key. A prewrite that takes over the locks of a retry never waits. The
 first failure cancels the other batches.
 
 *Fallback.* A store that cannot commit before `max_commit_ts` returns the timestamp 0. Then the whole transaction
@@ -39,8 +39,7 @@ from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.backend.key_batches import COMMITTER_CONCURRENCY
 from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_entry
 from pytikv.client.txn.backend.sizes import batches
-from pytikv.client.txn.locks.decisions import group_locks, has_time_to_look_again, longest_pause_s
-from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS
+from pytikv.client.txn.locks.decisions import BASE_TTL_MS, group_locks, has_time_to_look_again, longest_pause_s
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.writes.plan import (
     BASE_TTL_BYTES,
@@ -64,7 +63,7 @@ from pytikv.types import Timestamp
 
 
 class MustWithdraw(WriteConflict):
-    """The commit must give up its locks before it waits for a pessimistic lock; see `withdrawal`. Internal."""
+    """The commit must give up its locks before it waits for a pessimistic lock; see `ending`. Internal."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)

@@ -29,7 +29,7 @@ from pytikv.client.regions.features import Feature
 from pytikv.client.requests.call import RegionStale
 from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.locks.quick_beat import BASE_TTL_MS
+from pytikv.client.txn.locks.decisions import BASE_TTL_MS
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.writes.cleanup import release_locks

@@ -18,22 +18,19 @@ from typing import Any, Final
 
 from pytikv.rt.interface import Runtime
 from pytikv.server.http import HttpRequest, HttpResponse, json_response, text_response
+from pytikv.server.metrics.counters import PdMetrics
 from pytikv.server.metrics.exposition import metrics_page
-from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.call import Call, Page, PageError
-from pytikv.server.pd.http.cluster import CLUSTER_CHANGES, CLUSTER_PAGES, health
+from pytikv.server.pd.http.cluster import CLUSTER_CHANGES, CLUSTER_PAGES, RESOLVED_PAGES, health
 from pytikv.server.pd.http.config import CONFIG_CHANGES, CONFIG_PAGES
-from pytikv.server.pd.http.hotspots import HOTSPOT_PAGES
 from pytikv.server.pd.http.keyspaces import KEYSPACE_CHANGES, KEYSPACE_PAGES, v2_json
 from pytikv.server.pd.http.metrics import pd_families
 from pytikv.server.pd.http.operators import OPERATOR_COMMANDS, OPERATOR_PAGES
-from pytikv.server.pd.http.regions import REGION_PAGES
-from pytikv.server.pd.http.resolved import RESOLVED_PAGES
+from pytikv.server.pd.http.regions import HOTSPOT_PAGES, REGION_PAGES
 from pytikv.server.pd.http.schedulers import SCHEDULER_CHANGES, SCHEDULER_PAGES
-from pytikv.server.pd.http.store_changes import STORE_CHANGES
-from pytikv.server.pd.http.stores import STORE_PAGES
+from pytikv.server.pd.http.stores import STORE_CHANGES, STORE_PAGES
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.settings import Settings
 

@@ -16,11 +16,10 @@ from typing import Any, Final
 
 from pytikv.server.pd.config_defaults import DEFAULTS
 from pytikv.server.pd.http.call import Call, Page, PageError, bad_request, go_number, input_error, is_number
-from pytikv.server.pd.members import VERSION
-from pytikv.server.pd.options import TEMPORARY, check_option, full_name
 from pytikv.server.pd.scheduling.cluster_view import SCHEDULERS
-from pytikv.server.pd.settings import DEFAULT_LIMIT
+from pytikv.server.pd.settings import DEFAULT_LIMIT, TEMPORARY, check_option, full_name
 from pytikv.server.pd.state.tso import WINDOW_MS
+from pytikv.server.pd.store_service import VERSION
 
 _log = logging.getLogger("pytikv.server")
 _LEVELS: Final = {"debug": 10, "info": 20, "warn": 30, "error": 40, "fatal": 50}

@@ -13,13 +13,13 @@ from collections.abc import Iterator
 
 from pytikv.codec.api import NULL_KEYSPACE_ID
 from pytikv.proto import pdpb_pb2 as pdpb
+from pytikv.server.metrics.counters import PdMetrics
 from pytikv.server.metrics.model import Family, Labels, by, counter, gauge, histogram
-from pytikv.server.metrics.pd import PdMetrics
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.http.regions import PEER_CHECKS
-from pytikv.server.pd.members import VERSION
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
+from pytikv.server.pd.store_service import VERSION
 
 _STATES = ("Up", "Disconnected", "Down", "Offline", "Tombstone")
 

@@ -43,8 +43,7 @@ from pytikv.server.storage.actions.commit import fallback_1pc_locks, one_pc_comm
 from pytikv.server.storage.actions.common import committed_at
 from pytikv.server.storage.actions.model import CommitKind, Mutation, Publish, TransactionProperties
 from pytikv.server.storage.actions.plain import prewrite_plainly
-from pytikv.server.storage.actions.prewrite import prewrite
-from pytikv.server.storage.actions.prewrite_checks import Prewriting
+from pytikv.server.storage.actions.prewrite import Prewriting, prewrite
 
 _SORTED_MUTATIONS: Final = 13
 """Prewrites of so many mutations report the conflict with the smallest key."""

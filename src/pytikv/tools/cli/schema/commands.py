@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from pytikv.tools.cli.options import command
-from pytikv.tools.cli.schema.making import make
+from pytikv.tools.cli.schema.making import make, squash
 from pytikv.tools.cli.schema.running import apply, finish, status
-from pytikv.tools.cli.schema.squashing import squash
 
 
 @command(panels={"Migrations": [make, apply, finish, status, squash]}, needs_subcommand=True)

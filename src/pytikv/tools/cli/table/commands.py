@@ -17,9 +17,8 @@ from pytikv.tools.cli.table.files import export, load
 from pytikv.tools.cli.table.listing import ls, show
 from pytikv.tools.cli.table.modules import NameArgument, ReadFlags
 from pytikv.tools.cli.table.plan import accept, apply, plan
-from pytikv.tools.cli.table.split import split
 from pytikv.tools.cli.table.typed_module import types
-from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrate, sweep
+from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrate, split, sweep
 
 if TYPE_CHECKING:
     from pytikv.model import Explanation, Table

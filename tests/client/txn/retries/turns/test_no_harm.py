@@ -8,7 +8,7 @@ import dataclasses
 import pytest
 
 import pytikv
-from pytikv.client.txn.retries.escalation import ask_for_locks, run_escalating
+from pytikv.client.txn.retries.loop import ask_for_locks, run_escalating
 from pytikv.model import Ref, Table, apply
 from tests.support.crowds import Counted, add_one, in_simulation, take_seat
 from tests.support.rivals import as_rival

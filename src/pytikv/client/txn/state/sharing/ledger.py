@@ -30,7 +30,7 @@ Fields = frozenset[str] | None
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Caller:
-    """A task that runs code of the program; see `callers`."""
+    """A task that runs code of the program; see `tracker`."""
 
     task: Callable[[], Any] = lambda: None
     """A weak reference."""

@@ -1,4 +1,4 @@
-"""CheckTxnStatus: find out from the primary key whether a transaction is committed, and roll it back if it has expired.
+"""The commands about the status of a transaction: CheckTxnStatus, CheckSecondaryLocks and TxnHeartBeat.
 
 *The lock exists.* If the lock is alive, the response contains the lock, and the lock's min_commit_ts is raised above
 the caller's timestamp, so that the caller need not wait. If the lock has expired, the transaction is rolled back with a
@@ -23,6 +23,7 @@ Sources: TiKV src/storage/txn/actions/check_txn_status.rs, src/storage/txn/comma
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterable
 
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.mvcc.errors import PrimaryMismatchError, TxnNotFoundError
@@ -31,7 +32,7 @@ from pytikv.server.mvcc.reader import CommitKind, CommitRecord, MvccReader
 from pytikv.server.mvcc.records import Lock
 from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.common import is_expired, is_primary
-from pytikv.server.storage.actions.rollback import prevent_commit, rollback_lock
+from pytikv.server.storage.actions.rollback import collapse_prev_rollback, prevent_commit, put_rollback, rollback_lock
 
 StatusQuery = kvrpcpb.CheckTxnStatusRequest
 """`caller_start_ts` is 0 if the caller does not read, and TS_MAX if it reads the latest version."""
@@ -127,3 +128,74 @@ def _missing_lock(txn: MvccTxn, reader: MvccReader, key: bytes, other: Lock | No
         return TxnStatus(kvrpcpb.Action.LockNotExistDoNothing)
     prevent_commit(txn, key, record.overlapped, other, protected=True)
     return TxnStatus(kvrpcpb.Action.LockNotExistRollback)
+
+
+# --- check secondary locks --------------------------------------------------------------------------------------------
+# CheckSecondaryLocks: find out from the secondary keys whether an async-commit transaction is committed.
+#
+# If every key has the transaction's prewritten lock, the response contains the locks, and the caller computes the
+# commit_ts. The first key without such a lock decides: either that key is committed, or the transaction will never
+# commit. In the latter case, a missing or pessimistic lock is replaced by a protected rollback record, so that a late
+# prewrite fails.
+#
+# Source: TiKV src/storage/txn/commands/check_secondary_locks.rs.
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class SecondaryLocksStatus:
+    """The locks, or a commit_ts if the transaction is committed, or neither if it is rolled back."""
+
+    locks: tuple[tuple[bytes, Lock], ...] = ()
+    """Each key and its lock."""
+    commit_ts: int = 0
+
+
+def check_secondary_locks(txn: MvccTxn, reader: MvccReader, keys: Iterable[bytes]) -> SecondaryLocksStatus:
+    """Return the status of the transaction `txn.start_ts` by its secondary `keys`.
+
+    The store's max_ts must be at least start_ts, so that no later commit can overwrite the rollback.
+    """
+    locks = []
+    for key in keys:
+        found = reader.load_lock(key)
+        lock = found if found is not None and found.start_ts == txn.start_ts and not found.is_shared else None
+        if lock is not None and not lock.is_pessimistic_lock:
+            locks.append((key, lock))
+            continue
+        record = reader.txn_commit_record(key, txn.start_ts)
+        if lock is not None:
+            txn.unlock(key, lock)
+        if record.kind is CommitKind.NONE:
+            if lock is None and found is not None and not found.is_shared:
+                txn.mark_rollback_on_mismatching_lock(key, found, is_protected=True)
+            put_rollback(txn, key, record.overlapped, protected=True)
+            collapse_prev_rollback(txn, reader, key)
+        return SecondaryLocksStatus(commit_ts=record.commit_ts if record.kind is CommitKind.COMMITTED else 0)
+    return SecondaryLocksStatus(tuple(locks))
+
+
+# --- txn heart beat ---------------------------------------------------------------------------------------------------
+# TxnHeartBeat: keep a transaction's primary lock alive. The TTL never decreases.
+#
+# A pipelined transaction also sends its lowest commit timestamp, so that readers need not raise min_commit_ts. For
+# other locks this timestamp is ignored.
+#
+# Source: TiKV src/storage/txn/commands/txn_heart_beat.rs.
+
+
+def txn_heart_beat(txn: MvccTxn, reader: MvccReader, key: bytes, advise_ttl_ms: int, min_commit_ts: int = 0) -> Lock:
+    """Raise the TTL of the transaction's lock on `key`, and return the lock.
+
+    Raises TxnNotFoundError if there is no such lock, PrimaryMismatchError if the lock is shared.
+    """
+    lock = reader.load_lock(key)
+    if lock is not None and lock.is_shared and lock.member(txn.start_ts) is not None:
+        raise PrimaryMismatchError(lock.info(wire_key(key)))
+    if lock is None or lock.start_ts != txn.start_ts:
+        raise TxnNotFoundError(txn.start_ts, wire_key(key))
+    updated = dataclasses.replace(lock, ttl_ms=max(lock.ttl_ms, advise_ttl_ms))
+    if lock.generation and not lock.use_async_commit:
+        updated.min_commit_ts = max(lock.min_commit_ts, min_commit_ts)
+    if updated != lock:
+        txn.put_lock(key, updated, is_new=False)
+    return updated
