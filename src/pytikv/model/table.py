@@ -69,6 +69,7 @@ from pytikv.model.storage.dispatch import (
     BlockingReader,
     Readable,
     Writable,
+    WriteNeeds,
     in_client,
     listed,
     locking,
@@ -95,6 +96,14 @@ R = TypeVar("R")
 F = TypeVar("F")
 
 IndexSpec: TypeAlias = KeySpec | Index | Column | tuple[FieldSpec | Column, ...]
+
+PUT: Final = WriteNeeds("put", may_extend_expiry=True)
+_PUT_MANY: Final = WriteNeeds("put_many", may_extend_expiry=True, has_many_rows=True)
+_INSERT: Final = WriteNeeds("insert")
+_INSERT_MANY: Final = WriteNeeds("insert_many", has_many_rows=True)
+_UPDATE: Final = WriteNeeds("update", may_extend_expiry=True, takes_key=True)
+_DELETE: Final = WriteNeeds("delete", deletes=True, takes_key=True)
+_DELETE_MANY: Final = WriteNeeds("delete_many", deletes=True, has_many_rows=True)
 
 _DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_parser", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
@@ -402,7 +411,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         fit. If the table has a `revision`, raises StaleRow if the row was changed or deleted since the record was read.
         Nothing is written then, and the transaction stays usable.
         """
-        return writing(self.schema, "put", txn, self.rows.writer.put_one, record, False)
+        return writing(self.schema, PUT, txn, self.rows.writer.put_one, record, False)
 
     @overload  # generated
     def put_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
@@ -413,7 +422,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
 
         The rows can exchange their unique values.
         """
-        return writing_many(self.schema, "put_many", txn, self.rows.writer.put, "records", records, False)
+        return writing_many(self.schema, _PUT_MANY, txn, self.rows.writer.put, "records", records, False)
 
     @overload  # generated
     def insert(self, txn: Writable, record: R) -> R: ...
@@ -422,7 +431,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def insert(self, txn: object, record: R) -> object:
         """Write a new row and return it like `put`. Raises RowExists if its key exists, and the errors of `put`."""
         writer = self.rows.writer
-        return writing(self.schema, "insert", txn, writer.put_one, record, True, first_try=writer.put_unread)
+        return writing(self.schema, _INSERT, txn, writer.put_one, record, True, first_try=writer.put_unread)
 
     @overload  # generated
     def insert_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
@@ -430,7 +439,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def insert_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, list[R]]: ...
     def insert_many(self, txn: object, records: Iterable[R]) -> object:
         """Write new rows like `insert`, with all reads in parallel."""
-        return writing_many(self.schema, "insert_many", txn, self.rows.writer.put, "records", records, True)
+        return writing_many(self.schema, _INSERT_MANY, txn, self.rows.writer.put, "records", records, True)
 
     @overload  # generated
     def update(self, txn: Writable, key: object, /, **changes: object) -> R | None: ...
@@ -458,7 +467,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
             raise WrongType("update needs the key of a row: update(txn, key, field=value)")
         new, update = Assignments(self.rows.records, changes, strict=is_strict(txn)), self.rows.writer.update
         return writing(
-            self.schema, "update", txn, update, key, new.given, new.compute, fields=new.given, computed=new.formulas
+            self.schema, _UPDATE, txn, update, key, new.given, new.compute, fields=new.given, computed=new.formulas
         )
 
     @overload  # generated
@@ -467,7 +476,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def delete(self, txn: AsyncWritable, key: object) -> Coroutine[Any, Any, bool]: ...
     def delete(self, txn: object, key: object) -> object:
         """Delete a row and its index entries. Return whether it existed."""
-        return writing(self.schema, "delete", txn, self._delete_one, key)
+        return writing(self.schema, _DELETE, txn, self._delete_one, key)
 
     async def _delete_one(self, txn: AsyncTransaction, key: object) -> bool:
         return await self.rows.writer.delete(txn, (key,)) == 1
@@ -480,7 +489,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         """Delete rows. Return how many existed."""
         layout = self.rows.layout
         delete = locking_missing_rows(txn, self.rows.writer.delete, lambda key: layout.row_key(layout.encoded(key)))
-        return writing_many(self.schema, "delete_many", txn, delete, "keys", keys)
+        return writing_many(self.schema, _DELETE_MANY, txn, delete, "keys", keys)
 
 
 class _Origin(NamedTuple):

@@ -23,7 +23,7 @@ from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.rows.revisions import Revisions
 from pytikv.model.storage.dispatch import AsyncWritable, Writable, writing
-from pytikv.model.table import Table
+from pytikv.model.table import PUT, Table
 
 R = TypeVar("R")
 
@@ -41,7 +41,7 @@ def put_version(txn: Any, table: Table[R], record: R, *, field: str = "version")
     another version or was deleted, and the errors of `Table.put`. Other writes change the version only if the table
     names the field as its `revision`.
     """
-    return writing(table.schema, "put", txn, _put_version, table, record, field)
+    return writing(table.schema, PUT, txn, _put_version, table, record, field)
 
 
 async def _put_version(txn: AsyncTransaction, table: Table[R], record: R, field: str) -> R:

@@ -20,7 +20,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.iterators import take_all
 from pytikv.calls.outcome import counted
@@ -52,9 +52,6 @@ from pytikv.model.errors import shown
 from pytikv.model.storage.table_schema import TableSchema
 from pytikv.observe.tables import METHOD_PREFIX
 
-if TYPE_CHECKING:
-    from pytikv.client.txn.option_types import TransactionOptions
-
 T = TypeVar("T")
 
 BlockingReader = Transaction | Snapshot
@@ -64,15 +61,29 @@ AsyncReadable = AsyncTransaction | AsyncSnapshot | AsyncTransactionClient
 Writable = Transaction | TransactionClient
 AsyncWritable = AsyncTransaction | AsyncTransactionClient
 Work = Callable[..., Coroutine[Any, Any, T]]
-_Attempt = Callable[[AsyncTransaction, str, str, object], Coroutine[Any, Any, Any]]
 
 # `isinstance` is faster with tuples than with unions.
 _BLOCKING: Final = (Transaction, Snapshot)
 _ASYNC: Final = (AsyncTransaction, AsyncSnapshot)
 _SNAPSHOTS: Final = (Snapshot, AsyncSnapshot)
 _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
+_READ_ONLY: Final = "a snapshot is read-only: write in a transaction (with db.begin() as txn), or pass the client"
 _LOCKABLE_BYTES: Final = 7000
 """A store may refuse the lock of a longer key, as it would refuse the row."""
+
+
+class WriteNeeds(NamedTuple):
+    """The facts about a write that decide the isolation and the retries of a client's own transaction."""
+
+    name: str
+    """For metrics, traces and messages. Nothing follows from it."""
+    may_extend_expiry: bool = False
+    has_many_rows: bool = False
+    deletes: bool = False
+    takes_key: bool = False
+    """Whether the first argument of its work is the key of its row."""
+    is_query: bool = False
+    """Whether it finds its rows by conditions, and not by their keys."""
 
 
 def reader_of(txn: object) -> BlockingReader | AsyncReader:
@@ -186,66 +197,69 @@ def reading_long(table: TableSchema, operation: str, txn: object, work: Work[T],
 
 def writing(
     table: TableSchema,
-    operation: str,
+    needs: WriteNeeds,
     txn: object,
     work: Work[T],
     *args: object,
     fields: Iterable[str] | None = None,
     computed: Iterable[str] = (),
-    is_query: bool = False,
     first_try: Work[T] | None = None,
 ) -> Any:
     """Like `reading`, for `work` that writes whole rows, or only `fields` and those that are `computed` from the row.
 
-    With a client, it may run several times. `is_query`: it finds its rows by conditions, and not by their keys.
-    A client runs `first_try` before `work`, which then runs only if a key that `first_try` has not read may be taken.
+    A client may run it several times. It runs `first_try` first, and then `work` only if an unread key may be taken.
     """
     if isinstance(txn, AsyncTransaction):
         given = None if fields is None else frozenset(fields)
         intent = Intent(writes=True, fields=given, is_derived=table.is_entry, computed=frozenset(computed))
-        return in_order(txn, recorded, table, operation, txn, work, *args, intent=intent)
+        return in_order(txn, recorded, table, needs.name, txn, work, *args, intent=intent)
     if isinstance(txn, Transaction):
-        return reading(table, operation, txn, work, *args)
-    if isinstance(txn, _SNAPSHOTS):
-        raise WrongType("a snapshot is read-only: write in a transaction (with db.begin() as txn), or pass the client")
+        core, rt, is_recorded = unwrap(txn)
+        return rt.run(recorded(table, needs.name, core, work, *args) if is_recorded else work(core, *args))
     if not isinstance(txn, _CLIENTS):
-        raise no_transaction(txn)
+        raise WrongType(_READ_ONLY) if isinstance(txn, _SNAPSHOTS) else no_transaction(txn)
     db = core_of(txn)
-    check_write(backend_of(db), operation, table.name)
+    check_write(backend_of(db), needs.name, table.name)
+    run = _runner(db, table, needs)
+    # The client tells the calls of a crowd from others by their arguments.
+    subject = (table.name, needs.name, args[0] if needs.takes_key else None)
 
+    def attempt(own: AsyncTransaction, *_: object) -> Coroutine[Any, Any, T]:
+        return recorded(table, needs.name, own, work, *args)
+
+    async def unread_attempt(own: AsyncTransaction, *_: object) -> tuple[T, bool]:
+        assert first_try is not None
+        return await recorded(table, needs.name, own, first_try, *args), await commit_if_new(own)
+
+    running = run(attempt, *subject) if first_try is None else _unless_taken(run, unread_attempt, attempt, subject)
+    return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
+
+
+def _runner(db: AsyncTransactionClient, table: TableSchema, needs: WriteNeeds) -> Work[Any]:
+    """Return `db.run` with the isolation and the retries that a write needs."""
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
-    options: TransactionOptions = {"causal": True}
-    may_extend = table.expires is not None and operation.startswith(("put", "update", "upsert"))
-    if not is_query and not may_extend:
+    options: dict[str, Any] = {"causal": True}
+    may_extend = needs.may_extend_expiry and table.expires is not None
+    if not needs.is_query and not may_extend:
         # A write by key locks all that it relies on, so a check of its reads would only cost time. But no lock keeps a
         # row from expiring.
         options["isolation"] = "SI"
 
-    # The client tells the calls of a crowd from others by their arguments.
-    subject = (table.name, operation, args[0] if operation in ("update", "delete") and not is_query else None)
-
     # A pessimistic query reads newer rows than its search saw. Only a serializable commit checks that both agree.
-    has_many_rows = txn.config.isolation == "serializable" if is_query else operation.endswith("_many")
+    has_many_rows = db.config.isolation == "serializable" if needs.is_query else needs.has_many_rows
+    # The delete of a row with children asks for locks if it must be repeated.
+    if has_many_rows or needs.deletes:
+        return functools.partial(run_escalating, db, has_many_rows=has_many_rows, **options)
+    return functools.partial(db.run, **options)
 
-    def attempt(own: AsyncTransaction, *_: object) -> Coroutine[Any, Any, T]:
-        return recorded(table, operation, own, work, *args)
 
-    async def unread_attempt(own: AsyncTransaction, *_: object) -> tuple[T, bool]:
-        assert first_try is not None
-        return await recorded(table, operation, own, first_try, *args), await commit_if_new(own)
-
-    def run(attempt: _Attempt) -> Coroutine[Any, Any, Any]:
-        # The delete of a row with children asks for locks if it must be repeated.
-        if has_many_rows or operation.startswith("delete"):
-            return run_escalating(db, attempt, *subject, has_many_rows=has_many_rows, **options)
-        return db.run(attempt, *subject, **options)
-
-    running = run(attempt) if first_try is None else _unless_taken(run, unread_attempt, attempt)
-    return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
+async def _unless_taken(run: Work[Any], unread: Work[tuple[T, bool]], attempt: Work[T], subject: Sequence[Any]) -> Any:
+    result, is_stored = await run(unread, *subject)
+    return result if is_stored else await run(attempt, *subject)
 
 
 def writing_many(
-    table: TableSchema, operation: str, txn: object, work: Work[T], name: str, values: Iterable[object], *args: object
+    table: TableSchema, needs: WriteNeeds, txn: object, work: Work[T], name: str, values: Iterable[Any], *args: object
 ) -> Any:
     """Like `writing`, for `work` that writes the `values` of the parameter `name`, which may be an iterator."""
     items = listed(name, values)
@@ -255,7 +269,7 @@ def writing_many(
         note_source(own, values)
         return result
 
-    return writing(table, operation, txn, write)
+    return writing(table, needs, txn, write)
 
 
 def locking_missing_rows(txn: object, work: Work[T], row_key_of: Callable[[Any], bytes]) -> Work[T]:
@@ -276,18 +290,12 @@ def locking_missing_rows(txn: object, work: Work[T], row_key_of: Callable[[Any],
     return write
 
 
-async def _unless_taken(run: Work[Any], unread_attempt: Work[tuple[T, bool]], attempt: Work[T]) -> Any:
-    result, is_stored = await run(unread_attempt)
-    return result if is_stored else await run(attempt)
-
-
 def locking(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
-    """Like `writing`, for `work` that locks rows for later calls. Raises WrongType for a client."""
+    """Like `reading`, for `work` that locks rows for later calls. Raises WrongType for a client or a snapshot."""
     refuse_client(operation, txn)
-    if isinstance(txn, AsyncTransaction):
-        # The program gets the rows, so this is a read.
-        return reading(table, operation, txn, work, *args)
-    return writing(table, operation, txn, work, *args)
+    if isinstance(txn, _SNAPSHOTS):
+        raise WrongType(_READ_ONLY)
+    return reading(table, operation, txn, work, *args)
 
 
 def recorded(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Final
 
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -16,10 +16,13 @@ from pytikv.model.queries.language.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.writing.atomic import AtomicChange
 from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, changed_relative
-from pytikv.model.storage.dispatch import Work, on_whole_table, writing
+from pytikv.model.storage.dispatch import Work, WriteNeeds, on_whole_table, writing
 from pytikv.model.storage.walk import OnProgress, Pace
 
 Result = Callable[[Any], object]
+
+_UPDATE: Final = WriteNeeds("update", is_query=True, may_extend_expiry=True)
+_DELETE: Final = WriteNeeds("delete", is_query=True, deletes=True)
 
 
 class Writes:
@@ -44,14 +47,12 @@ class Writes:
         rows.records.report_impossible(assignments.given, strict=True)
         self._require_condition("update")
         run = self._atomic(assignments, result)
-        return writing(
-            rows.schema, "update", txn, run, fields=assignments.given, computed=assignments.formulas, is_query=True
-        )
+        return writing(rows.schema, _UPDATE, txn, run, fields=assignments.given, computed=assignments.formulas)
 
     def delete(self, txn: object, result: Result | None = None) -> object:
         """See `Select.delete`. With `result`, return a list of what it makes of each old record."""
         self._require_condition("delete")
-        return writing(self._rows.schema, "delete", txn, self._atomic(None, result), is_query=True)
+        return writing(self._rows.schema, _DELETE, txn, self._atomic(None, result))
 
     def _atomic(self, assignments: Assignments[Any] | None, result: Result | None) -> Work[object]:
         # Records are returned in the order that the query asks for.

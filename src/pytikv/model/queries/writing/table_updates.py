@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable, Mapping
-from typing import Any, Generic, TypeVar, cast, overload
+from typing import Any, Final, Generic, TypeVar, cast, overload
 
 from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.errors import WrongType
@@ -13,9 +13,12 @@ from pytikv.model.queries.language.columns import Column, name_of
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.dispatch import AsyncWritable, Writable, listed, locking_missing_rows, writing
+from pytikv.model.storage.dispatch import AsyncWritable, Writable, WriteNeeds, listed, locking_missing_rows, writing
 
 R = TypeVar("R")
+
+_UPSERT: Final = WriteNeeds("upsert", may_extend_expiry=True)
+_UPDATE_MANY: Final = WriteNeeds("update_many", may_extend_expiry=True, has_many_rows=True)
 
 
 class TableUpdates(Generic[R]):
@@ -91,7 +94,7 @@ class TableUpdates(Generic[R]):
         ).run
         # With the key among the fields, even an insert without changes makes the put of another task stale.
         computed = (*new.formulas, *rows.schema.key_fields)
-        return writing(rows.schema, "upsert", txn, run, fields=new.given, computed=computed)
+        return writing(rows.schema, _UPSERT, txn, run, fields=new.given, computed=computed)
 
     @overload  # generated
     def update_many(self, txn: Writable, changes: Mapping[Any, Mapping[str, object]]) -> list[R | None]: ...
@@ -113,7 +116,7 @@ class TableUpdates(Generic[R]):
         computed = {name for _, new in each for name in new.formulas}
         layout, update = self.rows.layout, self.rows.writer.update_each
         write = locking_missing_rows(txn, update, lambda one: layout.row_key(layout.encoded(one[0])))
-        return writing(self.rows.schema, "update_many", txn, write, updates, fields=given, computed=computed)
+        return writing(self.rows.schema, _UPDATE_MANY, txn, write, updates, fields=given, computed=computed)
 
     def _assignments(self, changes: Mapping[str, object]) -> Assignments[R]:
         """Return changes after the checks that need no row."""
