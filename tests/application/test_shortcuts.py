@@ -107,8 +107,9 @@ def unique_values_that_were_not_prefetched_count_as_free(monkeypatch):
 
 def refused_insert_is_not_repeated_with_a_read(monkeypatch):
     async def put_unread(writer, txn, record, must_be_new=False):
-        write = writer.request(INSERT if must_be_new else PUT, PROGRAM, (record,))
-        write.may_assume_new = must_be_new
+        write = writer.request(
+            INSERT if must_be_new else PUT, PROGRAM, (record,), changes.Write.Options(may_assume_new=must_be_new)
+        )
         return (await writer.way.run(txn, write))[0].record
 
     monkeypatch.setattr(Writer, "put_unread", put_unread)

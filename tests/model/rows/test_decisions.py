@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from pytikv.model import RowError, RowExists, Sequence, StaleRow, Table, UniqueViolation
-from pytikv.model.rows.changes import DELETE, INSERT, PUT, UPDATE, RowChange, apply_updates, decide, revise
+from pytikv.model.rows.changes import DELETE, INSERT, PUT, UPDATE, RowChange, Write, apply_updates, decide, revise
 from pytikv.model.rows.expiry import is_expired, time_at
 from pytikv.model.storage import registry
 from pytikv.types import Timestamp
@@ -60,8 +60,8 @@ def pairs_of(table, records):
 def decided(table, store, kind, given, changes=None, ts=NOW_TS, has_new_id=False):
     """Return the pairs that a request changes, without late notes. The dict `store` answers every read."""
     rows, steps = inner_table(table), writer_of(table).way.steps
-    write = rows.writer.request(kind)
-    write.start_ts, write.now_ts, write.fields, write.seen = ts, NOW_TS, changes or {}, dict(store)
+    write = rows.writer.request(kind, options=Write.Options(changes or {}))
+    write.start_ts, write.now_ts, write.seen = ts, NOW_TS, dict(store)
     if kind in (PUT, INSERT):
         write.rows = [write.encoded(record, has_new_id) for record in given]
     else:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.errors import TransactionTooLarge
 from pytikv.model.catalog.duties import Duty
@@ -67,29 +67,39 @@ class RowChange(Generic[R]):
 
 
 class Write(Generic[R]):
-    """One request to one table, with all that its steps have learned so far."""
+    """One write to one table. `kind`, `source`, `records` and `options` are the request. Its steps learn the rest."""
 
-    fields: Mapping[str, Any] = {}
-    """The changes of an update that are the same for all rows."""
-    compute: Callable[[R], Mapping[str, Any] | None] | None = None
-    """Returns further changes for an old record, or None to leave its row alone."""
-    refreshed: Collection[str] = ()
-    """The fields that an update stores as the class reads them, even if it does not change them."""
-    version = 0
-    """The lowest version that an update stores."""
-    trim: Callable[[bytes], bytes] | None = None
-    """Takes retired fields out of each value that an update stores. No index may contain them."""
-    judges_expiry = True
-    if_expired: bool | None = None
-    """Limits an update or delete to the rows that are expired (True), or are not (False)."""
-    reads_groups = False
-    """Whether a delete or a put reads the whole old rows, because its caller needs them."""
-    may_assume_new = False
-    """Whether the commit may check that the keys of an inserted row are free, in place of a read."""
+    class Options(NamedTuple):
+        """What a caller asks of a write, beside its kind, its source and its rows."""
+
+        fields: Mapping[str, Any] = {}
+        """The changes of an update that are the same for all rows."""
+        compute: Callable[[Any], Mapping[str, Any] | None] | None = None
+        """Returns further changes for an old record, or None to leave its row alone."""
+        refreshed: Collection[str] = ()
+        """The fields that an update stores as the class reads them, even if it does not change them."""
+        version: int = 0
+        """The lowest version that an update stores."""
+        trim: Callable[[bytes], bytes] | None = None
+        """Takes retired fields out of each value that an update stores. No index may contain them."""
+        judges_expiry: bool = True
+        if_expired: bool | None = None
+        """Limits a write to the rows that are expired (True), or are not (False). An update must not revive a row."""
+        reads_groups: bool = False
+        """Whether a delete or a put reads the whole old rows, because its caller needs them."""
+        may_assume_new: bool = False
+        """Whether the commit may check that the keys of an inserted row are free, in place of a read."""
+        has_revisions: bool = False
+        """Whether rows that come encoded have got their revisions already."""
+
+    PLAIN: Final = Options()
+
     is_assumed_new = False
-    """Whether the write has left that check to the commit."""
+    """Whether the write has used `may_assume_new`."""
     has_old_rows_at_hand = False
     """Whether the transaction has already read or written the rows, so that reading them takes no request."""
+    stamps: Sequence[Stamp] = ()
+    """The participants' hooks `stamp`."""
     foresights: Sequence[Callable[[Write[Any]], Iterable[bytes]]] = ()
     """The participants' hooks `keys_ahead`."""
     keeps_unknown = False
@@ -105,15 +115,15 @@ class Write(Generic[R]):
     is_strict = False
 
     def __init__(
-        self, kind: str, source: str, encoder: Encoder[R], duty: Duty, stamps: Sequence[Stamp], records: Sequence[R]
+        self, kind: str, source: str, records: Sequence[R], options: Options, encoder: Encoder[R], duty: Duty
     ) -> None:
-        self.kind = kind
-        self.source = source
+        self.kind: Final = kind
+        self.source: Final = source
+        self.records: Final = records
+        """The records of a put or insert, unless its rows come encoded."""
+        self.options = options
         self.encoder = encoder
         self.duty = duty
-        self.stamps = stamps
-        self.records = records
-        """The records of a put or insert, unless its rows come encoded."""
         self.rows: list[RowChange[R]] = []
         self.seen: dict[bytes, bytes | None] = {}
         """The values that were read. None: the key does not exist."""
@@ -159,7 +169,7 @@ class Write(Generic[R]):
 
     def given_changes(self) -> list[Mapping[str, Any]]:
         """Return the changes of an update that are known before its read: those of each row, or those for all."""
-        return [row.fields for row in self.rows if row.fields is not None] or [self.fields]
+        return [row.fields for row in self.rows if row.fields is not None] or [self.options.fields]
 
     def written(self) -> list[tuple[RowChange[R], NewRow[R]]]:
         """Return the rows that are not deleted, each with its new form."""
@@ -190,11 +200,11 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
 
     Raises TransactionTooLarge as soon as the rows exceed `limit_bytes`, since all of them may not fit into memory.
     """
-    encoder, changed = write.encoder, []
+    encoder, options, changed = write.encoder, write.options, []
     size_bytes = 0
     for row in write.rows:
         assert row.old is not None
-        changes, compute = write.fields, write.compute
+        changes, compute = options.fields, options.compute
         if row.fields is not None:
             changes, compute = row.fields, row.compute
         if compute is not None:
@@ -204,7 +214,7 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
                 continue
             changes = {**changes, **computed}
         row.new, row.old = encoder.updated(
-            row.old, write.seen, changes, write.version, write.stamped, write.is_strict, write.refreshed
+            row.old, write.seen, changes, options.version, write.stamped, write.is_strict, options.refreshed
         )
         changed.append(row)
         if limit_bytes is not None and len(write.rows) > 1:
@@ -221,7 +231,7 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
 def _written_bytes(write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
     """Return at least how many bytes the update of a row writes. An entry that the row keeps is not written."""
     values = [new.puts[place] for place in write.encoder.stored.places(new.encoded_key)]
-    size_bytes = sum(map(len, values if write.trim is None else map(write.trim, values)))
+    size_bytes = sum(map(len, values if write.options.trim is None else map(write.options.trim, values)))
     # Only an index over elements can take far more than the values, so only then are the old entries worth computing.
     if len(new.entries) > len(write.encoder.schema.indexes) and old.record is not None:
         with contextlib.suppress(RowError):
@@ -246,9 +256,9 @@ def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
         for row, new in write.written():
             assert row.old is not None
             encoder.suit_other_releases(row.old, new, write.seen, duty)
-    if write.trim is not None:
+    if (trim := write.options.trim) is not None:
         for row, new in write.written():
-            new.puts.update((place, write.trim(new.puts[place])) for place in encoder.stored.places(row.encoded_key))
+            new.puts.update((place, trim(new.puts[place])) for place in encoder.stored.places(row.encoded_key))
     if duty.layout is not encoder.layout:
         follow_duty(write)
     return requested

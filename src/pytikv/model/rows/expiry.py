@@ -140,7 +140,7 @@ class Expiry(Participant):
         return {row.row_key for row in rows if is_expired(self.until(whole.get(row.row_key, row)), now)}
 
     async def examine(self, write: Write[Any], pending: Pending) -> None:
-        if write.judges_expiry and (old := [row.old for row in write.rows if row.old is not None]):
+        if write.options.judges_expiry and (old := [row.old for row in write.rows if row.old is not None]):
             write.now_ts = await read_ts(pending.txn)
             expired = await self.expired(pending.read, old, time_at(write.now_ts), pending.txn)
             for row in write.rows:

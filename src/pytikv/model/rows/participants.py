@@ -100,7 +100,7 @@ class Steps:
     def first_keys(self, write: Write[Any]) -> list[bytes]:
         """Return the keys of the one read: those of the old rows, and those that the participants name."""
         encoder, keys = write.encoder, []
-        if write.kind != PUT or self.old_fields or self.duty.indexes or write.reads_groups:
+        if write.kind != PUT or self.old_fields or self.duty.indexes or write.options.reads_groups:
             keys = [row.row_key for row in write.rows]
             if encoder.schema.groups and self._reads_groups(write):
                 keys += [place for row in write.rows for place in encoder.stored.places(row.encoded_key)[1:]]
@@ -109,7 +109,7 @@ class Steps:
         return keys
 
     def _reads_groups(self, write: Write[Any]) -> bool:
-        if write.kind == UPDATE or write.reads_groups:
+        if write.kind == UPDATE or write.options.reads_groups:
             return True
         if write.kind == DELETE or write.is_pessimistic:
             return False

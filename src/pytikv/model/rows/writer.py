@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.batches.record_batches import Item, Operation
@@ -28,6 +28,8 @@ from pytikv.model.storage.stored_rows import StoredRow
 
 R = TypeVar("R")
 Compute = Callable[[Any], Mapping[str, Any] | None]
+
+_UNREAD: Final = Write.Options(may_assume_new=True)
 
 
 class Writer(Generic[R]):
@@ -59,45 +61,50 @@ class Writer(Generic[R]):
         self.way.add(participant)
         self.put_needs_old_row |= participant.judges_puts
 
-    def request(self, kind: str, source: str = PROGRAM, records: Sequence[R] = ()) -> Write[R]:
+    def request(
+        self, kind: str, source: str = PROGRAM, records: Sequence[R] = (), options: Write.Options = Write.PLAIN
+    ) -> Write[R]:
         """Return a write without rows."""
-        steps = self.way.steps
-        return Write(kind, source, self.encoder, steps.duty, steps.stamp, records)
+        write = Write(kind, source, records, options, self.encoder, self.way.steps.duty)
+        write.stamps = self.way.steps.stamp
+        return write
 
     def take_over(self, write: Write[R]) -> None:
         """Adapt a write of the same class that was requested before its store was known; see `bindings`."""
-        source, stamps, steps = write.encoder, write.stamps, self.way.steps
+        source, steps = write.encoder, self.way.steps
         write.encoder, write.duty, write.stamps = self.encoder, steps.duty, steps.stamp
         if write.records:
+            # The write encodes its records anew when it finds no rows.
             write.rows = []
         elif write.kind not in (PUT, INSERT):
             if steps.stamp:
                 self._refuse_owned_changes(write)
         elif self.recoder is None or self.recoder.source is not source:
-            has_revision = any(isinstance(getattr(stamp, "__self__", None), Revisions) for stamp in stamps)
             for row, new in write.written():
-                row.new = self._encoded_again(write, source, new, has_revision)
+                row.new = self._encoded_again(write, source, new)
         elif self.recoder.changes_rows:
             for row, new in write.written():
                 row.new = self.recoder.row(new)
 
     def _refuse_owned_changes(self, write: Write[R]) -> None:
         """Keep an update from the fields that the table sets, although the class may not declare that."""
-        changing: list[Write[R] | RowChange[R]] = [write, *(row for row in write.rows if row.fields is not None)]
-        for one in changing:
-            self._refuse_owned(one.fields or {})
-            if one.compute is not None:
-                one.compute = self._checking(one.compute)
+        self._refuse_owned(write.options.fields)
+        if write.options.compute is not None:
+            write.options = write.options._replace(compute=self._checking(write.options.compute))
+        for row in write.rows:
+            self._refuse_owned(row.fields or {})
+            if row.compute is not None:
+                row.compute = self._checking(row.compute)
 
-    def _encoded_again(self, write: Write[R], source: Encoder[R], new: NewRow[R], has_revision: bool) -> NewRow[R]:
+    def _encoded_again(self, write: Write[R], source: Encoder[R], new: NewRow[R]) -> NewRow[R]:
         # The program may have changed the record since the batch has encoded it.
         record = source.stored.record(new.row_key, [new.puts[one] for one in source.stored.places(new.encoded_key)])
-        if self.revisions is not None and not has_revision:
+        if self.revisions is not None and not write.options.has_revisions:
             record = self.revisions.stamp(write, record)
         return self.encoder.again(new, record)
 
-    def _of_keys(self, kind: str, keys: Iterable[Any]) -> Write[R]:
-        write, layout = self.request(kind), self._layout
+    def _of_keys(self, kind: str, keys: Iterable[Any], options: Write.Options = Write.PLAIN) -> Write[R]:
+        write, layout = self.request(kind, options=options), self._layout
         for key in keys:
             encoded = layout.encoded(key)
             row: RowChange[R] = RowChange(encoded, layout.row_key(encoded))
@@ -105,8 +112,9 @@ class Writer(Generic[R]):
             write.rows.append(row)
         return write
 
-    def _of_rows(self, kind: str, source: str, rows: Iterable[NewRow[R]]) -> Write[R]:
-        write = self.request(kind, source)
+    def _of_rows(self, kind: str, source: str, rows: Iterable[NewRow[R]], reads_groups: bool = False) -> Write[R]:
+        options = Write.Options(reads_groups=reads_groups, has_revisions=self.revisions is not None)
+        write = self.request(kind, source, options=options)
         write.rows = [RowChange(new.encoded_key, new.row_key, new) for new in rows]
         return write
 
@@ -116,8 +124,8 @@ class Writer(Generic[R]):
 
     async def put_unread(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
         """Like `put_one`, but the row needs no read. The commit raises KeyExists if it has a taken key."""
-        write = self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))
-        write.may_assume_new = must_be_new
+        options = _UNREAD if must_be_new else Write.PLAIN
+        write = self.request(INSERT if must_be_new else PUT, PROGRAM, (record,), options)
         try:
             return (await self.way.run(txn, write))[0].record
         except (RowError, SchemaError):
@@ -157,7 +165,8 @@ class Writer(Generic[R]):
     ) -> R | None:
         """Change fields of a row. Return the new row, or None if there is none. Raises the errors of `put`."""
         self.check_changes(changes)
-        updated = await self.way.run(txn, self._changing(self._of_keys(UPDATE, (key,)), changes, compute))
+        options = Write.Options(changes, compute and self._checking(compute), if_expired=False)
+        updated = await self.way.run(txn, self._of_keys(UPDATE, (key,), options))
         if not updated:
             self.encoder.records.report_impossible(changes, is_strict(txn))
             return None
@@ -167,7 +176,7 @@ class Writer(Generic[R]):
         self, txn: AsyncTransaction, updates: Sequence[tuple[Any, Mapping[str, Any], Compute | None]]
     ) -> list[R | None]:
         """Like `update`, for several keys in one write. The caller has checked the names of all changed fields."""
-        write = self._changing(self._of_keys(UPDATE, [key for key, _, _ in updates]), {}, None)
+        write = self._of_keys(UPDATE, [key for key, _, _ in updates], Write.Options(if_expired=False))
         rows = list(write.rows)
         taken: set[bytes] = set()
         for row, (key, changes, compute) in zip(rows, updates, strict=True):
@@ -197,17 +206,11 @@ class Writer(Generic[R]):
         Everything else keeps its bytes, since programs of several releases may run at once. A row also keeps its
         version, so that `migrate` finds it, unless `version` is higher. Without changes it keeps its revision too.
         """
-        write = self.request(UPDATE, PROGRAM if changes or compute else UPKEEP)
+        checked = compute and self._checking(compute)
+        options = Write.Options(changes, checked, refreshed, version, trim, skips_expired, if_expired=False)
+        write = self.request(UPDATE, PROGRAM if changes or compute else UPKEEP, options=options)
         write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
-        write.version, write.judges_expiry, write.trim, write.refreshed = version, skips_expired, trim, refreshed
-        return await self.way.run(txn, self._changing(write, changes, compute), within)
-
-    def _changing(self, write: Write[R], changes: Mapping[str, Any], compute: Compute | None) -> Write[R]:
-        # An expired row stays as it is, even if the change would extend its time.
-        write.fields, write.if_expired = changes, False
-        if compute is not None:
-            write.compute = self._checking(compute)
-        return write
+        return await self.way.run(txn, write, within)
 
     def _checking(self, compute: Compute) -> Compute:
         return lambda record: self._checked(compute(record))
@@ -233,9 +236,8 @@ class Writer(Generic[R]):
         self, txn: AsyncTransaction, encoded_keys: Sequence[bytes], within: Pending
     ) -> list[StoredRow]:
         """Like `delete_at`, by encoded keys. Return the deleted rows with all their groups."""
-        write = self.request(DELETE)
+        write = self.request(DELETE, options=Write.Options(judges_expiry=False, reads_groups=True))
         write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
-        write.judges_expiry, write.reads_groups = False, True
         await self.way.run(txn, write, within)
         return [row.old for row in write.rows if row.old is not None]
 
@@ -250,9 +252,8 @@ class Writer(Generic[R]):
     async def _delete_at(
         self, txn: AsyncTransaction, row_keys: Collection[bytes], only_expired: bool, within: Pending | None
     ) -> list[RowChange[R]]:
-        write = self.request(DELETE)
+        write = self.request(DELETE, options=Write.Options(judges_expiry=only_expired, if_expired=only_expired or None))
         write.rows = [RowChange(self._layout.encoded_of_row(row_key), row_key) for row_key in row_keys]
-        write.judges_expiry, write.if_expired = only_expired, only_expired or None
         await self.way.run(txn, write, within)
         return write.rows
 
@@ -396,9 +397,8 @@ class Writer(Generic[R]):
 
     async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
         """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
-        write = self._of_rows(PUT, LOAD if rows and rows[0].is_loaded else PROGRAM, rows)
         checks = {new.row_key: new.check_old for new in rows if new.check_old is not None}
-        write.reads_groups = bool(checks)
+        write = self._of_rows(PUT, LOAD if rows and rows[0].is_loaded else PROGRAM, rows, reads_groups=bool(checks))
         await self.way.run(txn, write)
         if write.source == LOAD:
             kept = {row.row_key for row in write.rows if row.is_time_kept}

@@ -119,7 +119,7 @@ class Way:
             # The read must have the unique entries of all indexes, declared or not.
             if write.duty.layout is not write.encoder.layout:
                 follow_duty(write)
-            if steps.reads or write.kind == INSERT or write.reads_groups:
+            if steps.reads or write.kind == INSERT or write.options.reads_groups:
                 await way._read(write, steps, pending)
 
         try:
@@ -192,7 +192,7 @@ class Way:
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
         """Read the old rows and all keys that the participants name, in one request. An update gets its new rows."""
         keys = _first_keys(pending.txn, write, steps)
-        if write.may_assume_new and _can_commit_check(write, keys) and self._is_likely_new(write, pending.txn):
+        if write.options.may_assume_new and _can_commit_check(write, keys) and self._is_likely_new(write, pending.txn):
             write.is_assumed_new = True
             pending.assume_missing(write, keys)
         elif isinstance(pending.txn, SharedTransaction) and _are_only_new_ids(write, keys, pending):
@@ -210,7 +210,7 @@ class Way:
 
         stored = write.encoder.stored
         if not replaces:
-            write.rows = [row for row in write.rows if row.old and write.if_expired in (None, row.is_expired)]
+            write.rows = [row for row in write.rows if row.old and write.options.if_expired in (None, row.is_expired)]
         elif steps.old_fields and write.encoder.schema.groups:
             partial = [row for row in write.rows if row.old and stored.needs_groups(row.old, steps.old_fields)]
             await pending.fetch(write, [place for row in partial for place in stored.places(row.encoded_key)])
@@ -238,9 +238,10 @@ class Way:
 
         An update may go ahead if it replaces all of these values with constants.
         """
+        options = write.options
         for row in write.rows:
             assert row.old is not None
-            fields, compute = (write.fields, write.compute) if row.fields is None else (row.fields, row.compute)
+            fields, compute = (options.fields, options.compute) if row.fields is None else (row.fields, row.compute)
             checks.require_update(backend, row.row_key, row.old.values, () if compute else fields)
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:

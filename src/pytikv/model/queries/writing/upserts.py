@@ -27,6 +27,7 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import INSERT, PROGRAM, UPDATE, RowChange, Write
 from pytikv.model.rows.pending import Pending
 from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
+from pytikv.model.rows.writer import Compute
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.settings.strictness import warn_caller
@@ -150,10 +151,10 @@ class Upsert(Generic[R]):
             # No row has an id that is still to be taken.
             return None
         rows = self._rows
-        update = self._update_of(insert.rows[0].encoded_key, insert)
+        unset = self._unset_key_fields()
+        compute = functools.partial(self._refuse_replacement, unset[0]) if unset else self._compute()
+        update = self._update_of(insert.rows[0].encoded_key, insert, compute)
         update.rows[0].given = given_key(rows.records.picker(rows.schema.key_fields)(self._record))
-        if unset := self._unset_key_fields():
-            update.compute = functools.partial(self._refuse_replacement, unset[0])
         await self._read_first(txn, insert, *rows.writer.way.first_keys(txn, update))
         return await self._updated(txn, update)
 
@@ -185,8 +186,7 @@ class Upsert(Generic[R]):
         layout = self._rows.layout
         key, _ = layout.read_entry(index, entry_key, value)
         encoded = layout.encoded_key(key)
-        update = self._update_of(encoded, insert)
-        compute = update.compute
+        compute = self._compute()
         is_outdated = False
 
         def if_it_has_the_entry(record: R) -> Mapping[str, Any] | None:
@@ -197,8 +197,7 @@ class Upsert(Generic[R]):
                 return None
             return {} if compute is None else compute(record)
 
-        update.compute = if_it_has_the_entry
-        stored = await self._updated(txn, update)
+        stored = await self._updated(txn, self._update_of(encoded, insert, if_it_has_the_entry))
         if is_outdated:
             await self._rows.catalog.doubt(txn, index.name)
         elif stored is not None:
@@ -218,18 +217,19 @@ class Upsert(Generic[R]):
                 keys = [*keys, *of_insert]
         await Pending(txn).fetch(insert, dict.fromkeys(keys), ahead)
 
-    def _update_of(self, encoded_key: bytes, insert: Write[R]) -> Write[R]:
+    def _update_of(self, encoded_key: bytes, insert: Write[R], compute: Compute | None) -> Write[R]:
         """Return the update of a row, which shares its reads with the insert."""
-        changes = self._changes
-        update = self._rows.writer.request(UPDATE)
+        options = Write.Options(self._changes.given, compute, if_expired=False)
+        update = self._rows.writer.request(UPDATE, options=options)
         update.rows = [RowChange(encoded_key, self._rows.layout.row_key(encoded_key))]
-        update.fields, update.compute = changes.given, changes.compute
-        update.seen, update.if_expired = insert.seen, False
-        if not changes.given and not changes.formulas:
-            update.compute = lambda record: None
-        elif self._warns:
-            update.compute = self._warn_of_resets
+        update.seen = insert.seen
         return update
+
+    def _compute(self) -> Compute | None:
+        if not self._changes.given and not self._changes.formulas:
+            # An update without changes would still write the row.
+            return lambda record: None
+        return self._warn_of_resets if self._warns else self._changes.compute
 
     def _warn_of_resets(self, stored: R) -> Mapping[str, Any]:
         """Look at the stored row in place of the formulas, of which a call without `update` has none."""
