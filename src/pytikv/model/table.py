@@ -24,9 +24,10 @@ of its own, with retries.
 
 from __future__ import annotations
 
+import functools
 import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, overload
 
 from pytikv.calls.iterators import take_all
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
@@ -59,8 +60,6 @@ from pytikv.model.references.relations import Relations
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import IdSequence
 from pytikv.model.rows.new_rows import Encoder
-from pytikv.model.rows.row_checks import Checks, RowChecks
-from pytikv.model.rows.updated import Updated
 from pytikv.model.select import Select
 from pytikv.model.storage.dispatch import (
     AsyncReadable,
@@ -187,35 +186,38 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         warn_of_tuple(name, "unique", unique)
         warn_of_tuple(name, "index", index)
         records = records_of(cls, name, codec or "json")
-        unique, index = declared_indexes(records, unique), declared_indexes(records, index)
-        self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "groups": groups}
-        self._options.update(shards=shards, keys=keys, prefix=prefix, expires=expires)
-        self._options["checks"] = declared_checks(records, checks)
-        self.schema: TableSchema = table_schema(records=records, **self._options)
+        indexes = {"unique": declared_indexes(records, unique), "index": declared_indexes(records, index)}
+        place: dict[str, Any] = {"name": name, "key": key, "shards": shards, "keys": keys, "prefix": prefix}
+        shape = {**place, **indexes, "groups": groups, "expires": expires, "checks": declared_checks(records, checks)}
+        self.schema: TableSchema = table_schema(records=records, **shape)
         self.cls, self.version = cls, version
         chosen, is_text = records.default_codec if codec is None else codec, self.schema.is_text
         row_codec = RowCodec(records, chosen, version=version, renamed=renamed, compress=compress, plain=is_text)
         layout = declared_layout(self.schema, records, row_codec)
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
+        # A pickle needs all arguments, and copies of those that the caller may change later.
+        copies = {"groups": self.schema.groups, "renamed": row_codec.renamed, "upgrade": dict(upgrade or {})}
+        rules = {"ids": ids, "revision": revision, "updated": updated, "refs": {}}
+        self._options = {**shape, **copies, **rules, "codec": codec, "compress": compress, "secret": secret}
+
         stored = StoredRows(layout, records, row_codec, self.upgrades)
         declaration = Declaration(layout, records, row_codec, self.upgrades.version if self.upgrades else 0)
         catalog = Catalog(declaration, stored, options=self._options)
-        self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision)
-        if updated is not None:
-            self.rows.writer.add(Updated(updated, self.schema, records, revision))
-        if self.schema.checks:
-            self.rows.writer.add(Checks(RowChecks(name, self.schema.checks, records.get)))
+        self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision, updated=updated)
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
-        # A pickle needs all arguments, and copies of those that the caller may change later.
-        self._options.update(groups=self.schema.groups, renamed=row_codec.renamed, upgrade=dict(upgrade or {}))
-        self._options.update(codec=codec, compress=compress, secret=secret, ids=ids, revision=revision, updated=updated)
-        self._options["refs"] = {} if refs is None else checked_refs(refs, self.rows)
-        self.references = Relations(self, self._options["refs"])
-        self.rows.writer.add(References(catalog, self.references.children, _indexed_rows))
+        self._add_references(refs)
         keep_code(self.schema, records, self._options["upgrade"])
-        origin = _Origin(self.references, {"cls": cls, "version": version, **self._options})
-        self.rows.origin, self.rows.bind = origin.reduce, origin.bound
+
+    def _add_references(self, refs: Refs | None) -> None:
+        """Connect the table with its relatives. This needs the finished table, because it may be its own parent."""
+        if refs is not None:
+            self._options["refs"] = checked_refs(refs, self.rows)
+        self.references = Relations(self, self._options["refs"])
+        self.rows.writer.add(References(self.rows.catalog, self.references.children, _indexed_rows))
+        arguments = {"cls": self.cls, "version": self.version, **self._options}
+        self.rows.origin = functools.partial(_reduced, self.references, arguments)
+        self.rows.bind = functools.partial(_bound, self.references, arguments)
 
     def __getstate__(self) -> dict[str, Any]:
         forget_decoders(self.cls)
@@ -492,25 +494,20 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         return writing_many(self.schema, _DELETE_MANY, txn, delete, "keys", keys)
 
 
-class _Origin(NamedTuple):
-    """Lets another process declare a table again, with the tables that its references and cascades need."""
+def _reduced(relations: Relations, arguments: dict[str, Any]) -> tuple[Any, ...]:
+    """Let another process declare a table's rows again, with the tables that its references and cascades need."""
+    forget_decoders(arguments["cls"])
+    family = relations.family()
+    own = [table for table in family if table.rows is relations.rows]
+    return _rows_of, (family, own[0] if own else arguments)
 
-    relations: Relations
-    arguments: dict[str, Any]
 
-    def reduce(self) -> tuple[Any, ...]:
-        """Return what `__reduce__` of the table's rows returns."""
-        forget_decoders(self.arguments["cls"])
-        family = self.relations.family()
-        own = [table for table in family if table.rows is self.relations.rows]
-        return _rows_of, (family, own[0] if own else self.arguments)
+def _bound(relations: Relations, arguments: dict[str, Any], schema: Schema) -> Rows[Any]:
+    """Return a table's rows under a stored schema. Raises SchemaError."""
+    # The import is here because many programs have no managed table.
+    from pytikv.model.managed.binding import bound
 
-    def bound(self, schema: Schema) -> Rows[Any]:
-        """Return the table's rows under a stored schema. Raises SchemaError."""
-        # The import is here because many programs have no managed table.
-        from pytikv.model.managed.binding import bound
-
-        return bound(self.relations, self.arguments, schema)
+    return bound(relations, arguments, schema)
 
 
 async def _indexed_rows(txn: AsyncReader, place: Place) -> Rows[Any]:

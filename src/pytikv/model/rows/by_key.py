@@ -36,7 +36,9 @@ from pytikv.model.rows.other_versions import OtherVersions
 from pytikv.model.rows.parts import part_for
 from pytikv.model.rows.pending import Pending, read_ahead_to_write
 from pytikv.model.rows.revisions import Revisions
+from pytikv.model.rows.row_checks import Checks, RowChecks
 from pytikv.model.rows.unset_keys import UnsetKeys, numbering_fields
+from pytikv.model.rows.updated import Updated
 from pytikv.model.rows.writer import Writer
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.stored_rows import Read, StoredRow
@@ -47,7 +49,7 @@ R = TypeVar("R")
 
 
 class Rows(Generic[R]):
-    """The rows of one table. Reads skip the expired ones. `ids` and `revision` are the arguments of its `Table`."""
+    """The rows of one table. Reads skip the expired ones. `ids`, `revision` and `updated` are as in `Table`."""
 
     omits_expiry = False
     """Whether the rows expire by a field that the class lacks."""
@@ -61,6 +63,7 @@ class Rows(Generic[R]):
         ids: object = None,
         revision: str | None = None,
         bindings: Bindings[Rows[R]] | None = None,
+        updated: str | None = None,
     ) -> None:
         self.bindings: Bindings[Rows[R]] = bindings or Bindings(encoder.schema.place, self._bound)
         self.on = self.bindings.on
@@ -97,6 +100,8 @@ class Rows(Generic[R]):
             UnsettledValues(),
             UniqueValues(),
             UncheckedValues(),
+            None if updated is None else Updated(updated, schema, records, revision),
+            Checks(RowChecks(schema.name, schema.checks, records.get)) if schema.checks else None,
         )
         self.writer: Writer[R] = Writer(
             encoder, self.catalog, self.other_versions, tuple(filter(None, participants)), self.bindings

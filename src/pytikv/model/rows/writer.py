@@ -28,7 +28,6 @@ from pytikv.model.storage.stored_rows import StoredRow
 
 R = TypeVar("R")
 Compute = Callable[[Any], Mapping[str, Any] | None]
-
 _UNREAD: Final = Write.Options(may_assume_new=True)
 
 

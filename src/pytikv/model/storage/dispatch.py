@@ -207,7 +207,7 @@ def writing(
 ) -> Any:
     """Like `reading`, for `work` that writes whole rows, or only `fields` and those that are `computed` from the row.
 
-    A client may run it several times. It runs `first_try` first, and then `work` only if an unread key may be taken.
+    With a client, it may run several times, or not at all if `first_try` commits and finds its unread keys free.
     """
     if isinstance(txn, AsyncTransaction):
         given = None if fields is None else frozenset(fields)
