@@ -197,7 +197,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
         # A pickle needs all arguments, and copies of those that the caller may change later.
         copies = {"groups": self.schema.groups, "renamed": row_codec.renamed, "upgrade": dict(upgrade or {})}
-        rules = {"ids": ids, "revision": revision, "updated": updated, "refs": {}}
+        rules: dict[str, Any] = {"ids": ids, "revision": revision, "updated": updated, "refs": {}}
         self._options = {**shape, **copies, **rules, "codec": codec, "compress": compress, "secret": secret}
 
         stored = StoredRows(layout, records, row_codec, self.upgrades)

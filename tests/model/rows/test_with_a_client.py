@@ -12,6 +12,7 @@ import pytikv
 from pytikv.model import RowExists, Table, UniqueViolation
 from pytikv.model.batch import multi_get
 from pytikv.model.patterns import Counter, Lease
+from pytikv.model.storage import dispatch
 
 
 @dataclasses.dataclass
@@ -83,3 +84,44 @@ def test_the_early_read_of_a_unique_value_adds_no_error_to_an_update(db, keys, k
     table = Table("user", User, key="id", unique=["email"], keys=keys)
     earliest = datetime.datetime.min.replace(tzinfo=datetime.timezone(datetime.timedelta(hours=5)))
     assert table.update(db, 1, email=10**5000 if kind == "huge" else earliest) is None
+
+
+@dataclasses.dataclass
+class Ticket:
+    id: int
+    seat: int = 0
+    until: datetime.datetime | None = None
+
+
+@pytest.mark.parametrize(
+    ("write", "subject", "isolation", "has_many_rows"),
+    [
+        (lambda t, db: t.put(db, Ticket(1)), ("put", None), None, None),
+        (lambda t, db: t.put_many(db, [Ticket(1)]), ("put_many", None), None, True),
+        (lambda t, db: t.insert(db, Ticket(1)), ("insert", None), "SI", None),
+        (lambda t, db: t.insert_many(db, [Ticket(1)]), ("insert_many", None), "SI", True),
+        (lambda t, db: t.update(db, 1, seat=2), ("update", 1), None, None),
+        (lambda t, db: t.update_many(db, {1: {"seat": 2}}), ("update_many", None), None, True),
+        (lambda t, db: t.upsert(db, Ticket(1)), ("upsert", None), None, None),
+        (lambda t, db: t.delete(db, 1), ("delete", 1), "SI", False),
+        (lambda t, db: t.delete_many(db, [1]), ("delete_many", None), "SI", True),
+        (lambda t, db: t.select(id=1).update(db, seat=2), ("update", None), None, True),
+        (lambda t, db: t.select(id=1).delete(db), ("delete", None), None, True),
+    ],
+)
+def test_each_write_gets_its_isolation_and_retries(strict_db, monkeypatch, write, subject, isolation, has_many_rows):
+    """An isolation of None is the client's. Without `has_many_rows`, the write never takes locks."""
+    tickets, runs = Table("ticket", Ticket, key="id", expires="until"), []
+    tickets.put(strict_db, Ticket(0))
+
+    def noting(run):
+        def noted(db, attempt, *args, **options):
+            runs.append((args[1:], options.get("isolation"), options.get("has_many_rows")))
+            return run(db, attempt, *args, **options)
+
+        return noted
+
+    monkeypatch.setattr(pytikv.AsyncTransactionClient, "run", noting(pytikv.AsyncTransactionClient.run))
+    monkeypatch.setattr(dispatch, "run_escalating", noting(dispatch.run_escalating))
+    write(tickets, strict_db)
+    assert runs == [(subject, isolation, has_many_rows)]
