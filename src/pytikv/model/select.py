@@ -540,7 +540,6 @@ class Select(Subquery, Generic[T]):
         return self._writes("delete_in_steps").delete_in_steps(db, pace, on_progress, name, once)
 
     def _writes(self, method: str) -> Writes:
-        # The import is here because many programs write only by key.
         from pytikv.model.queries.writing.calls import Writes
 
         self._refuse_relatives(method)

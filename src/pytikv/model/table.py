@@ -504,7 +504,6 @@ def _reduced(relations: Relations, arguments: dict[str, Any]) -> tuple[Any, ...]
 
 def _bound(relations: Relations, arguments: dict[str, Any], schema: Schema) -> Rows[Any]:
     """Return a table's rows under a stored schema. Raises SchemaError."""
-    # The import is here because many programs have no managed table.
     from pytikv.model.managed.binding import bound
 
     return bound(relations, arguments, schema)
@@ -537,7 +536,6 @@ class ReflectedTable(Table[dict[str, Any]]):
 
     def __init__(self, reflection: Reflection) -> None:
         """For internal use: call `Table.reflect` instead."""
-        # The import is here because most programs never reflect a table.
         from pytikv.model.reflection.rows import reflected_rows
 
         self._reflection = reflection

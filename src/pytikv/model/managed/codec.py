@@ -108,11 +108,9 @@ class TranslatedBody(Body[R]):
         return self._own.typed(self._shown_quickly(body))
 
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> R:
-        """See `Body`."""
         return self._own.decode([self._shown(bodies)], {})
 
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
-        """See `Body`."""
         return self._own.decode_fields([self._shown(bodies, fills=False)], {}, names)
 
     def missing_values(self, names: Iterable[str]) -> dict[str, Any]:
@@ -120,7 +118,6 @@ class TranslatedBody(Body[R]):
         return self._own.decode_fields([self._shown(())], {}, names)
 
     def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
-        """See `Body`."""
         if self.translates_reads and not self.has_groups:
             bodies = list(map(self._shown_quickly, bodies))
         elif self.translates_reads:
@@ -129,7 +126,6 @@ class TranslatedBody(Body[R]):
         return self._own.decode_parts(bodies, names, needed)
 
     def stored_part(self, body: bytes, renamed: Mapping[str, str], names: _Names) -> bytes | None:
-        """See `Body`."""
         return self._own.stored_part(self._shown((body,), fills=False), {}, names)
 
     def present_name(self, stored: str) -> str:
@@ -138,7 +134,6 @@ class TranslatedBody(Body[R]):
         return next((name for name, one in self._stored_names.items() if one == stored), f"~{stored}")
 
     def unreadable_field(self, body: bytes) -> str:
-        """See `Body`."""
         return self._own.unreadable_field(self._shown((body,)))
 
     # --- writing ------------------------------------------------------------------------------------------------------
@@ -191,7 +186,6 @@ class TranslatedBody(Body[R]):
         renamed: Mapping[str, str],
         named: Iterable[str],
     ) -> list[bytes]:
-        """See `Body`."""
         # A further value has the changes that have made the row readable, but not what the class omits from them.
         held, known, new = map(self.members, (stored[: len(self._groups)], before, after))
         unnamed = known.keys() - {self._stored_names.get(name, name) for name in named}
@@ -249,7 +243,6 @@ class ManagedCodec(RowCodec[R]):
         return self.version
 
     def missing_value(self, name: str) -> Any:
-        """See `RowCodec`."""
         found = self.translated.missing_values((name,))
         return found[name] if found else super().missing_value(name)
 

@@ -120,9 +120,7 @@ class IndirectEncoder(Encoder[R]):
         return row
 
     def for_entries(self, row: StoredRow) -> StoredRow:
-        """See `Encoder`."""
         return StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1])
 
     def in_entry_names(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-        """See `Encoder`."""
         return {self._names[name]: value for name, value in fields.items() if name in self._names}

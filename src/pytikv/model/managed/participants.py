@@ -55,7 +55,6 @@ class OmittedFields(Participant):
         return not self._omits_fields
 
     def keys(self, write: Write[Any]) -> Sequence[bytes]:
-        """See `Participant`."""
         return write.places() if write.kind == PUT and self._reads(write) else ()
 
     def _reads(self, write: Write[Any]) -> bool:
@@ -64,7 +63,6 @@ class OmittedFields(Participant):
         return self._omits_fields or write.is_strict or bool(write.duty.indexes)
 
     def revise(self, write: Write[Any]) -> None:
-        """See `Participant`."""
         has_groups = bool(write.encoder.schema.groups)
         for row in write.rows if write.kind != UPDATE and self._reads(write) else ():
             # An expired row counts as deleted. A new row with a single value was encoded with its fills.
@@ -116,15 +114,12 @@ class OmittedIds(Participant):
         return [row for row, new in write.written() if new.key[-1] == self._default]
 
     def may_skip_read(self, write: Write[Any]) -> bool:
-        """See `Participant`."""
         return not self._unset(write)
 
     def keys(self, write: Write[Any]) -> list[bytes]:
-        """See `Participant`."""
         return [row.row_key for row in self._unset(write)]
 
     def revise(self, write: Write[Any]) -> None:
-        """See `Participant`."""
         if any(row.old is None for row in self._unset(write)):
             raise self._records.error(
                 f"still has its default {self._default!r}, so such records would replace each other: set it, or "
@@ -147,7 +142,6 @@ class OmittedStamps(Participant):
         self._updated = updated
 
     def revise(self, write: Write[Any]) -> None:
-        """See `Participant`."""
         codec, body = self._codec, self._codec.translated
         for row, new in write.written() if write.source != UPKEEP else ():
             old = _stored_members(codec, () if row.old is None else row.old.values) or {}
@@ -176,7 +170,6 @@ class KeptUpdated(Updated):
     """Lets updates keep the time of the last write. They still cannot name its field."""
 
     def stamp(self, write: Write[Any], record: Any) -> Any:
-        """See `Participant`."""
         return record if write.kind == UPDATE else super().stamp(write, record)
 
 
@@ -200,7 +193,6 @@ class Validation(Participant):
         self._check = constraints.check_stored
 
     def revise(self, write: Write[Any]) -> None:
-        """See `Participant`."""
         # Maintenance changes no value, and must get past the rows that are older than a rule.
         if write.source == UPKEEP:
             return
@@ -232,7 +224,6 @@ class DeclaredCheck(Participant):
         return True
 
     def may_skip_read(self, write: Write[Any]) -> bool:
-        """See `Participant`."""
         return all(self._passes(new.record) for _, new in write.written())
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:

@@ -87,7 +87,6 @@ class Migrations:
             empty: Write a file without steps: for your own steps, or so that `apply` insists on the
                 backfills of the files before it.
         """
-        # The import is here because a deployed program makes no files.
         from pytikv.model.migrations.make import make
 
         return make(self.folder, tables, name, renames=renames, drops=drops, values=values, empty=empty)
@@ -101,7 +100,6 @@ class Migrations:
         The new file has no `Run` step, so each of those gets a warning. Raises SchemaError if a replaced file computes
         a prefix, or if a later file names one of their steps.
         """
-        # The import is here because a deployed program makes no files.
         from pytikv.model.migrations.squash import squash
 
         squashed = squash(self.folder, file)

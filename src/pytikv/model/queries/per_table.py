@@ -73,7 +73,6 @@ class Queries(Generic[R]):
     @property
     def grouping(self) -> Grouping[R]:
         """Runs the queries whose results are computed from many rows."""
-        # The import is here because many programs ask for no totals.
         from pytikv.model.queries.running.grouping import Grouping
 
         return Grouping(self.rows, self.types, self.optimizer)

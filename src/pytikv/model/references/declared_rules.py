@@ -17,7 +17,6 @@ from pytikv.model.storage.place import Place
 
 def _is_of_migration(table: Declaration) -> bool:
     """Tell whether a migration file defines the class of a table."""
-    # The import is here because only programs with managed tables need it, and these have loaded it already.
     from pytikv.jobs.source_modules import source_of
 
     return source_of(table.records.cls.__module__) is not None

@@ -62,11 +62,9 @@ class References(Participant):
         self._place = catalog.declaration.schema.place
 
     def takes_part(self, duty: Duty) -> bool:
-        """See `Participant`."""
         return bool(duty.links or duty.children)
 
     def may_skip_read(self, write: Write[Any]) -> bool:
-        """See `Participant`."""
         return not write.duty.links
 
     def keys_ahead(self, write: Write[Any]) -> Iterable[bytes]:
@@ -107,7 +105,6 @@ class References(Participant):
                 del pending.shared[_Consequences]
 
     def own_parents(self, write: Write[Any], new: NewRow[Any]) -> Iterator[bytes]:
-        """See `Participant`."""
         for link in write.duty.links:
             if link.target.place == link.child:
                 paths = write.encoder.layout.paths_by_prefix.get(link.fields, ())

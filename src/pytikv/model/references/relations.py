@@ -39,7 +39,6 @@ class Relations:
         """The names of parents that were not declared after this table. An earlier namesake may stand in."""
 
         if self._refusal() is not None:
-            # The import is here because few programs need it.
             from pytikv.introspection import collector
 
             # A table that is found by its name may be unused, and not collected yet.

@@ -348,7 +348,6 @@ def on_whole_table(
 
 
 async def _unless_half_restored(table: TableSchema, work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
-    # The import is here because many programs run no job.
     from pytikv.model.storage.job_ledgers import fence_of
 
     await fence_of(db, table.place)

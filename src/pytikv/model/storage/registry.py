@@ -29,7 +29,6 @@ def register(schema: TableSchema) -> Registration:
     """Register a table. Raises SchemaError if it conflicts with another one."""
     place = (schema.prefix, schema.name)
     if _conflicts(place, schema):
-        # The import is here because few programs need it.
         from pytikv.introspection import collector
 
         # The other table may be unused, but still referenced by an old traceback.

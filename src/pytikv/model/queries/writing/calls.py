@@ -106,7 +106,6 @@ class Writes:
         self._check_subqueries(name, deletes=function is None)
         if report is not None and not callable(report):
             raise WrongType(f"on_progress must be a function, not {type(report).__name__}")
-        # The import is here because it loads the engine of jobs.
         from pytikv.model.queries.writing.stepwise import StepwiseChange
 
         check_name(job, once)

@@ -73,7 +73,6 @@ class TableUpdates(Generic[R]):
             UniqueViolation: Another row has one of the values in a unique index.
             SchemaError: The index of `by` is not built.
         """
-        # The import is here because many programs make no such call.
         from pytikv.model.queries.writing.upserts import Upsert, check_record, values_of
 
         rows = self.rows
