@@ -49,6 +49,7 @@ MOVED: Final = {
     "pytikv.model.sweeper": "pytikv.model.patterns.sweeper",
     "pytikv.model.table_queries": "pytikv.model.queries.per_table",
     "pytikv.model.tuples": "pytikv.model.storage.tuples",
+    "pytikv.model.upkeep.whole_table": "pytikv.model.whole_table",
     "pytikv.model.walk": "pytikv.model.storage.walk",
     "pytikv.policies": "pytikv.settings.policies",
     "pytikv.service_classes": "pytikv.calls.service_classes",

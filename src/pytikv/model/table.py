@@ -83,7 +83,7 @@ from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import FieldSpec, Index, KeySpec, TableSchema, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
-from pytikv.model.upkeep.whole_table import TableUpkeep
+from pytikv.model.whole_table import TableUpkeep
 
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection
