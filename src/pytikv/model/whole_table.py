@@ -1,8 +1,8 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
 """The methods of `Table` that work on a whole table: build and check indexes, rewrite or delete rows.
 
-They take a client, blocking or asynchronous, and run many transactions. The package `schema` does the work. It is
-imported by the first call, because most programs make none.
+They take a client, blocking or asynchronous, and run many transactions. The packages `upkeep` and `inferred` do the
+work. The first call imports them, because most programs make none.
 """
 
 from __future__ import annotations
@@ -90,9 +90,24 @@ class TableUpkeep(Generic[R]):
         from pytikv.model.upkeep.maintenance import Maintenance
 
         pace = Pace(batch, jobs, rate, executor)
-        return self._run_job(
-            "build_index", db, lambda core: Maintenance(core, self.rows, pace, on_progress).build_index(name)
-        )
+
+        async def build(core: AsyncTransactionClient) -> Progress:
+            built = await Maintenance(core, self.rows, pace, on_progress).build_index(name)
+            # A build has reported its end already.
+            migrated = await self._migrate_for_index(core, name, pace, None if built else on_progress)
+            return built or migrated or Progress(0, 0, None)
+
+        return self._run_job("build_index", db, build)
+
+    async def _migrate_for_index(
+        self, db: AsyncTransactionClient, name: str, pace: Pace, on_progress: OnProgress | None
+    ) -> Progress | None:
+        catalog = self.rows.catalog
+        if not catalog.declaration.upgrades_to or (await catalog.report(backend_of(db)))[name].state != "unmigrated":
+            return None
+        from pytikv.model.inferred.changes.migrating import RowMigration
+
+        return await RowMigration(db, self.rows, pace, on_progress).migrate(keeps_unknown=True)
 
     @overload  # generated
     def check(

@@ -1,1 +1,1 @@
-"""Work on whole tables: building and dropping indexes, migrations, checks and sweeps."""
+"""Work on whole tables: building and dropping indexes, checks and sweeps."""

@@ -26,25 +26,15 @@ __all__ = ["CheckReport", "Maintenance", "Problem"]
 class Maintenance(TableJob):
     """Maintenance of one table."""
 
-    async def build_index(self, name: str) -> Progress:
-        """Build an index, or continue to build it. An index that is ready stays as it is.
+    async def build_index(self, name: str) -> Progress | None:
+        """Build an index, or continue to build it. An index that is ready stays as it is, and gives None.
 
         Raises InvalidArgument for an unknown index, RowError, UniqueViolation, SchemaError.
         """
         await refuse_managed(await self._db.snapshot(), self._schema.place, "build_index")
         if name not in self._schema.indexes:
             raise InvalidArgument(f"table {self._schema.name!r} has no index {name!r}: declare it first")
-        built = await Build(self._db, self._rows, self._pace, self._on_progress, name).run()
-        migrated = None
-        if self._declaration.upgrades_to and (await self._catalog.report(self._backend))[name].state == "unmigrated":
-            from pytikv.model.inferred.changes.migrating import RowMigration
-
-            if built:
-                self._on_progress = None  # the build has reported its end
-            migrated = await RowMigration(self._db, self._rows, self._pace, self._on_progress).migrate(
-                keeps_unknown=True
-            )
-        return built or migrated or Progress(0, 0, None)
+        return await Build(self._db, self._rows, self._pace, self._on_progress, name).run()
 
     async def drop_index(self, name: str) -> Progress:
         """Delete the entries of an index that is no longer declared. Raises InvalidArgument if it still is."""
