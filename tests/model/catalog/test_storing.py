@@ -12,6 +12,7 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.stored_form import decode, digest_of, encode
 from pytikv.model.inferred.catalog import comparisons
 from pytikv.model.inferred.catalog.descriptions import note_repair, save_description
+from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.misreads import Misread
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place
@@ -179,7 +180,7 @@ def test_a_repair_is_noted_only_for_the_description_that_it_was_made_for(db):
     edit_catalog(db, users, lambda row: row.update(memory={"unrepaired": ["a", "b"]}))
     for table, left in [(release(), {"a", "b"}), (users, {"b"})]:
         runtime_of(db).run(note_repair(backend_of(core_of(db)), table.description, frozenset("a")))
-        assert CatalogRow.decode(catalog_value(db, users)).memory.unrepaired == left
+        assert Memory.of(CatalogRow.decode(catalog_value(db, users))).unrepaired == left
 
 
 def test_a_writer_is_noted_once_and_needs_no_transaction_after_that(db):

@@ -18,17 +18,13 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.catalog.links import Link, place_in, place_text
 from pytikv.model.catalog.lockout import lock_out, unlock
 from pytikv.model.description.stored_form import without_empty
 from pytikv.model.storage.place import Place
-
-if TYPE_CHECKING:
-    from pytikv.model.inferred.description.facts import Facts
-    from pytikv.model.inferred.description.memory import Memory
 
 READY: Final = "ready"
 BUILDING: Final = "building"
@@ -76,12 +72,12 @@ class CatalogRow:
             on all writers do, or 0 if that is not known yet.
         foreign: The indexes whose text keys belong to the table that this one is a copy of, each with its name.
         description: The digest of the stored description (see `descriptions`), or empty.
-        stored_memory: `memory` as JSON. Only tables without migrations decode it.
+        stored_memory: What a table without migrations remembers of its releases, as JSON.
         links: The references to parents. In a copy that an earlier version has made, they are the original's.
         children: The tables that have links to this one.
         original: The name of the table that this one was restored from, until `apply` stores a link for it.
         unknown: Members that a later release wrote.
-        stored_facts: `facts`, likewise.
+        stored_facts: What the rows of a table without migrations can contain, as JSON.
         schema: The digest of the stored schema (see `stored_schema`). Only a managed table has one.
         lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lockout`.
         closed: Why programs must refuse the table; see `closed_tables`.
@@ -162,33 +158,14 @@ class CatalogRow:
         # Earlier versions pickled the attributes that they had.
         CatalogRow.__init__(self, {}, {})
         for name, value in state[1].items():
-            setattr(self, name, value)
+            if name in ("memory", "facts"):
+                value.store_in(self)  # they kept these two as decoded objects
+            else:
+                setattr(self, name, value)
 
     def __reduce__(self) -> tuple[Any, ...]:
         # A reflected table contains its row. In the stored form, earlier versions can load it too.
         return CatalogRow.decode, (self.encode(),)
-
-    @property
-    def memory(self) -> Memory:
-        """What a table without migrations remembers of its releases."""
-        from pytikv.model.inferred.description.memory import Memory
-
-        return Memory.decode(self.stored_memory)
-
-    @memory.setter
-    def memory(self, memory: Memory) -> None:
-        self.stored_memory = json.loads(json.dumps(memory.encode(), default=sorted))
-
-    @property
-    def facts(self) -> Facts:
-        """What the rows of a table without migrations can contain."""
-        from pytikv.model.inferred.description.facts import Facts
-
-        return Facts.decode(self.stored_facts)
-
-    @facts.setter
-    def facts(self, facts: Facts) -> None:
-        self.stored_facts = json.loads(json.dumps(facts.encode(), default=sorted))
 
     @property
     def index_states(self) -> dict[str, str]:

@@ -36,6 +36,8 @@ from pytikv.model.inferred.catalog.unmanaged import BecameManaged, UnmanagedTran
 from pytikv.model.inferred.catalog.upgrade_proofs import UpgradeProofs
 from pytikv.model.inferred.description.declared import describer
 from pytikv.model.inferred.description.differences import has_same_expiry
+from pytikv.model.inferred.description.facts import Facts
+from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.rows.fewer_fields import for_fewer_fields
 from pytikv.model.inferred.rows.kept_fields import KeptFields
 from pytikv.model.inferred.rows.read_checks import ReadChecks
@@ -106,7 +108,7 @@ class InferredRules:
             return
         stored, own = await self.comparisons.stored(backend, row), self._declared_upgrades
         # Earlier versions of pytikv noted the upgrades only in the description.
-        known = row.memory.upgrades.union(() if stored is None else stored.upgrades)
+        known = Memory.of(row).upgrades.union(() if stored is None else stored.upgrades)
         lost = frozenset(old for old in known if old < self._declaration.version and not (own and own.has(old)))
         if lost != self._lost_upgrades:
             self._lost_upgrades = lost
@@ -183,9 +185,9 @@ class InferredRules:
     async def duty_at_commit(self, backend: TxnBackend, before: CatalogRow, row: CatalogRow, duty: Duty) -> Duty:
         """Return the duty that a later catalog row asks of a running transaction. May raise TransactionAborted."""
         # The migration may have passed the place of a row that this transaction adds.
-        if row.facts.began != before.facts.began:
+        if Facts.of(row).began != Facts.of(before).began:
             stored = await self.comparisons.stored(backend, row)
-            if stored is not None and row.facts.gaps(stored, self.comparisons.declared):
+            if stored is not None and Facts.of(row).gaps(stored, self.comparisons.declared):
                 raise TransactionAborted(
                     f"a migration of table {self._schema.name!r} began while the transaction ran, so it was rolled "
                     "back: retry it"

@@ -87,12 +87,12 @@ def _present_refs(schema: StoredSchema, catalog: CatalogRow) -> tuple[RefDescrip
 
 def _remembers_others(description: Description, catalog: CatalogRow) -> bool:
     """Tell whether a release has written fields that the description lacks."""
-    memory = catalog.memory
+    retired, undescribed = catalog.stored_memory.get("retired", {}), catalog.stored_memory.get("undescribed", {})
     known = {*(field.identity for field in description.fields.values()), *description.renamed}
     # Nested members stay within their field, except in protobuf.
-    if description.codec == "protobuf" and {*memory.retired, *memory.undescribed} - {TOP}:
+    if description.codec == "protobuf" and {*retired, *undescribed} - {TOP}:
         return True
-    return not known.issuperset([*memory.retired.get(TOP, ()), *memory.undescribed.get(TOP, ())])
+    return not known.issuperset([*retired.get(TOP, ()), *undescribed.get(TOP, ())])
 
 
 async def _shows_others(snapshot: AsyncSnapshot, head: bytes, description: Description) -> bool:

@@ -86,7 +86,7 @@ class _ManagedDeclaration(Declaration):
 
 def _described_rows(reflection: Reflection) -> Rows[Row]:
     description, catalog, missing, seen, has_others, _ = reflection
-    waits_below = max(catalog.memory.upgrades.union(description.upgrades), default=-1) + 1
+    waits_below = max([*catalog.stored_memory.get("upgrades", ()), *description.upgrades], default=-1) + 1
     may_wait = waits_below > catalog.oldest_version(max(catalog.since.values(), default=0))
     records = DictRecords(description, has_extras=description.has_extras or may_wait or has_others or bool(missing))
     records.plain_cells = frozenset(name for name, classes in seen.items() if _is_of_one_kind(classes))
@@ -121,7 +121,7 @@ def _schema(reflection: Reflection, records: DictRecords) -> TableSchema:
 
 def _expiry(description: Description, catalog: CatalogRow) -> str | None:
     """Return the field by which rows are hidden, unless some release has stopped expiring rows by it."""
-    if description.expires is None or catalog.memory.ignores_expiry:
+    if description.expires is None or catalog.stored_memory.get("ignores_expiry"):
         return None
     over_field = [index.name for index in description.indexes.values() if index.parts[0].field == description.expires]
     # Only a program without the expiry can have dropped its index. A copy with text keys has no indexes.

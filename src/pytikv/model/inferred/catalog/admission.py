@@ -44,6 +44,8 @@ from pytikv.model.inferred.catalog.doubts import (
 from pytikv.model.inferred.description.changes import Change, Difference
 from pytikv.model.inferred.description.differences import abandoned_index
 from pytikv.model.inferred.description.evidence import Evidence
+from pytikv.model.inferred.description.facts import Facts
+from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.releases import READS, WRITES, Release, Releases, by_source, source_digest
 from pytikv.model.inferred.description.reviews import is_accepted, to_review
 from pytikv.model.inferred.description.rewording import logic_marks, rewordings, without_wording
@@ -240,7 +242,7 @@ class Admission:
         if stored.digest == self._comparisons.digest and self.code is None and not stored.earlier:
             return review
         row = CatalogRow.decode(await snapshot.get(self._key))
-        row.facts = row.facts.with_earlier(stored)
+        Facts.of(row).with_earlier(stored).store_in(row)
         past = self._past(releases, stored, row)
         if self.code is not None:
             review = review._replace(doubt=judge(self.code, declared, past)[1])
@@ -248,7 +250,7 @@ class Admission:
         if stored.digest == self._comparisons.digest:
             return review._replace(changes=harms, harms=harms)
         if releases.is_replaced(self._release, stored):
-            review = review._replace(omitted=tuple(still_needed(stored.description, stored, row.facts, declared)))
+            review = review._replace(omitted=tuple(still_needed(stored.description, stored, Facts.of(row), declared)))
         # An empty table is no exception: a queue is often empty, while the release before goes on writing it.
         changes = self._changes(releases, stored, row, past.reworded)
         hooks = tuple(one for one in changes if one.change is Change.READING_CHANGED)
@@ -266,24 +268,24 @@ class Admission:
         runs = [one for one in releases.same_as(own) if one.use]
         is_exact = not runs or any(one.digest == own.digest or (one.code == own.code and one.accepted) for one in runs)
         marks = {name for one in releases.known for name in one.accepted}
-        before = Verdict(stored.description, row.facts, self._comparisons.declared, has_unreviewed=False).before
-        has_run = is_exact and releases.has_run(own, stored, row.memory)
-        filled = row.facts.filled_places(stored.description, self._comparisons.declared)
+        before = Verdict(stored.description, Facts.of(row), self._comparisons.declared, has_unreviewed=False).before
+        has_run = is_exact and releases.has_run(own, stored, Memory.of(row))
+        filled = Facts.of(row).filled_places(stored.description, self._comparisons.declared)
         reworded = rewordings(marks | logic_marks(self._comparisons.declared))
-        return Past(marks, releases.accepted(own), before, has_run, filled, row.facts.unstored, reworded)
+        return Past(marks, releases.accepted(own), before, has_run, filled, Facts.of(row).unstored, reworded)
 
     def _changes(
         self, releases: Releases, stored: Stored, row: CatalogRow, reworded: Mapping[str, str]
     ) -> list[Difference]:
-        if releases.has_run(self._release, stored, row.memory):
+        if releases.has_run(self._release, stored, Memory.of(row)):
             return []
         declared, oldest = self._comparisons.declared, row.oldest_version(MAX_TIMESTAMP)
         evidence = Evidence(
-            memory=row.memory,
+            memory=Memory.of(row),
             former_names=self._declaration.renames(row).keys() & row.renamed.keys(),
             oldest_version=oldest,
-            is_rewritten=oldest > row.memory.reshaped_at(stored.description),
-            filled=row.facts.filled_places(stored.description, declared),
+            is_rewritten=oldest > Memory.of(row).reshaped_at(stored.description),
+            filled=Facts.of(row).filled_places(stored.description, declared),
         )
 
         def by_logic(description: Description) -> Description:
@@ -293,7 +295,7 @@ class Admission:
             reduced = releases.comparable(before, self._release)
             return to_review(before, after, evidence, by_logic if reduced is by_source else reduced)
 
-        found = Verdict(stored.description, row.facts, declared, has_unreviewed=True).differences(evidence, compare)
+        found = Verdict(stored.description, Facts.of(row), declared, has_unreviewed=True).differences(evidence, compare)
         # A class may lack any top-level field. `_harms` reports a missing revision, and fields that a new row needs.
         found = [one for one in found if one.change is not Change.REVISION_REMOVED]
         return [one for one in found if one.change not in OF_NEW_ROWS or "." in one.name]
@@ -304,7 +306,7 @@ class Admission:
         For an applied release only other services count, because `apply` has checked the effects on its own service.
         The same holds for a release that was applied earlier, because a rollback must work without a further step.
         """
-        declared, services = self._comparisons.declared, row.facts.other_services(stored.description)
+        declared, services = self._comparisons.declared, Facts.of(row).other_services(stored.description)
         lost = lost_indexes(self._declaration, row, stored.description)
         revision = ignored_revision(stored.description, declared)
         is_applied = self._release.code == source_digest(stored.description)
@@ -316,7 +318,7 @@ class Admission:
         if releases.predates_facts(self._release):
             return tuple(indexes)
         applied = services if was_applied else [*services, stored.description]
-        needed = [field for one in applied for field in still_needed(one, stored, row.facts, declared)]
+        needed = [field for one in applied for field in still_needed(one, stored, Facts.of(row), declared)]
         return *dict.fromkeys(needed), *revision, *indexes
 
     async def accept(self, backend: TxnBackend, names: Collection[str], recoded: Collection[str] = ()) -> bool:
@@ -326,19 +328,19 @@ class Admission:
         """
 
         def edit(releases: Releases, stored: Stored, row: CatalogRow) -> Releases:
-            row.facts = row.facts.with_unstored(recoded)
+            Facts.of(row).with_unstored(recoded).store_in(row)
             return releases.after_accepting(self._release, names)
 
         return await self._edit(backend, edit)
 
     async def _note_use(self, backend: TxnBackend, use: str) -> None:
         def edit(releases: Releases, stored: Stored, row: CatalogRow) -> Releases:
-            facts = row.facts.with_earlier(stored)
-            row.facts = facts.after_use(stored.description, self._comparisons.declared, use, is_first=True)
+            facts = Facts.of(row).with_earlier(stored)
+            facts.after_use(stored.description, self._comparisons.declared, use, is_first=True).store_in(row)
             if self.code is None:
-                return releases.after_use(self._release, use, row.memory)
+                return releases.after_use(self._release, use, Memory.of(row))
             mark, doubt = judge(self.code, self._comparisons.declared, self._past(releases, stored, row))
-            used = releases.after_use(self._release, use, row.memory, is_doubted=doubt is not None)
+            used = releases.after_use(self._release, use, Memory.of(row), is_doubted=doubt is not None)
             return used.after_accepting(
                 self._release, [mark, self.code.names, *logic_marks(self._comparisons.declared)]
             )

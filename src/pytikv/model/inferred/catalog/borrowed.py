@@ -20,6 +20,7 @@ from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.description.field_types import NULL, Schema, scalar_in
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
+from pytikv.model.inferred.description.facts import Facts
 from pytikv.model.inferred.description.verdicts import have_one_default
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
@@ -32,8 +33,8 @@ from pytikv.model.storage.text_layout import declared_layout
 
 def with_borrowed_indexes(declaration: Declaration, row: CatalogRow, duty: Duty, stored: Description) -> Duty:
     """Add to the `duty` of a row the indexes that a strict writer can borrow."""
-    lenders = [stored, *(its for _, its in reversed(row.facts.described(stored)))] if duty.blocked else []
-    in_use = row.facts.in_use(stored)
+    lenders = [stored, *(its for _, its in reversed(Facts.of(row).described(stored)))] if duty.blocked else []
+    in_use = Facts.of(row).in_use(stored)
     borrowed = {name: one for name in duty.blocked if (one := _borrowed(declaration, row, name, lenders, in_use))}
     unique = {name for name, one in borrowed.items() if one.layout.schema.indexes[name].is_unique}
     ready = {name for name in borrowed if row.indexes[name] == READY}

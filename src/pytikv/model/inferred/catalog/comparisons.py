@@ -31,6 +31,8 @@ from pytikv.model.inferred.catalog.descriptions import (
     write_description,
 )
 from pytikv.model.inferred.catalog.misread_rows import MisreadRows
+from pytikv.model.inferred.description.facts import Facts
+from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.misreads import Misread, misreads
 from pytikv.model.inferred.description.verdicts import finished_renames
 from pytikv.model.storage.layout import Layout
@@ -73,13 +75,13 @@ class Comparisons:
 
     async def _possible(self, backend: TxnBackend, row: CatalogRow) -> list[Misread]:
         """Return how the declaration would misread rows that have the description of a catalog row."""
-        known = (row.description, row.memory.upgrades, repr(row.memory.members))
+        known = (row.description, Memory.of(row).upgrades, repr(Memory.of(row).members))
         if known in self._misreads:
             return self._misreads[known]
         stored = await self.stored(backend, row)
         found: list[Misread] = []
         if stored is not None and stored is not self.declared:
-            found = misreads(stored, self.declared, row.memory)
+            found = misreads(stored, self.declared, Memory.of(row))
         if row.description in self._stored:
             self._misreads[known] = found
         return found
@@ -107,7 +109,7 @@ class Comparisons:
         declared = self.declared
         names = {field.stored_name for field in declared.fields.values()}
         stored = None if names.isdisjoint(row.renamed) else await self.stored(backend, row)
-        finished = {} if stored is None else finished_renames(stored, row.facts, row.renamed)
+        finished = {} if stored is None else finished_renames(stored, Facts.of(row), row.renamed)
         for old, new in finished.items():
             if old in names and new not in names and new not in declared.renamed:
                 report(Hazard.FINISHED_RENAME, _old_name(declared.name, old, new), strict=True)
@@ -150,7 +152,8 @@ class Comparisons:
 
             def note(row: CatalogRow) -> None:
                 # The digest may be missing, because the first releases drop it when they write the catalog row.
-                row.description, row.facts = stored.digest, row.facts.with_earlier(stored)
+                row.description = stored.digest
+                Facts.of(row).with_earlier(stored).store_in(row)
                 note_writer(row, stored.description, declared, is_strict=is_strict)
 
             await edit_row(txn, declared.place, note)
@@ -161,7 +164,7 @@ class Comparisons:
     async def _stays(self, txn: AsyncTransaction, stored: Stored) -> bool:
         old, declared = stored.description, self.declared
         row = CatalogRow.decode(await txn.get(self._layout.catalog_key))
-        found = misreads(old, declared, row.memory)
+        found = misreads(old, declared, Memory.of(row))
         # That an upgrade converts a field does not make the description of the release before wrong.
         if found := [one for one in found if one.moved is None]:
             return await self.rows.confirmed(txn, found) is not None

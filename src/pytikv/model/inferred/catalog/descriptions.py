@@ -49,6 +49,7 @@ from pytikv.model.description.stored_form import Stored, digest_of, encode, with
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.description.facts import UNREVIEWED, Facts
+from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.releases import WRITES
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
@@ -78,22 +79,22 @@ async def write_description(txn: AsyncTransaction, description: Description, sto
 
     def edit(row: CatalogRow) -> None:
         row.description = digest
-        row.memory = row.memory.after_storing(None if stored is None else stored.description, description)
+        Memory.of(row).after_storing(None if stored is None else stored.description, description).store_in(row)
         if stored is not None:
-            row.facts = row.facts.with_earlier(stored).after_storing(stored.description, description)
+            Facts.of(row).with_earlier(stored).after_storing(stored.description, description).store_in(row)
         else:
-            row.facts = Facts(lacking=frozenset() if has_no_rows else None)
+            Facts(lacking=frozenset() if has_no_rows else None).store_in(row)
 
     await edit_row(txn, place, edit)
 
 
 def note_writer(row: CatalogRow, stored: Description, writer: Description, *, is_strict: bool) -> None:
     """Record in a catalog row that a program writes the table without replacing its stored description."""
-    row.memory = row.memory.after_write(stored, writer, is_strict=is_strict)
-    row.facts = row.facts.after_use(stored, writer, WRITES if is_strict else UNREVIEWED)
+    Memory.of(row).after_write(stored, writer, is_strict=is_strict).store_in(row)
+    Facts.of(row).after_use(stored, writer, WRITES if is_strict else UNREVIEWED).store_in(row)
     # A strict client reports the fields that it omits only when it writes such a row; see `rows.fewer_fields`.
     if not is_strict:
-        row.facts = row.facts.with_gaps(row.facts.gaps(stored, writer))
+        Facts.of(row).with_gaps(Facts.of(row).gaps(stored, writer)).store_in(row)
 
 
 async def note_repair(backend: TxnBackend, description: Description, indexes: frozenset[str]) -> None:
@@ -103,7 +104,7 @@ async def note_repair(backend: TxnBackend, description: Description, indexes: fr
     async def note(txn: AsyncTransaction) -> None:
         row = CatalogRow.decode(await txn.get(key))
         if row.description == digest_of(description):
-            row.memory = row.memory._replace(unrepaired=row.memory.unrepaired - indexes)
+            Memory.of(row)._replace(unrepaired=Memory.of(row).unrepaired - indexes).store_in(row)
             await txn.put(key, row.encode())
 
     await run_repeatable(backend, note)
@@ -138,7 +139,7 @@ async def save_description(backend: TxnBackend, description: Description) -> boo
             await refuse_followed(txn, description.name, place.catalog_key)
         retires = False
         if stored is not None and stored.releases:
-            has_others = bool(CatalogRow.decode(await txn.get(place.catalog_key)).memory.undescribed)
+            has_others = bool(Memory.of(CatalogRow.decode(await txn.get(place.catalog_key))).undescribed)
             retires = has_others or any(one.removed for one in Matching(stored.description, description).records)
         await write_description(txn, description, stored)
         return is_new, retires

@@ -31,6 +31,7 @@ from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.inferred.catalog.descriptions import edit_row, run_repeatable
 from pytikv.model.inferred.catalog.unmanaged import BecameManaged, UnmanagedTransitions, aborted
 from pytikv.model.inferred.description.changes import Change, Difference
+from pytikv.model.inferred.description.facts import Facts
 from pytikv.settings.strictness import Hazard, report
 
 logger: Final = logging.getLogger("pytikv")
@@ -55,12 +56,12 @@ class Sharing:
         if not gaps:
             return
         leases = Leases.of(backend, self._key)
-        facts = (leases.recent(backend) or await leases.read(backend)).row.facts
+        facts = Facts.of((leases.recent(backend) or await leases.read(backend)).row)
         if facts.with_gaps(gaps) == facts:
             return
 
         def edit(row: CatalogRow) -> None:
-            row.facts = row.facts.with_gaps(gaps)
+            Facts.of(row).with_gaps(gaps).store_in(row)
 
         await run_repeatable(backend, lambda txn: edit_row(txn, self._declaration.schema.place, edit))
         leases.revoke()

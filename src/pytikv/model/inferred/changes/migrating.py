@@ -26,7 +26,7 @@ from pytikv.model.description.matching import TOP
 from pytikv.model.errors import RowError, shown
 from pytikv.model.inferred.changes.settled_fields import SettledFields
 from pytikv.model.inferred.description.evidence import records_within
-from pytikv.model.inferred.description.memory import Names
+from pytikv.model.inferred.description.memory import Memory, Names
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.rows.plain_updates import PlainUpdates
@@ -276,7 +276,7 @@ class RowMigration(TableJob):
         stored = await comparisons.stored(self._backend, row)
         if stored is None or self._schema.is_text or stored.version >= self._declaration.version:
             return {}
-        return row.memory.removed_names(stored, comparisons.declared)
+        return Memory.of(row).removed_names(stored, comparisons.declared)
 
     async def _tidy(
         self, txn: AsyncTransaction, found: Sequence[Found], names: Names, groups: Collection[str]

@@ -32,8 +32,9 @@ from pytikv.model.inferred.changes.upgrade_trial import UpgradeTrial
 from pytikv.model.inferred.description.changes import AFTER, BEFORE, LATER, STOPPED, TIMES, Change, Difference
 from pytikv.model.inferred.description.differences import GROUP_MOVE, differences, stopped_queries
 from pytikv.model.inferred.description.evidence import Evidence
-from pytikv.model.inferred.description.facts import lineage_names
+from pytikv.model.inferred.description.facts import Facts, lineage_names
 from pytikv.model.inferred.description.field_differences import BACKFILL_NONE
+from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.misreads import misreads
 from pytikv.model.inferred.description.releases import Releases, first_digest, is_same_declaration
 from pytikv.model.inferred.description.verdicts import Verdict
@@ -192,9 +193,10 @@ async def _plan_of(
     trial = Trial(table, ready, time_at(await now_ts(backend)), review.doubt)
     verdict = None
     if stored is not None:
-        verdict = Verdict(stored.description, row.facts.with_earlier(stored), table.description, has_unreviewed=False)
+        facts = Facts.of(row).with_earlier(stored)
+        verdict = Verdict(stored.description, facts, table.description, has_unreviewed=False)
     before = None if verdict is None else verdict.before
-    history = History(table, before, row.memory, trial.misfits)
+    history = History(table, before, Memory.of(row), trial.misfits)
     upgrades = UpgradeTrial(table, before)
     rows = Sample(db, table, sample)
     async for snapshot, page in rows.pages():
@@ -245,7 +247,7 @@ async def _misread(
 ) -> Step | None:
     if stored is None or stored.description.keys != table.description.keys:
         return None
-    found = misreads(stored.description, table.description, row.memory)
+    found = misreads(stored.description, table.description, Memory.of(row))
     misread = await table.rows.catalog.inferred.comparisons.rows.confirmed(await db.snapshot(), found, limit=limit)
     if misread is None:
         return None
@@ -296,7 +298,7 @@ class _Findings:
         found += [Difference(Change.PARENT_MISSING, *stray) for stray in self.links.strays.found(self.trial.seen)]
 
         before = None if self.stored is None else self.stored.description
-        recoded = self.row.memory.to_repair(before, self.table.description)
+        recoded = Memory.of(self.row).to_repair(before, self.table.description)
         # A build may write rows as this release does, and would store upgraded ones.
         is_upgraded = migrates and self.table.upgrades is not None
         may_write_early = not is_upgraded and not any(one.change.when in (STOPPED, LATER) for one in found)
@@ -336,7 +338,7 @@ class _Findings:
     def _unknown_releases(self, stored: Stored) -> Iterator[Difference]:
         known = {*stored.earlier, stored.digest, *(one.digest for one in self.releases.known)}
         known |= {first_digest(stored.description), *(one.first for one in self.releases.known)}
-        if self.row.memory.writers - known - self._digests():
+        if Memory.of(self.row).writers - known - self._digests():
             reason = (
                 "a release has written rows without storing its description, so plan cannot compare with it: run apply "
                 "with the release that is deployed"
@@ -354,11 +356,11 @@ class _Findings:
         wrong = [self.table.schema.indexes[name] for name, _ in self.trial.wrong_entries.found(self.trial.seen)]
         stored = None if self.stored is None else self.stored.description
         return Evidence(
-            memory=row.memory,
+            memory=Memory.of(row),
             former_names=declaration.renames(row).keys() & row.renamed.keys(),
             oldest_version=oldest,
-            is_rewritten=stored is not None and oldest > row.memory.reshaped_at(stored),
-            filled=() if stored is None else row.facts.filled_places(stored, self.table.description),
+            is_rewritten=stored is not None and oldest > Memory.of(row).reshaped_at(stored),
+            filled=() if stored is None else Facts.of(row).filled_places(stored, self.table.description),
             has_all_rows=self.has_all_rows,
             has_rows=self.trial.seen > 0,
             lacking=self.history.lacking,
@@ -436,7 +438,7 @@ class _Findings:
 
     def _removals(self, stored: Description) -> str:
         """Return a sentence about the fields that `apply` lets a strict `migrate` delete, or an empty text."""
-        facts, declared = self.row.facts, self.table.description
+        facts, declared = Facts.of(self.row), self.table.description
         known = [stored, *(its for _, its in facts.described(stored))]
         removed = facts.removed_by(stored, declared) & frozenset().union(*map(lineage_names, known))
         # The fields of a nested record go with the field that contains it.

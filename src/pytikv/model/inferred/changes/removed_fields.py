@@ -17,8 +17,8 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError, shown
-from pytikv.model.inferred.description.facts import lineage_names_of
-from pytikv.model.inferred.description.memory import Names, joined_names
+from pytikv.model.inferred.description.facts import Facts, lineage_names_of
+from pytikv.model.inferred.description.memory import Memory, Names, joined_names
 
 
 class Removal(NamedTuple):
@@ -62,8 +62,8 @@ def removal(catalog: CatalogRow, stored: Description, declared: Description, dro
     groups = {name: held for name, held in catalog.rows.get("groups", {}).items() if name not in declared.groups}
     if obstacle := _obstacle(catalog, stored, declared, drop) or _split_group(groups, drop):
         raise SchemaError(f"migrate cannot drop a field of table {declared.name!r}, because {obstacle}")
-    removed, in_use = catalog.memory.removed_names(stored, declared), _in_use(catalog, stored, declared)
-    own = catalog.facts.removed_by(stored, declared)
+    removed, in_use = Memory.of(catalog).removed_names(stored, declared), _in_use(catalog, stored, declared)
+    own = Facts.of(catalog).removed_by(stored, declared)
 
     def goes(record: str, name: str) -> bool:
         if name in drop.get(record, ()):
@@ -109,9 +109,9 @@ def _in_use(catalog: CatalogRow, stored: Description, declared: Description) -> 
     found: dict[str, set[str]] = {}
     for record in Matching(stored, declared).records:
         names = found.setdefault(record.new_name, set())
-        names.update(record.old_fields, catalog.memory.undescribed.get(record.old_name, ()))
+        names.update(record.old_fields, Memory.of(catalog).undescribed.get(record.old_name, ()))
     found[TOP].update(stored.renamed)
-    for other in catalog.facts.other_services(stored):
+    for other in Facts.of(catalog).other_services(stored):
         for record in Matching(other, declared).records:
             found.setdefault(record.new_name, set()).update(record.old_fields, () if record.path else other.renamed)
     found[TOP].update(_indexed(catalog, declared))

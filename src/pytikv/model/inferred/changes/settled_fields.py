@@ -33,7 +33,7 @@ from pytikv.model.inferred.description.facts import (
     lineage_names,
     stored_fields,
 )
-from pytikv.model.inferred.description.memory import Names
+from pytikv.model.inferred.description.memory import Memory, Names
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.stored_rows import StoredRow
@@ -99,7 +99,7 @@ class SettledFields(TableJob):
         if self._rows.records.kind == "protobuf" and self._is_strict:
             self._warn(_KEEPS_PROTOBUF, _texts(planned.kept))
         if self._drop:
-            memory = (await self._catalog.load(self._backend)).row.memory
+            memory = Memory.of((await self._catalog.load(self._backend)).row)
             self._warn(_UNKNOWN, _texts(self._drop) - _texts(memory.retired) - _texts(memory.undescribed))
         return self._is_strict or any(planned)
 
@@ -118,14 +118,15 @@ class SettledFields(TableJob):
             self._warn(_UNAPPLIED, added if stored_fields(comparisons.declared) else ())
             # An earlier version of pytikv leaves no trace when it writes with the described class.
             wanted = stored_fields(comparisons.declared) & stored_fields(stored)
-            filling = wanted & row.facts.filling if is_continued else wanted - row.facts.filled(stored)
-            if filling != row.facts.filling:
-                row.facts = row.facts._replace(filling=filling, began=int(txn.start_ts))
+            facts = Facts.of(row)
+            filling = wanted & facts.filling if is_continued else wanted - facts.filled(stored)
+            if filling != facts.filling:
+                facts = facts._replace(filling=filling, began=int(txn.start_ts))
                 # With another class, such a version leaves a trace only if the class is not yet in `writers`.
-                row.memory = row.memory._replace(writers=frozenset())
-            storing = self._fields_to_store(row) & (row.facts.storing if is_continued else row.facts.unstored)
-            row.facts = row.facts._replace(storing=storing)
-            self._began, self._filling, self._storing = row.facts.began, row.facts.filling, storing
+                Memory.of(row)._replace(writers=frozenset()).store_in(row)
+            storing = self._fields_to_store(row) & (facts.storing if is_continued else facts.unstored)
+            facts._replace(storing=storing).store_in(row)
+            self._began, self._filling, self._storing = facts.began, facts.filling, storing
 
         await self._transitions.change(announce)
         if self._filling:
@@ -211,7 +212,7 @@ class SettledFields(TableJob):
 
     async def _note_unstored(self, backend: TxnBackend, fields: set[str]) -> None:
         def edit(row: CatalogRow) -> None:
-            row.facts = row.facts.with_unstored(fields)
+            Facts.of(row).with_unstored(fields).store_in(row)
 
         await run_repeatable(backend, lambda txn: edit_row(txn, self._schema.place, edit))
 
@@ -221,7 +222,7 @@ class SettledFields(TableJob):
             return
 
         async def end(txn: AsyncTransaction, row: CatalogRow) -> None:
-            facts, stored = row.facts, await self._comparisons.stored(self._backend, row)
+            facts, stored = Facts.of(row), await self._comparisons.stored(self._backend, row)
             if stored is not None and facts.began == self._began:
                 facts = facts.after_filling(stored)
             is_applied = row.description == self._comparisons.digest
@@ -230,7 +231,7 @@ class SettledFields(TableJob):
             # Retired classes stay while the table has undeclared indexes, because writers borrow their types.
             if stored is not None and is_applied and self._schema.indexes.keys() >= row.index_states.keys():
                 facts = facts._replace(classes=_remaining(facts, stored))
-            row.facts = facts
+            facts.store_in(row)
 
         await self._transitions.change(end)
 

@@ -42,6 +42,7 @@ import json
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
+from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.description.field_types import REFERENCE
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.stored_form import Stored, encode, fields_in, without_empty
@@ -109,19 +110,22 @@ class Facts(NamedTuple):
     """Which applied classes had each field; see `lineage`. The keys come from `lineage_names`."""
 
     @staticmethod
-    def decode(held: Mapping[str, Any]) -> Facts:
+    def of(row: CatalogRow) -> Facts:
         """Decode the member `facts` of the catalog row."""
+        held = row.stored_facts
         classes = tuple(KnownClass(*(one[name] for name in KnownClass._fields)) for one in held.get("classes", ()))
         of_code: dict[str, Any] = {name: frozenset(held.get(name, ())) for name in ("unstored", "storing")}
         facts = Facts(classes, began=held.get("began", 0), lineage=held.get("lineage", {}), **of_code)
         lacking = None if held.get("lacking") is None else frozenset(held["lacking"])
         return facts._replace(lacking=lacking, filling=frozenset(held.get("filling", ())))
 
-    def encode(self) -> dict[str, Any]:
-        """Return the member of the catalog row."""
+    def store_in(self, row: CatalogRow) -> None:
+        """Replace the member of the catalog row."""
         held = without_empty(self._asdict() | {"classes": [one._asdict() for one in self.classes]})
         # An empty `lacking` must be stored too, because a missing one means that rows can lack any field.
-        return held if self.lacking is None else held | {"lacking": self.lacking}
+        if self.lacking is not None:
+            held["lacking"] = self.lacking
+        row.stored_facts = json.loads(json.dumps(held, default=sorted))
 
     # --- which fields a row can lack ----------------------------------------------------------------------------------
 

@@ -37,10 +37,11 @@ the new description.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from pytikv.model.catalog.row import MAX_WRITERS
+from pytikv.model.catalog.row import MAX_WRITERS, CatalogRow
 from pytikv.model.description.field_types import MEMBERS, Schema
 from pytikv.model.description.matching import TOP, FieldMatch, Matching
 from pytikv.model.description.stored_form import digest_of, without_empty
@@ -84,22 +85,22 @@ class Memory(NamedTuple):
     reshaped: int | None = None
 
     @staticmethod
-    def decode(held: Mapping[str, Any]) -> Memory:
+    def of(row: CatalogRow) -> Memory:
         """Read the memory from its member of the catalog row."""
-        given = {name: held[name] for name in Memory._fields if name in held}
+        given = {name: held for name, held in row.stored_memory.items() if name in Memory._fields}
         for name in given.keys() & {"upgrades", "writers", "recoded", "unrepaired"}:
             given[name] = frozenset(given[name])
         for name in given.keys() & {"retired", "undescribed"}:
             given[name] = joined_names(given[name].items())
         return Memory(**given)
 
-    def encode(self) -> dict[str, Any]:
-        """Return the member of the catalog row, which stores its sets as sorted lists."""
+    def store_in(self, row: CatalogRow) -> None:
+        """Replace the member of the catalog row, which stores its sets as sorted lists."""
         held = without_empty(self._asdict())
         # Version 0 is not the same as none.
         if self.reshaped is not None:
             held["reshaped"] = self.reshaped
-        return held
+        row.stored_memory = json.loads(json.dumps(held, default=sorted))
 
     def reshaped_at(self, stored: Description) -> int:
         """Return the highest version whose rows may lack a field of the stored description."""

@@ -17,6 +17,7 @@ from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, shown
 from pytikv.model.inferred.catalog.sharing import Sharing
 from pytikv.model.inferred.description.changes import Difference
+from pytikv.model.inferred.description.facts import Facts
 from pytikv.model.inferred.description.verdicts import borrowed_revisions, ignored_revision, needed_fields
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.codecs import RowCodec
@@ -32,7 +33,7 @@ def for_fewer_fields(
     sharing: Sharing, row: CatalogRow, stored: Description, declared: Description
 ) -> tuple[Participant, ...]:
     """Return the participants for a strict writer, given the catalog row and the stored description."""
-    facts = row.facts
+    facts = Facts.of(row)
     needed = [field for one in (stored, *facts.other_services(stored)) for field in needed_fields(one, declared)]
     revisions = borrowed_revisions(facts.in_use(stored), declared)
     return (

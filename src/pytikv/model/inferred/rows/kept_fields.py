@@ -17,6 +17,7 @@ from pytikv.model.catalog.leases import Leases
 from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.errors import RowError
 from pytikv.model.inferred.catalog.comparisons import Comparisons
+from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.extras import extra_names, may_have_extras, remove_extras
 from pytikv.model.rows.changes import LOAD, PROGRAM, PUT, Write
@@ -58,7 +59,7 @@ class KeptFields(Participant):
             # A description tells namesakes apart by underscores at the end.
             names = found.setdefault(one.new_name.rstrip("_"), set())
             names.update(one.old_fields)
-            names.update(row.memory.undescribed.get(one.old_name, ()), row.memory.retired.get(one.old_name, ()))
+            names.update(Memory.of(row).undescribed.get(one.old_name, ()), Memory.of(row).retired.get(one.old_name, ()))
         return found
 
     def revise(self, write: Write[Any]) -> None:
