@@ -319,5 +319,22 @@ class Declaration:
         )
 
 
+def first_rows(family: Mapping[Place, Declaration], now: int) -> dict[Place, CatalogRow]:
+    """Return the catalog rows of tables that have no keys yet. Their indexes and the links between them are ready.
+
+    Every writer creates the catalog row of its table first. So if related tables get their rows in one transaction, no
+    writer can miss a link between them, and nobody has to wait for a lease.
+    """
+    rows = {place: CatalogRow({}, {}) for place in family}
+    for place, declaration in family.items():
+        row = rows[place]
+        declaration.note(row)
+        row.indexes = dict.fromkeys([*declaration.forms, *declaration.marks], READY)
+        row.links = [link._replace(since=now) for link in declaration.parents if link.target.place in family]
+        for link in row.links:
+            rows[link.target.place].children.add(place)
+    return rows
+
+
 def _unique(indexes: Mapping[str, IndexSchema]) -> frozenset[str]:
     return frozenset(name for name, index in indexes.items() if index.is_unique)

@@ -14,8 +14,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
 from pytikv.model.catalog import groups, link_refusals
-from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.families import first_rows
+from pytikv.model.catalog.duties import Declaration, first_rows
 from pytikv.model.catalog.followed import Followed, is_followed, refuse_followed
 from pytikv.model.catalog.leases import Leases, is_alone, lease
 from pytikv.model.catalog.links import Link
