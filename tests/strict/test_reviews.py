@@ -12,6 +12,7 @@ import pytest
 import pytikv
 from pytikv.model import Index, SchemaError, Table, Upgrade, accept, apply, plan
 from pytikv.model.inferred.description import fingerprints, releases
+from pytikv.model.inferred.rules import rules_of
 from tests.strict.changed_tables import again, aged, assert_refused, db, restart, running, table
 from tests.support.command_line import run, url
 from tests.support.table_parts import catalog_of
@@ -262,8 +263,8 @@ def test_a_reader_with_the_class_of_the_writers_writes_nothing_and_asks_once(db,
     assert list(db.snapshot().scan(b"", b"\xff")) == before
 
     running(db, one)
-    monkeypatch.delattr(type(catalog_of(one).inferred.admission), "review")
-    monkeypatch.delattr(type(catalog_of(one).inferred.admission), "_edit")
+    monkeypatch.delattr(type(rules_of(catalog_of(one)).admission), "review")
+    monkeypatch.delattr(type(rules_of(catalog_of(one)).admission), "_edit")
     assert running(db, one).select().all(db) == [one.cls(1)]
 
 

@@ -18,6 +18,7 @@ from sqlmodel import Field, Relationship, SQLModel
 from pytikv.errors import WrongType
 from pytikv.model import Index, Ref, RowError, SchemaError, Sequence, Table, UniqueViolation, columns
 from pytikv.model.bulk import load
+from pytikv.model.inferred.rules import rules_of
 from tests.support.table_parts import catalog_of
 
 
@@ -220,7 +221,7 @@ def with_field(hint, field, *table_args, is_table=True):
 
 
 def objection(cls, **options):
-    return catalog_of(Table("sql_rules", cls, key="id", **options)).inferred.admission.objection()
+    return rules_of(catalog_of(Table("sql_rules", cls, key="id", **options))).admission.objection()
 
 
 IGNORED = {
@@ -299,9 +300,9 @@ def test_a_foreign_key_must_name_the_key_of_its_parent(is_table):
     child = with_field(int, Field(foreign_key="plug.number"), is_table=is_table)
     name = f"later_plug_{is_table}".lower()
     children = Table("sql_child", child, key="id", index=["m"], refs={"m": Ref(name)})
-    assert not catalog_of(children).inferred.admission.objection()
+    assert not rules_of(catalog_of(children)).admission.objection()
     plugs = Table(name, Plug, key="id")
-    assert "key='number'" in catalog_of(children).inferred.admission.objection()
+    assert "key='number'" in rules_of(catalog_of(children)).admission.objection()
 
     child = with_field(int, Field(foreign_key="site.id"), is_table=is_table)
     assert "which stores 'plug'" in objection(child, index=["m"], refs={"m": Ref(plugs)})

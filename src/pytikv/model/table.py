@@ -35,7 +35,7 @@ from pytikv.client.txn.for_tables.access import TakesFields, is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.declared_catalog import DeclaredCatalog, declared_description
 from pytikv.model.description.digests import fields_digest
 from pytikv.model.description.sources import keep_code
 from pytikv.model.description.value import Description
@@ -190,7 +190,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
         stored = StoredRows(layout, records, row_codec, self.upgrades)
         declaration = Declaration(layout, records, row_codec, self.upgrades.version if self.upgrades else 0)
-        catalog = Catalog(declaration, stored, options=self._options)
+        catalog = DeclaredCatalog(declaration, stored, self._options)
         self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision)
         if updated is not None:
             self.rows.writer.add(Updated(updated, self.schema, records, revision))
@@ -247,7 +247,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     @property
     def description(self) -> Description:
         """The declaration as data, in the form that the store keeps it."""
-        return self.rows.catalog.inferred.comparisons.declared
+        return declared_description(self.rows.catalog)
 
     @property
     def c(self) -> Columns:

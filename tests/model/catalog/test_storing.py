@@ -14,6 +14,7 @@ from pytikv.model.inferred.catalog import comparisons
 from pytikv.model.inferred.catalog.descriptions import note_repair, save_description
 from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.misreads import Misread
+from pytikv.model.inferred.rules import rules_of
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place
 from tests.model.catalog.descriptions import CALLS, KEY, NAME, release, stored, write
@@ -186,7 +187,7 @@ def test_a_repair_is_noted_only_for_the_description_that_it_was_made_for(db):
 def test_a_writer_is_noted_once_and_needs_no_transaction_after_that(db):
     async def settle(core, table):
         catalog = catalog_of(table)
-        return await catalog.inferred.comparisons.settle(backend_of(core), await catalog.load(backend_of(core)))
+        return await rules_of(catalog).comparisons.settle(backend_of(core), await catalog.load(backend_of(core)))
 
     for fields in [(), (NAME,)]:
         first = release(*fields)
@@ -194,7 +195,7 @@ def test_a_writer_is_noted_once_and_needs_no_transaction_after_that(db):
 
 
 def test_a_description_is_remembered_only_under_its_own_digest(db):
-    first, second, reader = release(), release(NAME), catalog_of(release(version=1)).inferred.comparisons
+    first, second, reader = release(), release(NAME), rules_of(catalog_of(release(version=1))).comparisons
     row = CatalogRow({}, {}, description=digest_of(first.description))
     for held, wanted in [(second, second), (first, first), (second, first)]:
         write_pairs(db, {KEY: encode(held.description)})

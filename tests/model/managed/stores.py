@@ -8,7 +8,7 @@ import pydantic
 
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model import Table
-from pytikv.model.catalog.families import first_rows
+from pytikv.model.catalog.duties import first_rows
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.stored_schema import read_schema, write_schema

@@ -13,6 +13,7 @@ from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, encode_record
 from pytikv.model import SchemaError, apply
 from pytikv.model.inferred.catalog.descriptions import save_description
+from pytikv.model.inferred.rules import rules_of
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
@@ -39,7 +40,7 @@ def mark(start):
 
 
 def describe(table):
-    return lambda core: save_description(backend_of(core), catalog_of(table).inferred.comparisons.declared)
+    return lambda core: save_description(backend_of(core), rules_of(catalog_of(table)).comparisons.declared)
 
 
 CHANGES = {

@@ -15,6 +15,7 @@ import pytikv
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.model import Table
 from pytikv.model.inferred.catalog.descriptions import save_description
+from pytikv.model.inferred.rules import rules_of
 from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.monitoring.rules import ALERTS
 from tests.project.docs.examples import blocks, write_titled_blocks
@@ -51,7 +52,7 @@ def test_an_embedded_store(tables, run, tmp_path):
 @pytest.mark.long
 def test_a_failing_sweep_does_not_stop_the_other_duties(store):
     Table("login", store.tables.Login, key="id").put(store.db, store.tables.Login(1, PAST))
-    declared = catalog_of(store.tables.logins).inferred.comparisons.declared
+    declared = rules_of(catalog_of(store.tables.logins)).comparisons.declared
     runtime_of(store.db).run(save_description(backend_of(core_of(store.db)), declared))
     done = store.run(*ONCE)
     assert (done.code, "safe point" in done.out) == (1, True)

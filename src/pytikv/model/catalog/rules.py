@@ -56,6 +56,18 @@ class Rules(Protocol):
         """Return the duty that a later catalog row asks of a running transaction. May raise TransactionAborted."""
         return duty
 
+    async def is_unmigrated(self, backend: TxnBackend, row: CatalogRow, index: str, moment: int) -> bool:
+        """Tell whether an upgrade changes the entries of an index in a row that exists at a timestamp."""
+        return False
+
+    async def unmigrated(self, backend: TxnBackend, row: CatalogRow, *, tries_upgrades: bool) -> list[str]:
+        """Return the ready indexes that an upgrade changes. Writes nothing, and reads rows only to try upgrades."""
+        return []
+
+    def blame_upgrade(self, backend: TxnBackend, row: CatalogRow, index: str, moment: int) -> bool:
+        """Tell whether an upgrade may be why an entry does not match its row. If so, the index counts as unmigrated."""
+        return False
+
     def digest(self, index: str | None = None) -> str:
         """Return a text that changes with the code of the class or of an index. A job starts again if it has."""
         return ""
@@ -63,10 +75,6 @@ class Rules(Protocol):
     async def other_expiry(self, reader: Reader, *, allows_new: bool) -> str:
         """Say how the applied release differs from the declaration in its expiry. Return "" if it does not."""
         return ""
-
-
-class NoRules(Rules):
-    """The rules of a declaration that is known to fit."""
 
 
 class RecordChecks(Protocol):

@@ -18,11 +18,10 @@ from __future__ import annotations
 
 import functools
 import weakref
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from typing import Final
 
 from pytikv._properties import cached_property
-from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
     Reader,
@@ -48,36 +47,24 @@ from pytikv.model.catalog.row import MISSING, CatalogRow
 from pytikv.model.catalog.rules import RecordChecks, Rules
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
-from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.observe.redaction import free_of_values
 from pytikv.settings.strictness import Hazard, report
-
-if TYPE_CHECKING:
-    from pytikv.model.inferred.rules import InferredRules
 
 _UNMIGRATED: Final = IndexStatus("unmigrated", "an upgrade changes its values in rows that are not migrated yet")
 
 
 class Catalog:
-    """The catalog of one declared table. Threads and tasks may share it.
+    """The catalog of one declared table. Threads and tasks may share it. It calls `make_rules` at its first use."""
 
-    `options` are the arguments of its `Table`. Without `rules`, it infers them from these at its first use.
-    """
+    _ends_with_adoption = False
+    """Whether another catalog serves the class once the table has a stored schema."""
 
-    def __init__(
-        self,
-        declaration: Declaration,
-        stored: StoredRows[Any],
-        rules: Rules | None = None,
-        options: Mapping[str, Any] | None = None,
-    ) -> None:
+    def __init__(self, declaration: Declaration, make_rules: Callable[[Catalog], Rules]) -> None:
         self.declaration = declaration
         self.key = declaration.layout.catalog_key
         self._schema = declaration.schema
-        self._stored = stored
-        self._rules = rules
-        self._options = options or {}
-        self.ignored = IgnoredRules(declaration, declaration.records, options) if options else None
+        self._make_rules = make_rules
+        self.ignored: IgnoredRules | None = None
         """The SQL rules of the class that have no effect."""
         self.record_checks: RecordChecks | None = None
         """What reads must check. The rules set it once any store needs it, so other tables pay nothing."""
@@ -89,21 +76,11 @@ class Catalog:
         self.identity = repr((declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names))
         self.forget_duty()
 
-    @property
+    @cached_property
     def rules(self) -> Rules:
         """The rules that apply to the declaration."""
-        if self._rules is None:
-            self._rules = self.inferred
-        return self._rules
-
-    @cached_property
-    def inferred(self) -> InferredRules:
-        """The rules of a table without migrations. A program with only managed tables never imports them."""
-        from pytikv.model.inferred.rules import InferredRules
-
-        made = InferredRules(self, self._stored, self._options)
         # Threads that come here at once must get the same object.
-        rules: InferredRules = vars(self).setdefault("inferred", made)
+        rules: Rules = vars(self).setdefault("rules", self._make_rules(self))
         return rules
 
     def add_link(self, link: Link, parent: Catalog) -> None:
@@ -132,15 +109,7 @@ class Catalog:
     async def _admit(self, backend: TxnBackend) -> None:
         if self.ignored is not None:
             self.ignored.report(strict=backend.config.strict)
-        if self._rules is None:
-            await self._import_inference(backend)
         await self.rules.admit(backend)
-
-    async def _import_inference(self, backend: TxnBackend) -> None:
-        await import_for_call(backend.rt, "pytikv.model.inferred.rules")
-        # This part needs msgspec, which a table of protobuf messages does not.
-        if self.declaration.records.kind != "protobuf":
-            await import_for_call(backend.rt, "pytikv.model.inferred.description.class_types")
 
     async def _view(self, backend: TxnBackend, moment: int) -> View:
         """Return a view that holds at a timestamp. Raises SchemaError if the table cannot find its rows."""
@@ -189,9 +158,9 @@ class Catalog:
         backend = backend_of(txn)
         leases = Leases.of(backend, self.key)
         view = leases.cached(txn.start_ts)
-        if view is None or self._rules is None or self.identity not in leases.introduced:
+        if view is None or self.identity not in leases.introduced:
             return None
-        duty = self._rules.known_duty(backend, leases, view, self.duty_of(view))
+        duty = self.rules.known_duty(backend, leases, view, self.duty_of(view))
         if duty is None or duty.schema != self.declaration.digest:
             return None
         conditions[self] = _Guard(self, backend, leases, view, duty)
@@ -282,7 +251,7 @@ class Catalog:
         await self._admit(backend)
         leases = Leases.of(backend, self.key)
         view = await leases.view_for(txn)
-        if view.row.schema and self._options:
+        if view.row.schema and self._ends_with_adoption:
             # The table was adopted during this read, which changes no row. The next read is bound to its schema.
             return
         if await self.rules.fits(backend, view):
@@ -302,7 +271,7 @@ class Catalog:
                 f"index {index!r} of table {self._schema.name!r} was built after this transaction or snapshot began: "
                 "begin a new one"
             )
-        if self.declaration.upgrades_to and await self.inferred.proofs.is_changed(backend, view.row, index, moment):
+        if self.declaration.upgrades_to and await self.rules.is_unmigrated(backend, view.row, index, moment):
             return self._not_ready(view.row, index, _UNMIGRATED)
         return None
 
@@ -331,8 +300,7 @@ class Catalog:
             return  # the row may have changed since the entry was read
         backend, moment = backend_of(txn), await read_ts(txn)
         row = (await self._view(backend, moment)).row
-        if self.declaration.upgrades_to and self.inferred.proofs.is_open(row, index, moment):
-            self.inferred.proofs.note_change(backend, index)
+        if self.declaration.upgrades_to and self.rules.blame_upgrade(backend, row, index, moment):
             raise self._not_ready(row, index, _UNMIGRATED)
         doubted = Leases.of(backend, self.key).doubted
         if backend.config.strict or index not in doubted:
@@ -376,7 +344,7 @@ class Catalog:
         # Only a table without migrations can have upgrades.
         if not self.declaration.upgrades_to:
             return []
-        return await self.inferred.proofs.unmigrated(backend, row, tries_upgrades=tries_upgrades)
+        return await self.rules.unmigrated(backend, row, tries_upgrades=tries_upgrades)
 
 
 class _Guard(LeasedCondition):

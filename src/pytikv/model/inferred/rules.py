@@ -126,6 +126,20 @@ class InferredRules:
         if misread := await self.comparisons.misread(backend, view):
             raise SchemaError(f"{misread.text(self._schema.name)}. pytikv table plan lists the differences")
 
+    async def is_unmigrated(self, backend: TxnBackend, row: CatalogRow, index: str, moment: int) -> bool:
+        """Tell whether an upgrade changes the entries of an index in a row that exists at a timestamp."""
+        return await self.proofs.is_changed(backend, row, index, moment)
+
+    async def unmigrated(self, backend: TxnBackend, row: CatalogRow, *, tries_upgrades: bool) -> list[str]:
+        """Return the ready indexes that an upgrade changes."""
+        return await self.proofs.unmigrated(backend, row, tries_upgrades=tries_upgrades)
+
+    def blame_upgrade(self, backend: TxnBackend, row: CatalogRow, index: str, moment: int) -> bool:
+        """Note that an upgrade changes the entries of an index, unless there is a proof that none does."""
+        if is_open := self.proofs.is_open(row, index, moment):
+            self.proofs.note_change(backend, index)
+        return is_open
+
     # --- writers ------------------------------------------------------------------------------------------------------
 
     def known_duty(self, backend: TxnBackend, leases: Leases, view: View, duty: Duty) -> Duty | None:
@@ -248,3 +262,9 @@ class InferredRules:
             return []
         row = (await Leases.of(backend, self._catalog.key).read(backend)).row
         return [name for name in self.proofs.at_risk if self.proofs.is_open(row, name, MAX_TIMESTAMP)]
+
+
+def rules_of(catalog: Catalog) -> InferredRules:
+    """Return the rules of the catalog that a `Table` has made for its class."""
+    assert isinstance(catalog.rules, InferredRules)
+    return catalog.rules

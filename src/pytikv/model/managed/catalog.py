@@ -147,8 +147,8 @@ class _BoundRules(Rules):
 class BoundCatalog(Catalog):
     """The catalog of one class under one schema."""
 
-    def __init__(self, declaration: BoundDeclaration, encoder: Encoder[Any]) -> None:
-        super().__init__(declaration, encoder.stored, _BoundRules(declaration))
+    def __init__(self, declaration: BoundDeclaration) -> None:
+        super().__init__(declaration, lambda _: _BoundRules(declaration))
         self.identity += declaration.digest
 
     def _not_ready(self, row: CatalogRow, index: str, status: IndexStatus) -> SchemaError:

@@ -73,7 +73,7 @@ class BoundRows(Rows[R]):
         self._own_names: dict[str | None, str] = {name: own for own, name in fit.names.items()}
         self.omits_expiry = schema.expires is not None and schema.expires not in self._own_names
         self.never_none = {own for own, name in fit.names.items() if not is_nullable(schema.fields[name].written_type)}
-        catalog = BoundCatalog(BoundDeclaration(layout, encoder, schema, fit), encoder)
+        catalog = BoundCatalog(BoundDeclaration(layout, encoder, schema, fit))
         self._revision = self._own_names.get(schema.revision, declared.revision)
         super().__init__(encoder, catalog, ids, self._revision, bindings)
         self.layout, self.schema = layout, layout.schema

@@ -74,7 +74,7 @@ def _managed_rows(reflection: Reflection, stored_schema: Schema) -> Rows[Row]:
     schema = dataclasses.replace(_without_indexes(one, catalog, one.expires), indexes=indexes)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
     stored = _StoredDicts(layout, records, codec, range(sys.maxsize))
-    own = _Catalog(_ManagedDeclaration(layout, records, codec, 0), stored, _Rules(schema, reflection))
+    own = _Catalog(_ManagedDeclaration(layout, records, codec, 0), lambda _: _Rules(schema, reflection))
     return Rows(Encoder(records, codec, layout, stored), own)
 
 
@@ -93,7 +93,7 @@ def _described_rows(reflection: Reflection) -> Rows[Row]:
     codec, schema = DictCodec(description, records), _schema(reflection, records)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
     stored = _StoredDicts(layout, records, codec, range(waits_below, description.version + 1))
-    own = _Catalog(Declaration(layout, records, codec, 0), stored, _Rules(schema, reflection))
+    own = _Catalog(Declaration(layout, records, codec, 0), lambda _: _Rules(schema, reflection))
     return Rows(Encoder(records, codec, layout, stored), own)
 
 

@@ -16,6 +16,7 @@ from pytikv.model.inferred.catalog.doubts import Doubt, recoded_by
 from pytikv.model.inferred.changes.planning import Plan, Step, plan_of
 from pytikv.model.inferred.description.changes import Difference
 from pytikv.model.inferred.description.reviews import review_of
+from pytikv.model.inferred.rules import rules_of
 from pytikv.model.table import Table
 
 
@@ -40,15 +41,15 @@ async def accept_steps(
 
 
 async def _store(backend: TxnBackend, table: Table[Any], doubt: Doubt | None, shown: Collection[Difference]) -> None:
-    catalog, names = table.rows.catalog, review_of(shown)
-    if doubt is not None and catalog.inferred.admission.code is not None and review_of(doubt.steps) <= names:
-        names.add(catalog.inferred.admission.code.accepted)
-    recoded = recoded_by(shown, catalog.inferred.admission.code, catalog.inferred.comparisons.declared)
-    if not await catalog.inferred.admission.accept(backend, names, recoded):
+    rules, names = rules_of(table.rows.catalog), review_of(shown)
+    if doubt is not None and rules.admission.code is not None and review_of(doubt.steps) <= names:
+        names.add(rules.admission.code.accepted)
+    recoded = recoded_by(shown, rules.admission.code, rules.comparisons.declared)
+    if not await rules.admission.accept(backend, names, recoded):
         raise SchemaError(f"table {table.name!r} has no description to store a review in: run pytikv table apply")
     if doubt is not None:
         # Programs with code in doubt check for a review only once in each lease, so wait until all have noticed it.
-        await Leases.of(backend, catalog.key).outwait(backend)
+        await Leases.of(backend, table.rows.catalog.key).outwait(backend)
 
 
 def _check(subject: str, plans: dict[Table[Any], Plan]) -> None:
@@ -56,7 +57,7 @@ def _check(subject: str, plans: dict[Table[Any], Plan]) -> None:
     open_steps: set[str] = set()
     earlier: set[str] = set()
     for table, planned in plans.items():
-        if objection := table.rows.catalog.inferred.admission.objection():
+        if objection := rules_of(table.rows.catalog).admission.objection():
             raise SchemaError(objection)
         for step in planned.misfits:
             if step.subject == subject:

@@ -26,6 +26,7 @@ from pytikv.model.inferred.changes.accepting import accept_steps
 from pytikv.model.inferred.changes.migrating import RowMigration
 from pytikv.model.inferred.changes.planning import Plan, Step, plan_of
 from pytikv.model.inferred.changes.samples import without_examples
+from pytikv.model.inferred.rules import rules_of
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.job_ledgers import fence_of
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
@@ -177,7 +178,7 @@ async def _apply(
 
 
 def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> list[str]:
-    admission = table.rows.catalog.inferred.admission
+    admission = rules_of(table.rows.catalog).admission
     if is_strict(db) and (objection := admission.objection()):
         return [objection]
     try:
@@ -202,7 +203,7 @@ async def _carry_out(
     await Transitions(table.rows.catalog.declaration, backend_of(db)).introduce()
     await _settle_code(db, table, planned)
     await save_description(backend_of(db), table.description)
-    await table.rows.catalog.inferred.admission.note_writer(backend_of(db))
+    await rules_of(table.rows.catalog).admission.note_writer(backend_of(db))
     steps = [step for step in planned.due if step.action != "drop"]
     shared: dict[str, Progress] = {}
     for step in steps:
@@ -228,7 +229,7 @@ async def _carry_out(
 
 async def _settle_code(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> None:
     """Store whether code in doubt changes any row. If strict clients are in use, `plan_of` has tried all rows."""
-    admission = table.rows.catalog.inferred.admission
+    admission = rules_of(table.rows.catalog).admission
     if admission.code and planned.review.doubt and (is_strict(db) or planned.review.releases.known):
         mark = admission.code.doubted if planned.changed_rows else admission.code.original
         await admission.accept(backend_of(db), [mark])

@@ -27,6 +27,7 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.inferred.changes.settled_fields import SettledFields
 from pytikv.model.inferred.description.evidence import records_within
 from pytikv.model.inferred.description.memory import Memory, Names
+from pytikv.model.inferred.rules import rules_of
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.rows.plain_updates import PlainUpdates
@@ -272,7 +273,7 @@ class RowMigration(TableJob):
 
     async def _removed_names(self, row: CatalogRow) -> Names:
         """Return the names of the removed fields, if this release is known to be the newest."""
-        comparisons = self._catalog.inferred.comparisons
+        comparisons = rules_of(self._catalog).comparisons
         stored = await comparisons.stored(self._backend, row)
         if stored is None or self._schema.is_text or stored.version >= self._declaration.version:
             return {}
@@ -311,7 +312,7 @@ class RowMigration(TableJob):
         return {row.row_key for row in due}
 
     def _has_any(self, names: Names, fields: _Fields) -> bool:
-        declared, records = self._catalog.inferred.comparisons.declared, [(TOP, fields)]
+        declared, records = rules_of(self._catalog).comparisons.declared, [(TOP, fields)]
         for field in declared.fields.values():
             records += records_within(declared, field.schema, fields.get(field.stored_name))
         return any(not members.keys().isdisjoint(names.get(record, ())) for record, members in records)

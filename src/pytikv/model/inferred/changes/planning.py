@@ -38,6 +38,7 @@ from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.misreads import misreads
 from pytikv.model.inferred.description.releases import Releases, first_digest, is_same_declaration
 from pytikv.model.inferred.description.verdicts import Verdict
+from pytikv.model.inferred.rules import rules_of
 from pytikv.model.records.fields import is_flat
 from pytikv.model.rows.expiry import time_at
 from pytikv.model.storage.walk import Pace
@@ -116,7 +117,7 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
     """Return the steps of a table. With the `pace` of `apply`, proofs may read all rows and not only the sample."""
     # The sample must be read also with a class that a strict client refuses.
     plain = db.with_options(strict=False, isolation="SI") if is_strict(db) else db
-    review = await table.rows.catalog.inferred.admission.review(backend_of(db))
+    review = await rules_of(table.rows.catalog).admission.review(backend_of(db))
     is_used_strictly = is_strict(db) or bool(review.releases.known)
     if pace is not None and review.doubt is not None and is_used_strictly:
         sample = None  # `apply` ends the doubt, so no row may come back changed
@@ -150,7 +151,7 @@ def _warnings(table: Table[Any], planned: Plan, is_used_strictly: bool) -> dict[
         steps[one] = step = Step(table.name, action, one.name, one.reason, when, is_accepted=not review.waits_for(one))
         if not step.is_accepted and (one.change, one.name) in risky:
             steps[one] = _refused(step, is_used_strictly)
-    if is_used_strictly and (objection := table.rows.catalog.inferred.admission.objection()):
+    if is_used_strictly and (objection := rules_of(table.rows.catalog).admission.objection()):
         steps[Difference(Change.OTHER, "", objection)] = _refused(Step(table.name, "", "", objection, BEFORE), True)
     return steps
 
@@ -180,9 +181,9 @@ async def _plan_of(
     stored = await _release_before(db, table)
     row = CatalogRow.decode(await snapshot_at(backend, None).get(catalog.key))
     try:
-        await catalog.inferred.learn_upgrades(backend, row)
+        await rules_of(catalog).learn_upgrades(backend, row)
         report = await catalog.report(backend, tries_upgrades=False)
-        await catalog.inferred.refuse_expiry(backend)
+        await rules_of(catalog).refuse_expiry(backend)
         links = LinkSteps(table, row, await read_links(snapshot_at(backend, None), table.schema.place))
     except SchemaError as error:
         return Plan([Step(table.name, "unsafe", "", str(error), BEFORE)])
@@ -248,7 +249,7 @@ async def _misread(
     if stored is None or stored.description.keys != table.description.keys:
         return None
     found = misreads(stored.description, table.description, Memory.of(row))
-    misread = await table.rows.catalog.inferred.comparisons.rows.confirmed(await db.snapshot(), found, limit=limit)
+    misread = await rules_of(table.rows.catalog).comparisons.rows.confirmed(await db.snapshot(), found, limit=limit)
     if misread is None:
         return None
     return Step(table.name, "unsafe", misread.name, misread.text(table.name), BEFORE)
@@ -258,7 +259,7 @@ async def _is_migration_due(db: AsyncTransactionClient, findings: _Findings, pac
     table = findings.table
     if findings.trial.has_older_rows or any(status.state == "unmigrated" for status in findings.report.values()):
         return True
-    if await table.rows.catalog.inferred.unproven(backend_of(db)):
+    if await rules_of(table.rows.catalog).unproven(backend_of(db)):
         return True
     if findings.has_all_rows or table.schema.is_text:
         return False

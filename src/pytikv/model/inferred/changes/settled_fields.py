@@ -34,6 +34,7 @@ from pytikv.model.inferred.description.facts import (
     stored_fields,
 )
 from pytikv.model.inferred.description.memory import Memory, Names
+from pytikv.model.inferred.rules import rules_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.pending import read_to_write
 from pytikv.model.storage.stored_rows import StoredRow
@@ -85,7 +86,7 @@ class SettledFields(TableJob):
 
     @property
     def _comparisons(self) -> Comparisons:
-        return self._rows.catalog.inferred.comparisons
+        return rules_of(self._rows.catalog).comparisons
 
     def _warn(self, message: str, names: Iterable[str]) -> None:
         """Log a message, once for each of some names."""
@@ -137,7 +138,7 @@ class SettledFields(TableJob):
 
         That cannot be undone, so the result is empty unless the class is applied and its code is not in doubt.
         """
-        admission, comparisons = self._catalog.inferred.admission, self._comparisons
+        admission, comparisons = rules_of(self._catalog).admission, self._comparisons
         if row.description != comparisons.digest or admission.doubt(self._backend) is not None:
             return frozenset()
         return frozenset(coded_fields(admission.code, comparisons.declared))
@@ -171,7 +172,7 @@ class SettledFields(TableJob):
         left = list(await self._stored.whole(txn.batch_get, left))
         self._warn(_SKIPS, self._present(left, names))
         if any(self._is_due(row.values, {}) for row in left):
-            await self._catalog.inferred.sharing.note_gaps(backend, self._filling)
+            await rules_of(self._catalog).sharing.note_gaps(backend, self._filling)
         if due:
             await self._catalog.duty(txn, is_upkeep=True)
             trim = functools.partial(self._without, names) if names else None
@@ -200,14 +201,14 @@ class SettledFields(TableJob):
 
     def _changed_fields(self, values: Sequence[bytes], record: Any) -> frozenset[str]:
         return self._storing.intersection(
-            one.field for one in self._rows.catalog.inferred.read_checks.changes(_ANY_CHANGE, values, record)
+            one.field for one in rules_of(self._rows.catalog).read_checks.changes(_ANY_CHANGE, values, record)
         )
 
     def _changes_again(self, record: Any) -> bool:
         """Tell whether a record would be read with other values once it is stored, as when code doubles a number."""
         value = self._rows.codec.encode(record)
         return bool(
-            self._rows.catalog.inferred.read_checks.changes(_ANY_CHANGE, [value], self._rows.codec.decode([value]))
+            rules_of(self._rows.catalog).read_checks.changes(_ANY_CHANGE, [value], self._rows.codec.decode([value]))
         )
 
     async def _note_unstored(self, backend: TxnBackend, fields: set[str]) -> None:

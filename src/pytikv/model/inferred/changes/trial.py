@@ -25,6 +25,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.inferred.catalog.doubts import Doubt
 from pytikv.model.inferred.changes.samples import Tally, shown_key
 from pytikv.model.inferred.rows.read_checks import changed_text
+from pytikv.model.inferred.rules import rules_of
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -133,7 +134,7 @@ class Trial:
 
     def _note_changed_fields(self, doubt: Doubt, row: StoredRow, record: Any) -> None:
         try:
-            for change in self._rows.catalog.inferred.read_checks.changes(doubt, row.values, record):
+            for change in rules_of(self._rows.catalog).read_checks.changes(doubt, row.values, record):
                 self.changed.add(change.field, "come back changed", changed_text(given_key(row.key), change))
         except RowError as error:
             self.changed.add(error.field, "come back changed", str(self._rows.stored.named(error, row.row_key)))
