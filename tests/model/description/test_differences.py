@@ -6,9 +6,9 @@ from pytikv.model.description.matching import Matching
 from pytikv.model.description.stored_form import parts_of
 from pytikv.model.inferred.description.differences import differences, stopped_queries
 from pytikv.model.inferred.description.evidence import Evidence, records_within
-from pytikv.model.inferred.description.index_code import recoded_indexes
 from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.misreads import misreads
+from pytikv.model.inferred.description.read_code import recoded_indexes
 from tests.model.description.built import (
     BYTES,
     FLOAT,

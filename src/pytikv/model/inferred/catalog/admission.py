@@ -38,8 +38,11 @@ from pytikv.model.inferred.catalog.doubts import (
     dropped_code,
     hook_owners,
     judge,
+    logic_marks,
+    rewordings,
     spares_indexes,
     spares_queries,
+    without_wording,
 )
 from pytikv.model.inferred.description.changes import Change, Difference
 from pytikv.model.inferred.description.differences import abandoned_index
@@ -48,7 +51,6 @@ from pytikv.model.inferred.description.facts import Facts
 from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.releases import READS, WRITES, Release, Releases, by_source, source_digest
 from pytikv.model.inferred.description.reviews import is_accepted, to_review
-from pytikv.model.inferred.description.rewording import logic_marks, rewordings, without_wording
 from pytikv.model.inferred.description.verdicts import OF_NEW_ROWS, Verdict, ignored_revision, still_needed
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import reachable

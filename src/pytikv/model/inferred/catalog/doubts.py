@@ -35,7 +35,9 @@ from pytikv.model.description.stored_form import checksum
 from pytikv.model.description.value import Description
 from pytikv.model.inferred.description.changes import Change, Difference
 from pytikv.model.inferred.description.class_traits import reading_texts
+from pytikv.model.inferred.description.fingerprint_parts import Fingerprint, Parts
 from pytikv.model.inferred.description.read_code import (
+    all_fingerprints,
     code_differences,
     field_of,
     has_other_factory,
@@ -45,8 +47,8 @@ from pytikv.model.inferred.description.read_code import (
     recoded_fields,
     validated_fields,
 )
+from pytikv.model.inferred.description.releases import Fingerprints, with_edited_code
 from pytikv.model.inferred.description.reviews import is_accepted
-from pytikv.model.inferred.description.rewording import without_wording
 
 _UNKNOWN: Final = Difference(
     Change.READING_CHANGED, "", "runs code that is not accepted, such as another helper, setting or version of Python"
@@ -145,7 +147,7 @@ class Past(NamedTuple):
     unstored: Collection[str]
     """The fields whose stored values may differ from what programs read, because accepted code changes them."""
     reworded: Mapping[str, str] = {}
-    """The code that has had several wordings; see `description.rewording`."""
+    """The code that has had several wordings; see `rewordings`."""
 
 
 def judge(code: Code, declared: Description, past: Past) -> tuple[str, Doubt | None]:
@@ -272,3 +274,27 @@ def _has_same_validators(matching: Matching, past: Past) -> bool:
         return False
     pythons = {parts.source.rpartition(":")[0] for _, _, parts in reading_code(past.before)}
     return pythons <= {"", sys.implementation.cache_tag} and not recoded_fields(matching, when_read=True)
+
+
+def logic_marks(declared: Description) -> set[str]:
+    """Return a mark for each fingerprint of this program's declaration, with the digest of the code's logic."""
+    known = [one for one in all_fingerprints(declared) if isinstance(one, Fingerprint) and one.logic]
+    return {f"logic {one.logic} {Parts.decode(one).source}" for one in known}
+
+
+def rewordings(marks: Collection[str]) -> dict[str, str]:
+    """Map the digests of the sources that share their logic with another source to the digest of that logic."""
+    sources: dict[str, set[str]] = {}
+    for words in map(str.split, sorted(marks)):
+        if len(words) == 3 and words[0] == "logic":
+            sources.setdefault(words[1], set()).add(words[2])
+    return {source: logic for logic, alike in sources.items() if len(alike) > 1 for source in alike}
+
+
+def without_wording(description: Description, reworded: Mapping[str, str]) -> Description:
+    """Return a description whose fingerprints are the same for all wordings of the code."""
+
+    def edit(code: Fingerprints) -> Fingerprints:
+        return {label: reworded.get(Parts.decode(one).source, one) for label, one in code.items()}
+
+    return with_edited_code(description, edit) if reworded else description

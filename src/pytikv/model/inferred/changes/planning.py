@@ -23,14 +23,13 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.admission import Review
 from pytikv.model.inferred.catalog.borrowed import lost_indexes
 from pytikv.model.inferred.changes.history import History
-from pytikv.model.inferred.changes.late_indexes import stopped_writes
 from pytikv.model.inferred.changes.link_steps import LinkSteps
 from pytikv.model.inferred.changes.migrating import RowMigration
 from pytikv.model.inferred.changes.samples import Sample
 from pytikv.model.inferred.changes.trial import Trial
 from pytikv.model.inferred.changes.upgrade_trial import UpgradeTrial
 from pytikv.model.inferred.description.changes import AFTER, BEFORE, LATER, STOPPED, TIMES, Change, Difference
-from pytikv.model.inferred.description.differences import GROUP_MOVE, differences, stopped_queries
+from pytikv.model.inferred.description.differences import GROUP_MOVE, differences, stopped_queries, stopped_writes
 from pytikv.model.inferred.description.evidence import Evidence
 from pytikv.model.inferred.description.facts import Facts, lineage_names
 from pytikv.model.inferred.description.field_differences import BACKFILL_NONE

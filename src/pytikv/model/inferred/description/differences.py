@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from pytikv.model.description.matching import Matching, NameChange
@@ -12,7 +12,7 @@ from pytikv.model.inferred.description.changes import Change, Difference
 from pytikv.model.inferred.description.evidence import Evidence, way_to_rewrite
 from pytikv.model.inferred.description.field_differences import field_differences
 from pytikv.model.inferred.description.fingerprint_parts import changed_labels
-from pytikv.model.inferred.description.index_code import changed_index_code
+from pytikv.model.inferred.description.read_code import changed_index_code
 from pytikv.model.storage.table_schema import Part
 
 COMPARED: Final = frozenset(
@@ -29,9 +29,8 @@ GROUP_MOVE: Final = (
     "stop all programs of the release before, and then start this one. After its first write, a release without the "
     "group is refused, also in a rollback"
 )
+_STOP: Final = "or stop the old release and run apply before this one starts"
 _COPY: Final = "copy the rows to a table with another name"
-
-
 _NEW_NAME: Final = "declare the new form under another name beside the old one, and remove that in a later release"
 _NO_EVIDENCE: Final = Evidence()
 
@@ -274,3 +273,28 @@ def _of_others(stored: Description, declared: Description) -> Iterator[Differenc
     for name in (field.name for field in dataclasses.fields(declared)):
         if name not in COMPARED and getattr(stored, name) != getattr(declared, name):
             yield Difference(Change.OTHER, "", f"{name} has changed, which is not known to be safe")
+
+
+def stopped_writes(declared: Description, late: Collection[str]) -> Iterator[Difference]:
+    """Yield the writes that a strict client refuses until `apply` builds the `late` indexes after the deployment."""
+    for name in late:
+        if declared.indexes[name].is_unique:
+            reason = (
+                "this unique index is built only after the deployment, and until then a strict client refuses each "
+                "write that gives it a value. Accept this step, and write such values from the next release on, "
+                f"{_STOP}"
+            )
+            yield Difference(Change.INDEX_LATE, name, reason)
+    for ref in declared.refs:
+        paths = [name for name, index in declared.indexes.items() if _begins_with(index.parts, ref.fields)]
+        if paths and all(name in late for name in paths) and not _begins_with(declared.key, ref.fields):
+            reason = (
+                "the index of this reference is built only after the deployment. Until then this release cannot "
+                f"delete rows of table {ref.parent!r}, and the release before can leave rows without their parent. "
+                f"Declare the reference one release after its fields, {_STOP}"
+            )
+            yield Difference(Change.INDEX_LATE, paths[0], reason)
+
+
+def _begins_with(parts: Sequence[Part], fields: Sequence[str]) -> bool:
+    return {part.field for part in parts[: len(fields)]} == set(fields)

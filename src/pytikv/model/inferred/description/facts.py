@@ -51,7 +51,6 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.description.changes import Change
 from pytikv.model.inferred.description.differences import differences
 from pytikv.model.inferred.description.evidence import Place
-from pytikv.model.inferred.description.lineage import extended, removed_by
 from pytikv.model.inferred.description.releases import READS, WRITES, described_by, source_digest
 from pytikv.model.records.renames import names_for
 
@@ -63,6 +62,9 @@ RETURNED: Final = "returned"
 """The state of a retired class that is in use again, by another service or after a rollback."""
 BESIDE: Final = "beside"
 """The state of a class of another service. Only an `apply` of that service retires it."""
+
+Lineage = Mapping[str, int]
+"""A bit mask for each field, to save space. Bit n is set if the nth applied class had the field."""
 
 _MAX_CLASSES: Final = 12
 _ROOM_FOR_UNREVIEWED: Final = 4
@@ -107,7 +109,7 @@ class Facts(NamedTuple):
     storing: frozenset[str] = frozenset()
     """The `unstored` fields that the running migration rewrites with the values that programs read."""
     lineage: Mapping[str, int] = {}
-    """Which applied classes had each field; see `lineage`. The keys come from `lineage_names`."""
+    """Which applied classes had each field. The keys come from `lineage_names`."""
 
     @staticmethod
     def of(row: CatalogRow) -> Facts:
@@ -297,6 +299,38 @@ def stored_fields(writer: Description) -> frozenset[str]:
     if writer.codec == "protobuf" or writer.upgrades:
         return frozenset()
     return frozenset(name for _, field, names in _places(writer) if not field.may_be_absent for name in names)
+
+
+def extended(lineage: Lineage, names: Collection[str]) -> Lineage:
+    """Return the lineage after a class with some fields was applied."""
+    count = max(lineage.values(), default=0).bit_length()
+    if _fields_of(lineage, count - 1) == set(names):
+        return lineage
+    return {name: lineage.get(name, 0) | (name in names) << count for name in sorted({*lineage, *names})}
+
+
+def removed_by(lineage: Lineage, names: Collection[str]) -> frozenset[str]:
+    """Return the fields that a class with the fields `names` has removed.
+
+    A field counts as removed if the class lacks it, and every possible predecessor of the class had it. Programs have
+    no names, so a declaration is known only by its fields. If it could just as well descend from a class from before a
+    field was added, that field may belong to another service.
+    """
+    removed = set()
+    for name in lineage.keys() - names:
+        last = lineage[name].bit_length() - 1
+        # Start with all classes up to the last one that had this field. A possible predecessor must have every field
+        # that this last class shares with `names`.
+        candidates = (2 << last) - 1
+        for shared in _fields_of(lineage, last).intersection(names):
+            candidates &= lineage[shared]
+        if not candidates & ~lineage[name]:
+            removed.add(name)
+    return frozenset(removed)
+
+
+def _fields_of(lineage: Lineage, number: int) -> set[str]:
+    return {name for name, mask in lineage.items() if mask >> number & 1}
 
 
 def lineage_names(description: Description) -> frozenset[str]:

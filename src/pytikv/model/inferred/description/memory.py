@@ -46,7 +46,7 @@ from pytikv.model.description.field_types import MEMBERS, Schema
 from pytikv.model.description.matching import TOP, FieldMatch, Matching
 from pytikv.model.description.stored_form import digest_of, without_empty
 from pytikv.model.description.value import Description, FieldDescription
-from pytikv.model.inferred.description.index_code import recoded_indexes
+from pytikv.model.inferred.description.read_code import recoded_indexes
 from pytikv.model.records.renames import names_for
 
 Names = Mapping[str, frozenset[str]]
