@@ -87,12 +87,15 @@ class TableUpkeep(Generic[R]):
         is then missing again, and the next build starts over. Raises SchemaError if a program that cannot maintain the
         index writes meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
         """
-        from pytikv.model.upkeep.maintenance import Maintenance
+        from pytikv.model.upkeep.builds import Build
 
-        pace = Pace(batch, jobs, rate, executor)
+        pace, schema = Pace(batch, jobs, rate, executor), self.rows.schema
 
         async def build(core: AsyncTransactionClient) -> Progress:
-            built = await Maintenance(core, self.rows, pace, on_progress).build_index(name)
+            await refuse_managed(await core.snapshot(), schema.place, "build_index")
+            if name not in schema.indexes:
+                raise InvalidArgument(f"table {schema.name!r} has no index {name!r}: declare it first")
+            built = await Build(core, self.rows, pace, on_progress, name).run()
             # A build has reported its end already.
             migrated = await self._migrate_for_index(core, name, pace, None if built else on_progress)
             return built or migrated or Progress(0, 0, None)
@@ -377,7 +380,6 @@ class TableUpkeep(Generic[R]):
         With field groups, an unordered watch reads the groups of each change from the store. If that fails, the error
         is raised, and the next call tries again.
         """
-        # The import is here because most programs never watch.
         from pytikv.model.watch.records import watch_rows
 
         return watch_rows(db, self.rows, options)

@@ -1,6 +1,6 @@
-"""Build and drop the indexes of tables in use. `builds` has the steps of a build, and `checks` compares and repairs.
+"""Drop the indexes of tables in use. `builds` builds them, and `checks` compares and repairs.
 
-Both walk over the table in batches (`storage.jobs`), and can be interrupted and continued.
+A drop walks over the entries in batches (`storage.jobs`), and can be interrupted and continued.
 
 Each step of a drop also locks the catalog row, so it conflicts with any change of state.
 """
@@ -16,7 +16,7 @@ from pytikv.model.catalog.shared_indexes import sharers
 from pytikv.model.catalog.transitions import refuse_managed
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.walk import Found, Progress
-from pytikv.model.upkeep.builds import Build, build_label
+from pytikv.model.upkeep.builds import build_label
 from pytikv.model.upkeep.checks import CheckReport, Problem
 from pytikv.model.upkeep.table_job import TableJob, delete_pairs
 
@@ -25,16 +25,6 @@ __all__ = ["CheckReport", "Maintenance", "Problem"]
 
 class Maintenance(TableJob):
     """Maintenance of one table."""
-
-    async def build_index(self, name: str) -> Progress | None:
-        """Build an index, or continue to build it. An index that is ready stays as it is, and gives None.
-
-        Raises InvalidArgument for an unknown index, RowError, UniqueViolation, SchemaError.
-        """
-        await refuse_managed(await self._db.snapshot(), self._schema.place, "build_index")
-        if name not in self._schema.indexes:
-            raise InvalidArgument(f"table {self._schema.name!r} has no index {name!r}: declare it first")
-        return await Build(self._db, self._rows, self._pace, self._on_progress, name).run()
 
     async def drop_index(self, name: str) -> Progress:
         """Delete the entries of an index that is no longer declared. Raises InvalidArgument if it still is."""

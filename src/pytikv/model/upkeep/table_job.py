@@ -63,7 +63,6 @@ class TableJob:
         bound: Any = await self._rows.on(snapshot)
         if bound is self._rows:
             return
-        # The import is here because many programs have no managed table.
         from pytikv.model.managed.binding import indexed_rows, rows_of
 
         self._rows = (
