@@ -36,7 +36,7 @@ from pytikv.client.txn.for_tables.access import TakesFields, is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.declared_catalog import DeclaredCatalog, declared_description
 from pytikv.model.description.digests import fields_digest
 from pytikv.model.description.sources import keep_code
 from pytikv.model.description.value import Description
@@ -83,7 +83,7 @@ from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import FieldSpec, Index, KeySpec, TableSchema, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
-from pytikv.model.upkeep.whole_table import TableUpkeep
+from pytikv.model.whole_table import TableUpkeep
 
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection
@@ -202,7 +202,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
 
         stored = StoredRows(layout, records, row_codec, self.upgrades)
         declaration = Declaration(layout, records, row_codec, self.upgrades.version if self.upgrades else 0)
-        catalog = Catalog(declaration, stored, options=self._options)
+        catalog = DeclaredCatalog(declaration, stored, self._options)
         self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision, updated=updated)
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
@@ -258,7 +258,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     @property
     def description(self) -> Description:
         """The declaration as data, in the form that the store keeps it."""
-        return self.rows.catalog.inferred.comparisons.declared
+        return declared_description(self.rows.catalog)
 
     @property
     def c(self) -> Columns:

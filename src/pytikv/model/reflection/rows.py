@@ -74,7 +74,7 @@ def _managed_rows(reflection: Reflection, stored_schema: Schema) -> Rows[Row]:
     schema = dataclasses.replace(_without_indexes(one, catalog, one.expires), indexes=indexes)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
     stored = _StoredDicts(layout, records, codec, range(sys.maxsize))
-    own = _Catalog(_ManagedDeclaration(layout, records, codec, 0), stored, _Rules(schema, reflection))
+    own = _Catalog(_ManagedDeclaration(layout, records, codec, 0), lambda _: _Rules(schema, reflection))
     return Rows(Encoder(records, codec, layout, stored), own)
 
 
@@ -86,14 +86,14 @@ class _ManagedDeclaration(Declaration):
 
 def _described_rows(reflection: Reflection) -> Rows[Row]:
     description, catalog, missing, seen, has_others, _ = reflection
-    waits_below = max(catalog.memory.upgrades.union(description.upgrades), default=-1) + 1
+    waits_below = max([*catalog.stored_memory.get("upgrades", ()), *description.upgrades], default=-1) + 1
     may_wait = waits_below > catalog.oldest_version(max(catalog.since.values(), default=0))
     records = DictRecords(description, has_extras=description.has_extras or may_wait or has_others or bool(missing))
     records.plain_cells = frozenset(name for name, classes in seen.items() if _is_of_one_kind(classes))
     codec, schema = DictCodec(description, records), _schema(reflection, records)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
     stored = _StoredDicts(layout, records, codec, range(waits_below, description.version + 1))
-    own = _Catalog(Declaration(layout, records, codec, 0), stored, _Rules(schema, reflection))
+    own = _Catalog(Declaration(layout, records, codec, 0), lambda _: _Rules(schema, reflection))
     return Rows(Encoder(records, codec, layout, stored), own)
 
 
@@ -121,7 +121,7 @@ def _schema(reflection: Reflection, records: DictRecords) -> TableSchema:
 
 def _expiry(description: Description, catalog: CatalogRow) -> str | None:
     """Return the field by which rows are hidden, unless some release has stopped expiring rows by it."""
-    if description.expires is None or catalog.memory.ignores_expiry:
+    if description.expires is None or catalog.stored_memory.get("ignores_expiry"):
         return None
     over_field = [index.name for index in description.indexes.values() if index.parts[0].field == description.expires]
     # Only a program without the expiry can have dropped its index. A copy with text keys has no indexes.

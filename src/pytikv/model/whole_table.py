@@ -1,8 +1,8 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
 """The methods of `Table` that work on a whole table: build and check indexes, rewrite or delete rows.
 
-They take a client, blocking or asynchronous, and run many transactions. The package `schema` does the work. It is
-imported by the first call, because most programs make none.
+They take a client, blocking or asynchronous, and run many transactions. The packages `upkeep` and `inferred` do the
+work. The first call imports them, because most programs make none.
 """
 
 from __future__ import annotations
@@ -87,12 +87,30 @@ class TableUpkeep(Generic[R]):
         is then missing again, and the next build starts over. Raises SchemaError if a program that cannot maintain the
         index writes meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
         """
-        from pytikv.model.upkeep.maintenance import Maintenance
+        from pytikv.model.upkeep.builds import Build
 
-        pace = Pace(batch, jobs, rate, executor)
-        return self._run_job(
-            "build_index", db, lambda core: Maintenance(core, self.rows, pace, on_progress).build_index(name)
-        )
+        pace, schema = Pace(batch, jobs, rate, executor), self.rows.schema
+
+        async def build(core: AsyncTransactionClient) -> Progress:
+            await refuse_managed(await core.snapshot(), schema.place, "build_index")
+            if name not in schema.indexes:
+                raise InvalidArgument(f"table {schema.name!r} has no index {name!r}: declare it first")
+            built = await Build(core, self.rows, pace, on_progress, name).run()
+            # A build has reported its end already.
+            migrated = await self._migrate_for_index(core, name, pace, None if built else on_progress)
+            return built or migrated or Progress(0, 0, None)
+
+        return self._run_job("build_index", db, build)
+
+    async def _migrate_for_index(
+        self, db: AsyncTransactionClient, name: str, pace: Pace, on_progress: OnProgress | None
+    ) -> Progress | None:
+        catalog = self.rows.catalog
+        if not catalog.declaration.upgrades_to or (await catalog.report(backend_of(db)))[name].state != "unmigrated":
+            return None
+        from pytikv.model.inferred.changes.migrating import RowMigration
+
+        return await RowMigration(db, self.rows, pace, on_progress).migrate(keeps_unknown=True)
 
     @overload  # generated
     def check(
@@ -362,7 +380,6 @@ class TableUpkeep(Generic[R]):
         With field groups, an unordered watch reads the groups of each change from the store. If that fails, the error
         is raised, and the next call tries again.
         """
-        # The import is here because most programs never watch.
         from pytikv.model.watch.records import watch_rows
 
         return watch_rows(db, self.rows, options)
