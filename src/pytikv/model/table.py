@@ -24,9 +24,10 @@ of its own, with retries.
 
 from __future__ import annotations
 
+import functools
 import inspect
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, overload
 
 from pytikv.calls.iterators import take_all
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
@@ -35,7 +36,7 @@ from pytikv.client.txn.for_tables.access import TakesFields, is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.declared_catalog import DeclaredCatalog, declared_description
 from pytikv.model.description.digests import fields_digest
 from pytikv.model.description.sources import keep_code
 from pytikv.model.description.value import Description
@@ -59,8 +60,6 @@ from pytikv.model.references.relations import Relations
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import IdSequence
 from pytikv.model.rows.new_rows import Encoder
-from pytikv.model.rows.row_checks import Checks, RowChecks
-from pytikv.model.rows.updated import Updated
 from pytikv.model.select import Select
 from pytikv.model.storage.dispatch import (
     AsyncReadable,
@@ -69,6 +68,7 @@ from pytikv.model.storage.dispatch import (
     BlockingReader,
     Readable,
     Writable,
+    WriteNeeds,
     in_client,
     listed,
     locking,
@@ -83,7 +83,7 @@ from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import FieldSpec, Index, KeySpec, TableSchema, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
-from pytikv.model.upkeep.whole_table import TableUpkeep
+from pytikv.model.whole_table import TableUpkeep
 
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection
@@ -95,6 +95,14 @@ R = TypeVar("R")
 F = TypeVar("F")
 
 IndexSpec: TypeAlias = KeySpec | Index | Column | tuple[FieldSpec | Column, ...]
+
+PUT: Final = WriteNeeds("put", may_extend_expiry=True)
+_PUT_MANY: Final = WriteNeeds("put_many", may_extend_expiry=True, has_many_rows=True)
+_INSERT: Final = WriteNeeds("insert")
+_INSERT_MANY: Final = WriteNeeds("insert_many", has_many_rows=True)
+_UPDATE: Final = WriteNeeds("update", may_extend_expiry=True, takes_key=True)
+_DELETE: Final = WriteNeeds("delete", deletes=True, takes_key=True)
+_DELETE_MANY: Final = WriteNeeds("delete_many", deletes=True, has_many_rows=True)
 
 _DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_parser", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
@@ -178,35 +186,38 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         warn_of_tuple(name, "unique", unique)
         warn_of_tuple(name, "index", index)
         records = records_of(cls, name, codec or "json")
-        unique, index = declared_indexes(records, unique), declared_indexes(records, index)
-        self._options: dict[str, Any] = {"name": name, "key": key, "unique": unique, "index": index, "groups": groups}
-        self._options.update(shards=shards, keys=keys, prefix=prefix, expires=expires)
-        self._options["checks"] = declared_checks(records, checks)
-        self.schema: TableSchema = table_schema(records=records, **self._options)
+        indexes = {"unique": declared_indexes(records, unique), "index": declared_indexes(records, index)}
+        place: dict[str, Any] = {"name": name, "key": key, "shards": shards, "keys": keys, "prefix": prefix}
+        shape = {**place, **indexes, "groups": groups, "expires": expires, "checks": declared_checks(records, checks)}
+        self.schema: TableSchema = table_schema(records=records, **shape)
         self.cls, self.version = cls, version
         chosen, is_text = records.default_codec if codec is None else codec, self.schema.is_text
         row_codec = RowCodec(records, chosen, version=version, renamed=renamed, compress=compress, plain=is_text)
         layout = declared_layout(self.schema, records, row_codec)
         self.upgrades = Upgrades(upgrade, self.schema, records, row_codec) if upgrade else None
+        # A pickle needs all arguments, and copies of those that the caller may change later.
+        copies = {"groups": self.schema.groups, "renamed": row_codec.renamed, "upgrade": dict(upgrade or {})}
+        rules: dict[str, Any] = {"ids": ids, "revision": revision, "updated": updated, "refs": {}}
+        self._options = {**shape, **copies, **rules, "codec": codec, "compress": compress, "secret": secret}
+
         stored = StoredRows(layout, records, row_codec, self.upgrades)
         declaration = Declaration(layout, records, row_codec, self.upgrades.version if self.upgrades else 0)
-        catalog = Catalog(declaration, stored, options=self._options)
-        self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision)
-        if updated is not None:
-            self.rows.writer.add(Updated(updated, self.schema, records, revision))
-        if self.schema.checks:
-            self.rows.writer.add(Checks(RowChecks(name, self.schema.checks, records.get)))
+        catalog = DeclaredCatalog(declaration, stored, self._options)
+        self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision, updated=updated)
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
-        # A pickle needs all arguments, and copies of those that the caller may change later.
-        self._options.update(groups=self.schema.groups, renamed=row_codec.renamed, upgrade=dict(upgrade or {}))
-        self._options.update(codec=codec, compress=compress, secret=secret, ids=ids, revision=revision, updated=updated)
-        self._options["refs"] = {} if refs is None else checked_refs(refs, self.rows)
-        self.references = Relations(self, self._options["refs"])
-        self.rows.writer.add(References(catalog, self.references.children, _indexed_rows))
+        self._add_references(refs)
         keep_code(self.schema, records, self._options["upgrade"])
-        origin = _Origin(self.references, {"cls": cls, "version": version, **self._options})
-        self.rows.origin, self.rows.bind = origin.reduce, origin.bound
+
+    def _add_references(self, refs: Refs | None) -> None:
+        """Connect the table with its relatives. This needs the finished table, because it may be its own parent."""
+        if refs is not None:
+            self._options["refs"] = checked_refs(refs, self.rows)
+        self.references = Relations(self, self._options["refs"])
+        self.rows.writer.add(References(self.rows.catalog, self.references.children, _indexed_rows))
+        arguments = {"cls": self.cls, "version": self.version, **self._options}
+        self.rows.origin = functools.partial(_reduced, self.references, arguments)
+        self.rows.bind = functools.partial(_bound, self.references, arguments)
 
     def __getstate__(self) -> dict[str, Any]:
         forget_decoders(self.cls)
@@ -247,7 +258,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     @property
     def description(self) -> Description:
         """The declaration as data, in the form that the store keeps it."""
-        return self.rows.catalog.inferred.comparisons.declared
+        return declared_description(self.rows.catalog)
 
     @property
     def c(self) -> Columns:
@@ -402,7 +413,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         fit. If the table has a `revision`, raises StaleRow if the row was changed or deleted since the record was read.
         Nothing is written then, and the transaction stays usable.
         """
-        return writing(self.schema, "put", txn, self.rows.writer.put_one, record, False)
+        return writing(self.schema, PUT, txn, self.rows.writer.put_one, record, False)
 
     @overload  # generated
     def put_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
@@ -413,7 +424,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
 
         The rows can exchange their unique values.
         """
-        return writing_many(self.schema, "put_many", txn, self.rows.writer.put, "records", records, False)
+        return writing_many(self.schema, _PUT_MANY, txn, self.rows.writer.put, "records", records, False)
 
     @overload  # generated
     def insert(self, txn: Writable, record: R) -> R: ...
@@ -422,7 +433,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def insert(self, txn: object, record: R) -> object:
         """Write a new row and return it like `put`. Raises RowExists if its key exists, and the errors of `put`."""
         writer = self.rows.writer
-        return writing(self.schema, "insert", txn, writer.put_one, record, True, first_try=writer.put_unread)
+        return writing(self.schema, _INSERT, txn, writer.put_one, record, True, first_try=writer.put_unread)
 
     @overload  # generated
     def insert_many(self, txn: Writable, records: Iterable[R]) -> list[R]: ...
@@ -430,7 +441,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def insert_many(self, txn: AsyncWritable, records: Iterable[R]) -> Coroutine[Any, Any, list[R]]: ...
     def insert_many(self, txn: object, records: Iterable[R]) -> object:
         """Write new rows like `insert`, with all reads in parallel."""
-        return writing_many(self.schema, "insert_many", txn, self.rows.writer.put, "records", records, True)
+        return writing_many(self.schema, _INSERT_MANY, txn, self.rows.writer.put, "records", records, True)
 
     @overload  # generated
     def update(self, txn: Writable, key: object, /, **changes: object) -> R | None: ...
@@ -458,7 +469,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
             raise WrongType("update needs the key of a row: update(txn, key, field=value)")
         new, update = Assignments(self.rows.records, changes, strict=is_strict(txn)), self.rows.writer.update
         return writing(
-            self.schema, "update", txn, update, key, new.given, new.compute, fields=new.given, computed=new.formulas
+            self.schema, _UPDATE, txn, update, key, new.given, new.compute, fields=new.given, computed=new.formulas
         )
 
     @overload  # generated
@@ -467,7 +478,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
     def delete(self, txn: AsyncWritable, key: object) -> Coroutine[Any, Any, bool]: ...
     def delete(self, txn: object, key: object) -> object:
         """Delete a row and its index entries. Return whether it existed."""
-        return writing(self.schema, "delete", txn, self._delete_one, key)
+        return writing(self.schema, _DELETE, txn, self._delete_one, key)
 
     async def _delete_one(self, txn: AsyncTransaction, key: object) -> bool:
         return await self.rows.writer.delete(txn, (key,)) == 1
@@ -480,28 +491,22 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         """Delete rows. Return how many existed."""
         layout = self.rows.layout
         delete = locking_missing_rows(txn, self.rows.writer.delete, lambda key: layout.row_key(layout.encoded(key)))
-        return writing_many(self.schema, "delete_many", txn, delete, "keys", keys)
+        return writing_many(self.schema, _DELETE_MANY, txn, delete, "keys", keys)
 
 
-class _Origin(NamedTuple):
-    """Lets another process declare a table again, with the tables that its references and cascades need."""
+def _reduced(relations: Relations, arguments: dict[str, Any]) -> tuple[Any, ...]:
+    """Let another process declare a table's rows again, with the tables that its references and cascades need."""
+    forget_decoders(arguments["cls"])
+    family = relations.family()
+    own = [table for table in family if table.rows is relations.rows]
+    return _rows_of, (family, own[0] if own else arguments)
 
-    relations: Relations
-    arguments: dict[str, Any]
 
-    def reduce(self) -> tuple[Any, ...]:
-        """Return what `__reduce__` of the table's rows returns."""
-        forget_decoders(self.arguments["cls"])
-        family = self.relations.family()
-        own = [table for table in family if table.rows is self.relations.rows]
-        return _rows_of, (family, own[0] if own else self.arguments)
+def _bound(relations: Relations, arguments: dict[str, Any], schema: Schema) -> Rows[Any]:
+    """Return a table's rows under a stored schema. Raises SchemaError."""
+    from pytikv.model.managed.binding import bound
 
-    def bound(self, schema: Schema) -> Rows[Any]:
-        """Return the table's rows under a stored schema. Raises SchemaError."""
-        # The import is here because many programs have no managed table.
-        from pytikv.model.managed.binding import bound
-
-        return bound(self.relations, self.arguments, schema)
+    return bound(relations, arguments, schema)
 
 
 async def _indexed_rows(txn: AsyncReader, place: Place) -> Rows[Any]:
@@ -531,7 +536,6 @@ class ReflectedTable(Table[dict[str, Any]]):
 
     def __init__(self, reflection: Reflection) -> None:
         """For internal use: call `Table.reflect` instead."""
-        # The import is here because most programs never reflect a table.
         from pytikv.model.reflection.rows import reflected_rows
 
         self._reflection = reflection
