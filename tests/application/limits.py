@@ -136,7 +136,7 @@ FIXED: dict[str, dict[str, str]] = {
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
     },
     "beyond it, a load writes the rows of a cycle twice, and the truth cannot see which write is the first": {
-        "model.loading.cycles": "_SMALL_BYTES",
+        "model.loading.waiting_rows": "_SMALL_BYTES",
     },
     "it follows from the size of the keys that a store takes": {"model.storage": "_LOCKABLE_BYTES"},
     "it measures time or patience, which the faults vary": {

@@ -21,8 +21,8 @@ from pytikv.tools.simulation.late_requests import LateRequests
 from pytikv.tools.simulation.nemesis import Action, Nemesis
 from pytikv.tools.simulation.simulated import Outcome, attempt
 from pytikv.tools.simulation.store_records import commit_records
-from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnRun
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from tests.application import direct
 from tests.application.application import Application
 from tests.application.client import CONFLICTS

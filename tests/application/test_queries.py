@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from pytikv.model.expressions import implication
+from pytikv.model.expressions import evaluation
 from pytikv.tools.simulation import simulate
 from tests.application import query_runs
 from tests.application.query_runs import run_queries
@@ -25,7 +25,7 @@ def test_queries_agree_with_plain_python(seed):
 
 @pytest.mark.long
 def test_some_seed_finds_a_partial_index_that_lacks_the_rows_at_a_bound_and_repeats_that(monkeypatch):
-    monkeypatch.setitem(implication._NARROWER, (">=", ">"), ">=")
+    monkeypatch.setitem(evaluation._NARROWER, (">=", ">"), ">=")
     failed = next(outcome for outcome in map(run_queries, starting_at(SEED_OF_A_BOUND, 100)) if not outcome.ok)
     assert re.search(r"(?s)^seed \d+.* = Table\(.*the rows of .*Row\(.* >= .*found: .*expected: ", failed.describe())
     assert run_queries(failed.seed).describe() == failed.describe()

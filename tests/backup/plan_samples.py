@@ -6,7 +6,7 @@ from pytikv import Timestamp
 from pytikv.backup import Unfinished
 from pytikv.backup.format.manifests import Manifest, Origin, Plan
 from pytikv.backup.format.parts import Part
-from pytikv.backup.plan.moment_plan import LogFacts
+from pytikv.backup.plan.restore_plan import LogFacts
 from pytikv.backup.spans import Span
 from pytikv.model.upkeep.footprint import Place, footprint
 

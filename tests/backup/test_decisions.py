@@ -16,8 +16,8 @@ from pytikv.backup.format.parts import Part
 from pytikv.backup.moments import check_log_moment, to_timestamp
 from pytikv.backup.plan import backup_plan, restore_plan, retention
 from pytikv.backup.plan.entry import TargetFacts, judge_age, plan_copy
-from pytikv.backup.plan.moment_plan import Choice, choose_moment, moment_in
 from pytikv.backup.plan.requests import RestoreRequest, Scope
+from pytikv.backup.plan.restore_plan import Choice, choose_moment, moment_in
 from pytikv.backup.plan.tables import PartIndex
 from pytikv.backup.spans import Span, joined
 from pytikv.client.txn.admin.followers import Note

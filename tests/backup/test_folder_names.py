@@ -10,7 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import backup, list_backups, verify
-from pytikv.backup.folder.locations import url_mistake, without_secrets
+from pytikv.backup.folder.folders import url_mistake, without_secrets
 
 
 @pytest.fixture(autouse=True)

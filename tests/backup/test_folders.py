@@ -14,8 +14,7 @@ import pytikv
 from pytikv.backup import BackupDamaged, BackupError
 from pytikv.backup.folder.chains import Chains, Rest, parts_ahead
 from pytikv.backup.folder.claims import Claim
-from pytikv.backup.folder.folders import Entry, Folder
-from pytikv.backup.folder.locations import path_mistake, url_mistake, without_secrets
+from pytikv.backup.folder.folders import Entry, Folder, path_mistake, url_mistake, without_secrets
 from pytikv.backup.format import manifests, parts
 from pytikv.backup.format.manifests import MANIFEST, Manifest
 from pytikv.backup.job import Piece

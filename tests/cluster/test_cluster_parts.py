@@ -21,13 +21,13 @@ from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.cluster.binaries import find_binaries
 from pytikv.cluster.certificates import write_certificates
 from pytikv.cluster.control import Control, command
-from pytikv.cluster.endpoints import Pages
 from pytikv.cluster.faults import Faults
 from pytikv.cluster.home import Description, Home, choosing_ports, clusters, running_cluster
 from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.members import Member, Programs, pd_command, pd_settings, store_command, store_settings
 from pytikv.cluster.processes import choose_ports, place, reserved_ports
 from pytikv.cluster.readiness import can_catch_up, leader_of, missing_replicas, missing_stores
+from pytikv.cluster.report import Pages
 from pytikv.cluster.running import _signals
 from pytikv.errors import ConfigError
 from pytikv.rt.own_command import own_command

@@ -18,9 +18,8 @@ from pytikv.cluster import LocalCluster
 from pytikv.rt.aio import AioRuntime
 from pytikv.testing.isolation import TxnHistory, TxnStatus, check_bank, check_isolation
 from pytikv.tools.simulation.store_records import settle
-from pytikv.tools.simulation.txn_options import TxnRunOptions, TxnWorkload
 from pytikv.tools.simulation.txn_simulation import account_totals
-from pytikv.tools.simulation.txn_workload import TxnProcess
+from pytikv.tools.simulation.txn_workload import TxnProcess, TxnRunOptions, TxnWorkload
 from tests.cluster.faults import PATIENCE_S, Faults
 
 pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.timeout(900)]

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pytikv.cluster.endpoints import Pages, add_leaders
+from pytikv.cluster.report import Pages, add_leaders
 from pytikv.testing import ServerProcess
 
 

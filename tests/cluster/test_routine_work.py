@@ -125,7 +125,7 @@ def test_merges_and_moves_of_the_leader_fail_no_write(cluster: LocalCluster) -> 
 @pytest.mark.parametrize("fault", ["frozen", "cut off"])
 def test_the_outcomes_are_true_if_a_former_leader_returns(real_binaries, monkeypatch, fault: str) -> None:
     # The proxies then cut a store off from its peers too. What it sends still arrives, so its last writes are applied.
-    monkeypatch.setattr("pytikv.cluster.proxies._ports_of_servers", lambda members, target: set())
+    monkeypatch.setattr("pytikv.cluster.launcher._ports_of_servers", lambda members, target: set())
     # With so short a log, the former leader needs a snapshot, and never learns what became of these writes.
     config = {
         "raftstore": {"raft-log-gc-size-limit": "1KiB", "raft-log-gc-threshold": 1, "raft-log-gc-tick-interval": "1s"}

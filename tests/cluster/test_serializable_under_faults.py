@@ -19,7 +19,7 @@ from pytikv.cluster import LocalCluster
 from pytikv.rt.aio import AioRuntime
 from pytikv.tools.simulation.serial_history import replay
 from pytikv.tools.simulation.serial_workload import KEYS, SerialProcess
-from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from tests.cluster.faults import PATIENCE_S, Faults
 
 pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.timeout(900)]

@@ -11,7 +11,7 @@ import pytest
 
 import pytikv
 from pytikv.calls.current import current_context, current_deadline
-from pytikv.jobs import crews, releases, turns, worker
+from pytikv.jobs import crews, turns, worker
 from pytikv.jobs.parts import Part
 from tests.jobs.counting import Increment, counters, fill, process_pool, run
 from tests.support.executors import Elsewhere
@@ -109,7 +109,7 @@ def test_real_processes_get_the_context_and_few_parcels(served, monkeypatch):
 
 
 def test_a_worker_with_another_version_is_reported_once(served, monkeypatch, caplog):
-    executor = Elsewhere(before=lambda _: monkeypatch.setattr(releases, "__version__", "9.9"))
+    executor = Elsewhere(before=lambda _: monkeypatch.setattr(worker, "__version__", "9.9"))
     with caplog.at_level(logging.WARNING, "pytikv"):
         run(served, executor=executor)
     assert caplog.text.count(f"a worker has pytikv 9.9, but the caller has {pytikv.__version__}") == 1
@@ -149,6 +149,6 @@ def test_a_worker_whose_orders_have_fewer_fields_can_unpickle_one(monkeypatch):
 
 def test_a_worker_that_cannot_compare_releases_is_refused_with_the_advice_to_upgrade(served, monkeypatch):
     parcel = worker.pack(Elsewhere(), [served], len)
-    monkeypatch.delattr(releases, "_Constants")  # as in 0.5.0
+    monkeypatch.delattr(worker, "_Constants")  # as in 0.5.0
     with pytest.raises(pytikv.InvalidArgument, match="the same version of pytikv"):
         worker.try_parcel(parcel)

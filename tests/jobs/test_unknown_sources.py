@@ -9,7 +9,7 @@ import pytest
 import pytikv
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.module_versions import IMPORT_LOG
-from pytikv.jobs.releases import Release
+from pytikv.jobs.worker import Release
 from tests.jobs.orders import Order, orders
 
 CALLS_X = "\ndef change(row): return X()"
@@ -124,7 +124,7 @@ class AtOnce(Executor):
 def test_a_value_that_is_too_large_is_logged_once_before_the_first_step(
     imported, new_place, monkeypatch, caplog, is_unknown
 ):
-    monkeypatch.setattr("pytikv.introspection.value_digests.MAX_OBJECTS", 500)
+    monkeypatch.setattr("pytikv.introspection.used_globals.MAX_OBJECTS", 500)
     source = (
         "import logging\nRATES = list(range(999))\ndef change(row):\n"
         "  logging.getLogger('job').warning('changes a row')\n  return {'raised': row.raised + RATES[1]}"

@@ -14,7 +14,7 @@ import pytest
 
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.module_versions import IMPORT_LOG, ImportLog
-from pytikv.jobs.releases import Release
+from pytikv.jobs.worker import Release
 from pytikv.model import Index
 from tests.jobs.order_jobs import backfill, filled, place, raise_by_files, served
 from tests.jobs.orders import ROWS, orders

@@ -16,7 +16,7 @@ from pytikv.k8s import (
     PDGroup,
     TidbCluster,
     TiKVGroup,
-    kubeconfig_file,
+    kubeconfig,
 )
 from pytikv.k8s.plan import image_tag, store_config
 from tests.support.kube.api_server import ApiServer
@@ -177,9 +177,9 @@ def test_overrides_lose_no_setting_that_the_options_need(k8s: OperatorClient, ge
 def test_a_file_of_overrides_has_one_document(tmp_path: Path, text: str, count: int) -> None:
     (path := tmp_path / "overrides.yaml").write_text(text)
     with pytest.raises(ConfigError, match=f"one document, but it has {count}"):
-        kubeconfig_file.load_document(path)
+        kubeconfig.load_document(path)
     path.write_text("---\nspec: {}\n---\n")
-    assert kubeconfig_file.load_document(path) == {"spec": {}}
+    assert kubeconfig.load_document(path) == {"spec": {}}
 
 
 @pytest.mark.parametrize(

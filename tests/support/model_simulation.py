@@ -18,8 +18,8 @@ from pytikv.errors import CommitUndetermined, TikvError
 from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.simulated import SimulatedRun
-from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import _LOCK_LIVES_S, _TxnNemesis
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 
 
 class Tally:

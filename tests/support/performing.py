@@ -6,9 +6,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from pytikv.errors import StorageError
-from pytikv.server.services.errors import not_durable_body
+from pytikv.server.services.errors import Blocking, Durable, Result, Waits, not_durable_body
 from pytikv.server.services.kv_service import KvService
-from pytikv.server.services.results import Blocking, Durable, Result, Waits
 from pytikv.server.services.tikv import AsyncKvService
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import CallInfo

@@ -12,8 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.checkpoint import Checkpoint
-from pytikv.transfer.dumper import dump, replace_atomically
+from pytikv.transfer.dumper import Checkpoint, dump, replace_atomically
 from pytikv.transfer.readers import Row, RowSource, open_source, read_rows
 
 PAIRS = [(b"a\x00", b"1,2"), (b"b", b'"quoted"\n'), (b"c", b"")]

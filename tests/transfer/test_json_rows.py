@@ -10,7 +10,7 @@ import pytest
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_rows import BadRow
-from pytikv.transfer.json_rows import compact_json, json_text, plain_member, read_json, read_objects
+from pytikv.transfer.readers import compact_json, json_text, plain_member, read_json, read_objects
 
 
 def objects(text: str) -> list[object]:

@@ -12,16 +12,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer import csv_rows, json_rows
+from pytikv.transfer import csv_rows, readers
 from pytikv.transfer.csv_head import Wanted
-from pytikv.transfer.json_rows import read_objects
-from pytikv.transfer.readers import RowSource, open_source, read_rows
+from pytikv.transfer.readers import RowSource, open_source, read_objects, read_rows
 from pytikv.transfer.workbooks import read_sheet
 
 
 @pytest.fixture
 def small_limit(monkeypatch):
-    for module in (csv_rows, json_rows):
+    for module in (csv_rows, readers):
         monkeypatch.setattr(module, "MAX_ROW_CHARS", 100_000)
 
 
@@ -62,7 +61,7 @@ def test_a_mistake_far_into_a_line_names_its_column():
 )
 def test_the_size_of_the_pieces_changes_nothing(objects, piece, indent):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(json_rows, "_PIECE_CHARS", piece)
+        patch.setattr(readers, "_PIECE_CHARS", piece)
         for text in (json.dumps(objects, indent=indent), "\n".join(map(json.dumps, objects))):
             assert [json.loads(record) for _, record in read_objects(io.StringIO(text))] == objects
 

@@ -7,18 +7,18 @@ from __future__ import annotations
 
 import contextvars
 import dataclasses
+import itertools
 import logging
 import math
 import threading
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Executor, ThreadPoolExecutor, wait
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.backup.format.manifests import File
 from pytikv.backup.format.parts import Part
 from pytikv.backup.spans import Kind, Span
-from pytikv.backup.waves import waves
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.arguments import check_executor
@@ -298,3 +298,31 @@ class Job:
         self._measure()
         self.report.seconds_left = 0.0
         return self.report
+
+
+# --- waves ------------------------------------------------------------------------------------------------------------
+# Takes the tasks of a large backup in *waves*, so that they need not all be in memory.
+
+WAVE_TASKS: Final = 100_000
+"""With a task for each part, a wave has about 400 GB. So workers rarely wait for the end of one."""
+
+
+def waves(tasks: Iterable[T]) -> Iterator[list[T]]:
+    """Divide tasks into waves."""
+    waiting = iter(tasks)
+    while wave := list(itertools.islice(waiting, WAVE_TASKS)):
+        yield wave
+
+
+class _Recomputed(Generic[T]):
+    def __init__(self, compute: Callable[[], Iterator[T]]) -> None:
+        self._compute = compute
+
+    def __iter__(self) -> Iterator[T]:
+        return self._compute()
+
+
+def reiterable(compute: Callable[[], Iterator[T]]) -> Iterable[T]:
+    """Return the tasks of `compute` as a list if they fit into a wave. Otherwise each iteration computes them again."""
+    first = list(itertools.islice(compute(), WAVE_TASKS + 1))
+    return first if len(first) <= WAVE_TASKS else _Recomputed(compute)

@@ -8,9 +8,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from pytikv.cluster.errors import ClusterError
-from pytikv.cluster.launcher import Launcher
+from pytikv.cluster.launcher import Launcher, need_psutil
 from pytikv.cluster.members import Member
-from pytikv.cluster.proxies import need_psutil
 
 _MAX_LATENCY_S: Final = 60
 

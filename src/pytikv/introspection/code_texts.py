@@ -9,6 +9,8 @@ Stores keep the fingerprints. A change of these texts needs a new `REVISION` in 
 
 from __future__ import annotations
 
+import ast
+import copy
 import dataclasses
 import enum
 import functools
@@ -25,8 +27,10 @@ from pytikv.introspection.functions import (
     assignment_text,
     changed_names,
     codes_of,
+    function_text,
     references,
     source_text,
+    syntax_of,
 )
 from pytikv.introspection.homes import ModuleFile
 from pytikv.introspection.imports import imported_constant, inner_imports
@@ -389,3 +393,59 @@ def _is_class_constant(name: str, member: Any, known: Types) -> bool:
 def _bytecode(code: types.CodeType, docstring: str | None, known: Types) -> list[Any]:
     constants = [one for one in code.co_consts if known.is_data(one) and (one is None or one != docstring)]
     return [code.co_code.hex(), code.co_names, constants]
+
+
+# --- messages ---------------------------------------------------------------------------------------------------------
+
+_LOGGING: Final = ("debug", "info", "warn", "warning", "error", "exception", "critical")
+
+
+class LogicReader(HelperReader):
+    """Leaves out messages, and the names that only they use."""
+
+    reads_errors = False
+    """Whether some code uses an error that it has caught. A message may then become a value."""
+
+    def _contents(self, function: types.FunctionType) -> tuple[str | None, list[tuple[str, Any]]]:
+        source, used = super()._contents(function)
+        if (whole := syntax_of(function)) is None:
+            return source, used
+        bare = copy.deepcopy(whole)
+        for node in ast.walk(bare):
+            _remove_message(node)
+        read = {node.id for node in ast.walk(bare) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
+        for node in ast.walk(bare):
+            _remove_message_variable(node, read)
+            if isinstance(node, ast.ExceptHandler) and node.name in read:
+                self.reads_errors = True
+        unused = _words(whole) - _words(bare)
+        return function_text(bare), [(name, value) for name, value in used if unused.isdisjoint(name.split("."))]
+
+
+def _remove_message(node: ast.AST) -> None:
+    match node:
+        case ast.Raise(exc=ast.Call(func=error)):
+            node.exc, node.cause = error, None
+        case ast.Assert():
+            node.msg = None
+        case ast.Expr(ast.Call(ast.Attribute(attr=method), [message, *_])) if method in _LOGGING:
+            for part in message.values if isinstance(message, ast.JoinedStr) else [message]:
+                if isinstance(part, ast.Constant) and isinstance(part.value, str):
+                    part.value = ""
+        case _:
+            pass
+
+
+def _remove_message_variable(node: ast.AST, read: set[str]) -> None:
+    """Remove `message = ...` before a `raise`, unless something else reads that variable."""
+    for _, block in ast.iter_fields(node):
+        match block:
+            case list([*_, ast.Assign([ast.Name(name)]), ast.Raise()]) if name not in read:
+                del block[-2]
+            case _:
+                pass
+
+
+def _words(tree: ast.AST) -> set[str]:
+    names = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
+    return names | {node.attr for node in ast.walk(tree) if isinstance(node, ast.Attribute)}

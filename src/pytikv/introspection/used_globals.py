@@ -6,14 +6,22 @@ that any reached code names. Code that finds names by text, as `globals()` and `
 
 from __future__ import annotations
 
+import _thread
+import copyreg
 import dis
+import enum
+import functools
+import hashlib
+import inspect
+import pickle
+import re
 import sys
 import types
+import weakref
 from collections.abc import Collection, Iterable, Iterator
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast, get_args, get_origin
 
 from pytikv.introspection.module_versions import imported_by, is_of_program, namespace_of
-from pytikv.introspection.value_digests import MAX_OBJECTS, ValueDigest, module_name
 
 _LOADS: Final = frozenset({"LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS"})
 _FIND_GLOBALS: Final = frozenset({"globals", "eval", "exec", "modules"})
@@ -132,3 +140,236 @@ def _imports_in(code: types.CodeType, package: str | None) -> Iterator[str]:
         for text in code.co_consts:
             if isinstance(text, str) and text.replace(".", "").isidentifier():
                 yield from imported_by(text, (), package)
+
+
+# --- value digests ----------------------------------------------------------------------------------------------------
+# A digest of any value, which is equal in two processes only if the value is.
+#
+# The program's functions and classes count with their contents, and those of libraries with their names. Other objects
+# count with the state that `pickle` would save. File names, line numbers and docstrings do not count.
+
+MAX_OBJECTS: Final = 100_000
+_MAX_DEPTH: Final = 60
+
+_SCALARS: Final = (type(None), bool, int, float, complex, str)
+_WITHOUT_VALUE: Final = (
+    _thread.LockType,
+    _thread.RLock,
+    types.GetSetDescriptorType,
+    types.MemberDescriptorType,
+    weakref.WeakKeyDictionary,
+)
+_DECLARED_IN_CLASS: Final = (
+    "__pydantic_fields__",
+    "__private_attributes__",
+    "__struct_defaults__",
+    "__struct_encode_fields__",
+    "_member_map_",
+)
+"""Where pydantic, msgspec and enum keep what the body of a class has assigned."""
+
+
+def module_name(name: object) -> str:
+    """Return a module's name as the caller knows it. multiprocessing gives the script another one in its workers."""
+    return "__main__" if name == "__mp_main__" else str(name)
+
+
+class ValueDigest:
+    """The digest of one value. For `packages`, see `is_of_program`.
+
+    Attributes:
+        digest: The result.
+        size: The number of objects that were read.
+        is_complete: False if a part of the value is too large or hides its state, as a connection does.
+        functions: The program's functions within the value.
+        modules: The names of the modules within the value.
+    """
+
+    def __init__(self, value: object, packages: Collection[str]) -> None:
+        self._packages = packages
+        self._known: dict[int, tuple[object, bytes]] = {}
+        self.size = 0
+        self.is_complete = True
+        self.functions: list[types.FunctionType] = []
+        self.modules: set[str] = set()
+        self.digest = self._of(value, 0)
+
+    def _of(self, value: Any, depth: int) -> bytes:
+        self.size += 1
+        if id(value) in self._known:
+            return self._known[id(value)][1]
+        # Holding the value keeps its id in use.
+        self._known[id(value)] = value, b"cycle"
+        try:
+            content = self._content(value, depth)
+        except Exception:
+            # An object that cannot be pickled may raise any error.
+            content, self.is_complete = b"", False
+        digest = hashlib.sha256(type(value).__qualname__.encode() + b":" + content).digest()
+        self._known[id(value)] = value, digest
+        return digest
+
+    def _content(self, value: Any, depth: int) -> bytes:
+        if type(value) in _SCALARS:
+            return ascii(value).encode()
+        if type(value) in (bytes, bytearray, pickle.PickleBuffer):
+            return hashlib.sha256(value).digest()
+        digests = []
+        for part in self._parts(value):
+            if self.size > MAX_OBJECTS or depth > _MAX_DEPTH:
+                raise OverflowError
+            digests.append(self._of(part, depth + 1))
+        return b"".join(sorted(digests) if type(value) in (set, frozenset) else digests)
+
+    def _parts(self, value: Any) -> Iterable[object]:
+        # `isinstance` would make a lazy proxy load its object.
+        kind = type(value)
+        if issubclass(kind, types.ModuleType):
+            self.modules.add(module_name(value.__name__))
+            return [module_name(value.__name__)]
+        if kind is types.FunctionType:
+            return self._of_function(value)
+        if issubclass(kind, type):
+            return self._of_class(value)
+        return _contents_of(value)
+
+    def _of_function(self, function: types.FunctionType) -> list[object]:
+        code, home = function.__code__, module_name(function.__globals__.get("__name__"))
+        if is_of_program(home, self._packages) or code.co_filename.startswith("<string"):
+            self.functions.append(function)
+            return [home, code, function.__defaults__, function.__kwdefaults__, function.__closure__, vars(function)]
+        # A library's decorator or factory has the program's function and constants in its closure.
+        return [home, code.co_qualname, function.__closure__ if "<locals>" in code.co_qualname else None]
+
+    def _of_class(self, cls: type) -> list[object]:
+        home = module_name(cls.__module__)
+        if not is_of_program(home, self._packages):
+            return [home, cls.__qualname__]
+        members = {name: member for name, member in sorted(vars(cls).items()) if _is_declared(name, member)}
+        declared = [getattr(cls, name, ()) for name in _DECLARED_IN_CLASS]
+        validators = getattr(getattr(cls, "__pydantic_decorators__", None), "field_validators", {})
+        validated = {name: validator.info for name, validator in validators.items()}
+        return [home, cls.__qualname__, type(cls), cls.__bases__, members, *declared, validated, _annotations_of(cls)]
+
+
+class ConstantDigest(ValueDigest):
+    """The digest of the code and immutable parts of a value. A mutable part counts as None, which often precedes it."""
+
+    def _of(self, value: Any, depth: int) -> bytes:
+        return super()._of(value if _is_immutable(type(value)) else None, depth)
+
+    def _parts(self, value: Any) -> Iterable[object]:
+        kind = type(value)
+        if issubclass(kind, (tuple, frozenset, types.CellType)):
+            return super()._parts(value)
+        if issubclass(kind, functools.partial):
+            return [value.func, value.args, *value.keywords.items()]
+        if _is_pydantic_field(kind):
+            return [value.default, value.default_factory, value.alias, *value.metadata]
+        return map(_frozen_members, super()._parts(value))
+
+
+def code_digest(function: types.FunctionType, packages: Collection[str]) -> bytes:
+    """Return the digest of a function's code, without its defaults and its closure."""
+    return ValueDigest(function.__code__, packages).digest
+
+
+def _frozen_members(part: Any) -> object:
+    """Return a tuple for the dict or list that holds the members of a class, a function or a frozen object."""
+    return tuple(_contents_of(part)) if type(part) in (dict, list) else part
+
+
+def _is_pydantic_field(kind: type) -> bool:
+    return (kind.__module__, kind.__name__) == ("pydantic.fields", "FieldInfo")
+
+
+def _is_immutable(kind: type) -> bool:
+    code = (type, types.FunctionType, types.ModuleType, functools.partial)
+    if issubclass(kind, (*_SCALARS, *_WRAPPERS, *code)) or _is_pydantic_field(kind):
+        return True
+    # By Python's convention, only immutable objects are hashed by their value.
+    return cast("object", kind.__hash__) not in (None, object.__hash__)
+
+
+def _annotations_of(cls: type) -> dict[str, object]:
+    try:
+        annotations = inspect.get_annotations(cls)
+    except NameError:
+        # From Python 3.14 on, they may have names that only type checkers import.
+        return {}
+    return {name: _type_outline(hint, cls.__module__) for name, hint in annotations.items()}
+
+
+def _type_outline(hint: object, module: str) -> object:
+    """Return the classes and texts in a type. Its other parts may keep caches."""
+    if isinstance(hint, str):
+        named = map(namespace_of(module).get, re.findall(r"\w+", hint))
+        return (hint, *(one for one in named if issubclass(type(one), type)))
+    if isinstance(hint, (type, *_SCALARS)):
+        return hint
+    return tuple(_type_outline(part, module) for part in (get_origin(hint), *get_args(hint)))
+
+
+def _is_declared(name: str, member: object) -> bool:
+    """Tell whether a member of a class is the program's, and no record or cache of a library."""
+    if name.startswith(("_abc_", "_sa_", "__annotate")) or type(member).__module__.startswith("sqlalchemy."):
+        return False
+    is_special = name.startswith("_") and name.endswith("_")
+    return not is_special or inspect.isfunction(member) or isinstance(member, (staticmethod, classmethod))
+
+
+def _contents_of(value: Any) -> Iterable[object]:
+    kind = type(value)
+    if kind in (tuple, list, set, frozenset):
+        return cast("Iterable[object]", value)
+    if kind in (dict, types.MappingProxyType):
+        return cast("Iterable[object]", value.items())
+    if kind in _WITHOUT_VALUE:
+        return []
+    if kind is types.CodeType:
+        return _of_code(value)
+    if issubclass(kind, enum.Enum):
+        return [kind, value._name_, value._value_]
+    for wrapper, names in _WRAPPERS.items():
+        if issubclass(kind, wrapper):
+            return [getattr(value, name) for name in names]
+    return _pickled_state(value)
+
+
+_WRAPPERS: Final[dict[type, tuple[str, ...]]] = {
+    types.CellType: ("cell_contents",),
+    types.MethodType: ("__func__", "__self__"),
+    staticmethod: ("__func__",),
+    classmethod: ("__func__",),
+    property: ("fget", "fset", "fdel"),
+    functools.cached_property: ("func",),
+    functools._lru_cache_wrapper: ("__wrapped__",),
+}
+"""The classes that `pickle` refuses or saves by name, with the attributes that make their value."""
+
+
+def _of_code(code: types.CodeType) -> Iterator[object]:
+    yield code.co_varnames, code.co_argcount, code.co_kwonlyargcount, code.co_exceptiontable
+    for one in dis.get_instructions(code):
+        yield one.opname
+        # A docstring shifts the numbers of the constants.
+        yield code.co_consts[one.arg] if one.opcode in dis.hasconst and one.arg is not None else one.argval
+
+
+def _has_unknown_hook(cls: type) -> bool:
+    """Tell whether `pickle` would run Python code of a class that is not known to be harmless."""
+    hooks = [getattr(cls, name) for name in ("__getstate__", "__reduce__", "__reduce_ex__")]
+    packages = {str(hook.__module__).partition(".")[0] for hook in hooks if inspect.isfunction(hook)}
+    return bool(packages - sys.stdlib_module_names - {"pytikv", "pydantic", "numpy", "pandas"})
+
+
+def _pickled_state(value: Any) -> list[object]:
+    if hasattr(type(value), "__next__"):
+        raise TypeError("an iterator has no lasting value")
+    if _has_unknown_hook(type(value)):
+        raise TypeError("pickling may change the object, as it runs the query of a lazy result")
+    reducer: Any = copyreg.dispatch_table.get(type(value))
+    reduced = reducer(value) if reducer else value.__reduce_ex__(pickle.HIGHEST_PROTOCOL)
+    if isinstance(reduced, str):
+        return [type(value), reduced, getattr(value, "__wrapped__", None)]
+    return [type(value), *reduced[:3], *(list(items or ()) for items in reduced[3:5])]

@@ -27,10 +27,10 @@ need no channel besides the executor.
 | `stored`, `slots` | the ledger in the store, `list_jobs`, `limit_job` and `cancel_job`; what a step reads and writes |
 | `stored_kinds`, `status` | the ledgers of `once=True`, of a single call and for the list; what `list_jobs` returns |
 | `continuing` | whether a call continues, starts again or is refused |
-| `fence`, `table_notes` | steps commit only in one life of their table, and until their call ends |
+| `fence` | steps commit only in one life of their table, and until their call ends |
 | `turns`, `dispatch` | what the work function gets; which part gets the next turn, and when |
 | `crews`, `worker` | where turns run; the code that runs in a worker process |
-| `releases`, `source_modules` | workers run the caller's code: it is compared, or sent as source |
+| `source_modules`, `worker` | workers run the caller's code: it is compared, or sent as source |
 | `gate` | the program's code suspends no request |
 | `detached` | bookkeeping after a call's deadline |
 """

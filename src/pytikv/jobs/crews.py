@@ -30,8 +30,8 @@ from pytikv.jobs import detached, fence, worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import Part
-from pytikv.jobs.releases import OTHER_PYTIKV, UNKNOWN_VERSION
 from pytikv.jobs.turns import Ended, Order, Turn, Work
+from pytikv.jobs.worker import OTHER_PYTIKV, UNKNOWN_VERSION
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture

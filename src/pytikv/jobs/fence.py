@@ -8,20 +8,21 @@ A check allows commits for `LEASE_S`, as measured by PD's timestamps, so a suspe
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import json
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, conditions_of, snapshot_at
-from pytikv.client.txn.reads.restores import restore_state
+from pytikv.client.txn.for_tables.access import Reader, backend_of, conditions_of, snapshot_at
+from pytikv.client.txn.reads.restores import TABLE_NOTE_PREFIX, encode_record, restore_state
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.jobs.continuing import changed_life
 from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
 from pytikv.jobs.parts import Life
-from pytikv.jobs.table_notes import TableNote, change_note, read_note
+from pytikv.jobs.slots import Directory, change, decode
 from pytikv.types import Timestamp
 
 LEASE_S = 2.0
@@ -149,3 +150,66 @@ class FenceLease:
 
     def end_commit(self) -> None:
         """Implements `Condition`."""
+
+
+# --- table notes ------------------------------------------------------------------------------------------------------
+# What a store remembers about the jobs of a table. A note outlasts its table, and backups and scans leave it out.
+
+
+class TableNote(NamedTuple):
+    """The note of one table.
+
+    Attributes:
+        emptied: When a truncation or a drop last began or ended, or 0.
+        revoked: The latest calls that ended while workers had their tasks.
+        directory: `head` and `base` of the table's `Directory` in hex, once a call has used it.
+        swept: The position of a sweep that has deleted nothing, as `model.upkeep.sweep` notes it.
+    """
+
+    emptied: int = 0
+    revoked: Sequence[str] = ()
+    directory: Sequence[str] = ()
+    swept: Sequence[Any] = ()
+
+
+def _from_json(held: Mapping[str, Any]) -> TableNote:
+    return TableNote(**{name: held[name] for name in TableNote._fields if name in held})
+
+
+def _decode(key: bytes, value: bytes | None) -> TableNote:
+    return TableNote() if value is None else decode(key, value, _from_json)
+
+
+async def read_note(txn: Reader, table: str) -> TableNote:
+    """Return the note of the table that has this `Label.table`."""
+    key = TABLE_NOTE_PREFIX + table.encode()
+    return _decode(key, await txn.get(key))
+
+
+async def change_note(db: AsyncTransactionClient, table: str, edit: Callable[[TableNote, int], TableNote]) -> None:
+    """Store what `edit` returns for the note and a new timestamp. It may be called several times."""
+    key = TABLE_NOTE_PREFIX + table.encode()
+
+    async def write(txn: AsyncTransaction) -> None:
+        note = edit(_decode(key, await txn.get_for_update(key)), int(txn.start_ts))
+        # Releases that know no notes read this as the record of a restore that has written nothing.
+        await txn.put(key, json.dumps({**json.loads(encode_record("job", [], 0)), "job": note._asdict()}).encode())
+
+    await change(db, write)
+
+
+async def note_directory(db: AsyncTransactionClient, directory: Directory) -> None:
+    """Let `noted_directories` find the jobs that a table keeps."""
+    place = [directory.head.hex(), directory.base.hex()]
+    if (await read_note(await db.snapshot(), directory.table)).directory != place:
+        await change_note(db, directory.table, lambda note, _: note._replace(directory=place))
+
+
+async def noted_directories(txn: Reader) -> list[Directory]:
+    """Return the directories of tables that calls in this store have used."""
+    found = []
+    async for key, value in txn.scan_prefix(TABLE_NOTE_PREFIX):
+        if place := _decode(key, value).directory:
+            head, base = map(bytes.fromhex, place)
+            found.append(Directory(head, base, key.removeprefix(TABLE_NOTE_PREFIX).decode()))
+    return found

@@ -21,12 +21,11 @@ from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError
 from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.errors import RestoreUnfinished
-from pytikv.jobs.fence import NO_FENCE, Fence
+from pytikv.jobs.fence import NO_FENCE, Fence, noted_directories
 from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
 from pytikv.jobs.parts import Label, Part, Record, totals
 from pytikv.jobs.slots import LOST_COMMITS, RESERVED, Directory, Slot, change, encode
 from pytikv.jobs.status import JobStatus, status_of
-from pytikv.jobs.table_notes import noted_directories
 
 MOVED: Final = "moved to its table"
 """The identity of the record that stays behind when a job gets `once`. It refuses each call that would start the job

@@ -17,12 +17,11 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.detached import TIMEOUT_S, run_detached
-from pytikv.jobs.fence import Fence
+from pytikv.jobs.fence import Fence, note_directory
 from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
 from pytikv.jobs.parts import Label, Part, Record
 from pytikv.jobs.slots import RESERVED, Directory, Slot, change, encode
 from pytikv.jobs.stored import MOVED, StoreLedger, end_job, forget_abandoned, forget_job
-from pytikv.jobs.table_notes import note_directory
 
 UNNAMED: Final = "unnamed"
 """The kind of the jobs of `CallLedger`."""

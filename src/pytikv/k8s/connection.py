@@ -23,8 +23,7 @@ import msgspec
 
 from pytikv._version import __version__
 from pytikv.errors import ConfigError
-from pytikv.k8s.kubeconfig import Access, is_loopback
-from pytikv.k8s.kubeconfig_file import ExecLogin
+from pytikv.k8s.kubeconfig import Access, ExecLogin, is_loopback
 
 
 class _Login(httpx2.Auth):

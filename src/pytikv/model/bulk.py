@@ -15,8 +15,8 @@ twice do no harm. The keys of the rows go into a second file, `.NAME.keys`, so t
 key without reading the earlier rows. Both files are removed when the load is complete.
 
 *References within the table.* A row whose parent is missing *waits*, in a temporary file if there are many, until the
-source has ended. The waiting rows are then written parents first (`loading.cycles`), and only then is a missing parent
-an error. While a row waits, the acknowledged number does not grow.
+source has ended. The waiting rows are then written parents first (`loading.waiting_rows`), and only then is a missing
+parent an error. While a row waits, the acknowledged number does not grow.
 
 *Errors.* Rows that do not fit the class or that the table refuses (UniqueViolation) are reported with their line (with
 their number, from 1, for an iterable) and skipped, up to `max_errors`. One more stops the load, and so does an error of
@@ -61,13 +61,11 @@ from pytikv.model.errors import read_only
 from pytikv.model.files.file_sets import PartReader, find_files
 from pytikv.model.files.releases import Allowed
 from pytikv.model.files.row_source import Reading, RowStream, row_source
-from pytikv.model.loading.load_ledger import LoadLedger, load_label, parts_in
+from pytikv.model.loading.load_ledger import LoadLedger, LoadTerms, load_label, parts_in
 from pytikv.model.loading.load_options import Load, LoadOptions
 from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused, warn_of
-from pytikv.model.loading.load_terms import LoadTerms
 from pytikv.model.loading.loader import Loader
-from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order, stored_state
-from pytikv.model.loading.parallel_survey import surveyed_by_workers
+from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order, stored_state, surveyed_by_workers
 from pytikv.model.loading.part_stream import KeptStream, PartSource, PartStream
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.table import ReflectedTable, Table

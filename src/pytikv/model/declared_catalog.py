@@ -1,6 +1,7 @@
 """The catalog that a `Table` makes for its class. It gets the rules of `inferred`, which lies above `catalog`.
 
-A managed table uses `managed.catalog` instead, so a program with only such tables never imports these rules.
+A managed table uses the catalog of `managed.rows` instead, so a program with only such tables never
+imports these rules.
 """
 
 from __future__ import annotations

@@ -31,9 +31,8 @@ from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.arguments import check_rate
-from pytikv.model.loading.export_report import ExportReport, OnExport
 from pytikv.model.loading.export_steps import FileForm
-from pytikv.model.loading.exporter import FileExport, export_to_stdout
+from pytikv.model.loading.exporter import ExportReport, FileExport, OnExport, export_to_stdout
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.table import Table
 from pytikv.transfer.csv_writer import BY_NAME, delimiter_for

@@ -12,7 +12,7 @@ from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.subqueries import Relation, in_query
 from pytikv.model.queries.related import Via, names_in, spelled_call
 from pytikv.model.records.values import Subject
-from pytikv.model.references.choosing import reference_either_way
+from pytikv.model.references.relations import reference_either_way
 from pytikv.model.select import Select, as_select
 
 __all__ = ["Has"]

@@ -37,8 +37,8 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.declared_catalog import DeclaredCatalog, declared_description
-from pytikv.model.description.digests import fields_digest
 from pytikv.model.description.sources import keep_code
+from pytikv.model.description.stored_form import fields_digest
 from pytikv.model.description.value import Description
 from pytikv.model.earlier_queries.methods import EarlierQueries
 from pytikv.model.errors import read_only, shown

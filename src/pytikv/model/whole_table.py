@@ -168,8 +168,7 @@ class TableUpkeep(Generic[R]):
 
         A check starts again if it finds a problem after a migration has changed the table.
         """
-        from pytikv.model.upkeep.checks import Check, under_one_schema
-        from pytikv.model.upkeep.named_checks import NamedCheck
+        from pytikv.model.upkeep.checks import Check, NamedCheck, under_one_schema
 
         pace = Pace(batch, jobs, rate, executor)
         check_name(name)
@@ -263,7 +262,7 @@ class TableUpkeep(Generic[R]):
         reference within the table is first set to None in all rows, or to the row's own key if a rule refuses None. If
         its type does not allow None, or rules refuse both, it needs `on_delete="cascade"`.
         """
-        from pytikv.model.upkeep.truncating import Truncation
+        from pytikv.model.upkeep.dropping import Truncation
 
         pace = Pace(batch)
         return self._run_job(

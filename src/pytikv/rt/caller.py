@@ -26,6 +26,7 @@ from __future__ import annotations
 import atexit
 import contextlib
 import importlib
+import os
 import random
 import sys
 import threading
@@ -37,16 +38,53 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.introspection.frames import clear_own_frames, is_interrupt, may_be_sent
 from pytikv.rt.clock import monotonic, wall_time
-from pytikv.rt.connecting import open_connection
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop, Rest, is_needed
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
+from pytikv.rt.names import open_connection
 from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopFuture, LoopTask, LoopTimer
 from pytikv.rt.tls import TlsContext
 from pytikv.rt.waits import gather, with_deadline
-from pytikv.rt.workers import WorkerExit
+
+# --- workers ----------------------------------------------------------------------------------------------------------
+
+
+class WorkerExit:
+    """Calls `action` once at the end of each forked worker, if that process or an ancestor has called `arm`."""
+
+    def __init__(self, action: Callable[[], None]) -> None:
+        self._action = action
+        self._armed_in = 0
+        self._done_in = 0
+
+    def arm(self) -> None:
+        """Register the action. May be called again."""
+        # Every worker has imported this module, and other programs need not pay for it.
+        util = sys.modules.get("multiprocessing.util")
+        if not hasattr(util, "Finalize") or self._armed_in == os.getpid():
+            return
+        self._armed_in = os.getpid()
+        self._register()
+        # A worker forgets all finalizers when it starts, which is after it has imported the main module.
+        sys.modules["multiprocessing.util"].register_after_fork(self, WorkerExit._register)
+
+    def _register(self) -> None:
+        sys.modules["multiprocessing.util"].Finalize(None, self._run, exitpriority=0)
+
+    def _run(self) -> None:
+        import multiprocessing
+
+        # The main process and a spawned worker end in the usual way.
+        if multiprocessing.parent_process() is None or multiprocessing.get_start_method(allow_none=True) == "spawn":
+            return
+        if self._done_in != os.getpid():
+            self._done_in = os.getpid()
+            self._action()
+
+
+# --- caller -----------------------------------------------------------------------------------------------------------
 
 T = TypeVar("T")
 

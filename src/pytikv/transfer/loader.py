@@ -24,7 +24,7 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pytikv._signals import handling
 from pytikv.calls.outcome import settle
 from pytikv.errors import BatchError, InvalidArgument, Outcome, TikvError
-from pytikv.transfer.duplicates import Duplicates
+from pytikv.transfer.large import Duplicates
 from pytikv.transfer.readers import BadRow, Row
 
 BadRows = list[BadRow]

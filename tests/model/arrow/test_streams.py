@@ -20,7 +20,7 @@ import pytikv
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
 from pytikv.model import Desc, Not, RowError, Table
-from pytikv.model.arrow import exported
+from pytikv.model.arrow import rows
 from pytikv.model.bulk import load
 from pytikv.model.regions import arrow_part, regions
 from tests.support.bulk_tables import flights, made, sharded
@@ -259,20 +259,20 @@ def test_a_list_within_fields_is_refused(db):
 
 def test_the_exit_stops_unfinished_streams_also_within_a_batch(monkeypatch):
     pauses = []
-    monkeypatch.setattr(exported, "_unfinished", weakref.WeakValueDictionary())
-    monkeypatch.setattr(exported, "_STOP_S", 0)
-    monkeypatch.setattr(exported, "time", types.SimpleNamespace(sleep=pauses.append))
-    monkeypatch.setattr(exported, "monotonic", lambda: 0)
-    finished = exported.ExportedBatches(iter([1]))
+    monkeypatch.setattr(rows, "_unfinished", weakref.WeakValueDictionary())
+    monkeypatch.setattr(rows, "_STOP_S", 0)
+    monkeypatch.setattr(rows, "time", types.SimpleNamespace(sleep=pauses.append))
+    monkeypatch.setattr(rows, "monotonic", lambda: 0)
+    finished = rows.ExportedBatches(iter([1]))
     assert list(finished) == [1]
-    exported._stop_streams()
+    rows._stop_streams()
     assert not pauses
 
     def exiting():
-        exported._stop_streams()
+        rows._stop_streams()
         yield 1
 
-    for stream in (exported.ExportedBatches(exiting()), exported.ExportedBatches(iter([1]))):
+    for stream in (rows.ExportedBatches(exiting()), rows.ExportedBatches(iter([1]))):
         with pytest.raises(pytikv.TikvError, match="the program exits"):
             next(stream)
     assert (len(pauses), list(finished)) == (1, [])

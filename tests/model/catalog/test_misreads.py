@@ -8,7 +8,7 @@ import pytest
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import SchemaError, Table, apply, plan
 from pytikv.model.catalog.leases import Leases
-from pytikv.model.inferred.catalog import misread_rows
+from pytikv.model.inferred.catalog import comparisons
 from tests.model.catalog.descriptions import CALLS, KEY, NAME, release, stored, write
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
@@ -67,7 +67,7 @@ def test_a_first_writer_with_a_wrong_type_does_not_lock_out_the_right_program(db
 
 
 def test_apply_admits_a_program_if_only_all_rows_prove_it_right(db, monkeypatch):
-    monkeypatch.setattr(misread_rows, "FIRST_ROWS", 2)
+    monkeypatch.setattr(comparisons, "FIRST_ROWS", 2)
     filled(db, release(TEXT), [None] * 3)
     changed = release(BINARY)
     with pytest.raises(SchemaError, match="If the field has no values, run pytikv table apply"):
@@ -127,8 +127,8 @@ def is_refused(db, table):
 
 
 def test_a_proof_reads_as_many_rows_as_it_may_and_remembers_earlier_pages(db, monkeypatch):
-    monkeypatch.setattr(misread_rows, "FIRST_ROWS", 4)
-    monkeypatch.setattr(misread_rows, "_PAGE", 2)
+    monkeypatch.setattr(comparisons, "FIRST_ROWS", 4)
+    monkeypatch.setattr(comparisons, "_PAGE", 2)
     for values, wanted in [([None, b"", None, None], False), ([b"abc", None], True), ([None] * 5, True)]:
         filled(db, release(BINARY), values)
         assert is_refused(db, release(TEXT)) == wanted, values

@@ -16,7 +16,7 @@ import pytest
 
 from pytikv.model import SchemaError, Upgrade, apply, plan
 from pytikv.model.description.stored_form import decode, encode
-from pytikv.model.inferred.description.defaults import _MAX_DEPTH, is_constant
+from pytikv.model.inferred.description.default_trial import _MAX_DEPTH, is_constant
 from pytikv.model.inferred.description.differences import differences
 from pytikv.model.storage.place import Place
 from tests.support.cases import each_value

@@ -16,9 +16,8 @@ from typing import Any
 import pytest
 
 from pytikv.model import Index, SchemaError, Table, columns
-from pytikv.model.expressions.evaluation import check_test, index_test
+from pytikv.model.expressions.evaluation import check_test, implies, index_test
 from pytikv.model.expressions.expression_json import from_json, to_json
-from pytikv.model.expressions.implication import implies
 from pytikv.model.queries.language.rules import ANY_COLUMNS, expression_of
 from pytikv.model.records.terms import Term
 from tests.model.expressions.users import Role

@@ -19,7 +19,7 @@ from pytikv.model.bulk import load
 from pytikv.model.files.file_sets import PartReader
 from pytikv.model.files.row_source import Reading, row_source
 from pytikv.model.files.text_rows import TextRows
-from pytikv.model.loading import parallel_survey
+from pytikv.model.loading import parallel_load
 from pytikv.model.loading.load_options import release_of
 from tests.support.executors import Elsewhere
 from tests.support.table_parts import record_access_of
@@ -236,7 +236,7 @@ def test_a_later_file_shows_how_the_first_is_written(db, notes, tmp_path, case):
 @pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_workers_read_the_files_alike(new_place, notes, tmp_path, monkeypatch, is_large):
     if is_large:
-        monkeypatch.setattr(parallel_survey, "_CALLER_BYTES", 0)
+        monkeypatch.setattr(parallel_load, "_CALLER_BYTES", 0)
         monkeypatch.delattr(PartReader, "_surveyed_here")
     write(tmp_path, "id\ttext\tprice\n1\t\t1.250\n", "id\ttext\tprice\n2\t\\N\t2,5\n")
     with TransactionClient.connect(new_place("served v2").url) as db:

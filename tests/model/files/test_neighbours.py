@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 import pytikv
 from pytikv.model import Table
 from pytikv.model.bulk import load
-from pytikv.model.loading import parallel_survey
+from pytikv.model.loading import parallel_load
 
 
 @dataclasses.dataclass
@@ -86,7 +86,7 @@ def test_it_warns_exactly_if_a_value_changes(neighbour, cells):
 @pytest.mark.long
 @pytest.mark.parametrize("case", ["number", "escape"])
 def test_the_caller_warns_once_of_all_that_workers_have_found(new_place, tmp_path, monkeypatch, case):
-    monkeypatch.setattr(parallel_survey, "_CALLER_BYTES", 0)
+    monkeypatch.setattr(parallel_load, "_CALLER_BYTES", 0)
     witness, follower, *_ = CASES[case]
     write(tmp_path, witness, follower)
     (tmp_path / "c.csv").write_text(follower.replace("2", "3"))

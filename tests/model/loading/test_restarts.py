@@ -13,7 +13,7 @@ from pytikv.model import Table, apply
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.files import file_sets
-from pytikv.model.loading import earlier_rows, export_steps, parallel_survey
+from pytikv.model.loading import export_steps, kept_keys, parallel_load
 from tests.model.loading.stopped_runs import WAYS, Stop, options_for, small_steps, stop_at
 from tests.support.cases import each_pair
 
@@ -116,9 +116,9 @@ PARCELS = HEAD + "".join(f"p{id:02};2027-01-01;1.250;NA\n" for id in range(30))
 
 @pytest.fixture(autouse=True)
 def small_samples(monkeypatch):
-    monkeypatch.setattr(earlier_rows, "_COMPARED_ROWS", 10)
-    monkeypatch.setattr(earlier_rows, "_SAMPLE_STEPS", 3)
-    monkeypatch.setattr(parallel_survey, "_CALLER_BYTES", 0)
+    monkeypatch.setattr(kept_keys, "_COMPARED_ROWS", 10)
+    monkeypatch.setattr(kept_keys, "_SAMPLE_STEPS", 3)
+    monkeypatch.setattr(parallel_load, "_CALLER_BYTES", 0)
 
 
 def interrupted(db, tmp_path, options, text=PARCELS):

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from pytikv.model import Ref, ReferenceViolation, SchemaError, Table
-from pytikv.model.managed import ending_references
+from pytikv.model.managed import binding
 from pytikv.model.references.cascade import Cascade
 from pytikv.model.upkeep.orphans import LinkCheck
 from tests.model.managed.stores import dataclass
@@ -108,7 +108,7 @@ def test_the_declarations_are_not_described_again_for_each_delete(db, tmp_path, 
     filled(db, tmp_path, "cascade").write(2, "", 'DropReference("essay", "author")').apply(db)
     tables = release("cascade")
     tables[0].delete(db, 1)
-    monkeypatch.setattr(ending_references, "schema_of", None)
+    monkeypatch.setattr(binding, "schema_of", None)
     assert tables[0].delete(db, 3)
 
 

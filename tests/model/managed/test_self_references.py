@@ -27,7 +27,7 @@ def script(request, db):
 @pytest.mark.parametrize(("last_boss", "has_drafts"), [(None, False), (1, False), (1, True)])
 def test_a_load_waits_for_parents_that_come_later(db, script, last_boss, has_drafts, monkeypatch):
     if has_drafts:
-        monkeypatch.setattr("pytikv.model.loading.cycles._SMALL_BYTES", 1)
+        monkeypatch.setattr("pytikv.model.loading.waiting_rows._SMALL_BYTES", 1)
     table, record = script
     rows = [*(record(id, id + 1) for id in range(1, 12)), record(12, last_boss)]
     report = load(db, table, [*rows, record(13, 99)], max_bytes=200, max_errors=1)
@@ -47,7 +47,7 @@ def test_a_batch_writes_parents_first(db, script):
 
 
 def test_drafts_have_no_none_that_only_the_class_allows(db, monkeypatch):
-    monkeypatch.setattr("pytikv.model.loading.cycles._SMALL_BYTES", 1)
+    monkeypatch.setattr("pytikv.model.loading.waiting_rows._SMALL_BYTES", 1)
     create(db, Table("ring", dataclass("Ring", id=int, next=int), key="id", index=["next"], refs={"next": Ref("ring")}))
     wider = Table("ring", dataclass("Ring", id=int, next=int | None), key="id")
     rows = [wider.cls(id=id, next=(id + 1) % 6) for id in range(6)]

@@ -3,7 +3,7 @@
 import datetime
 from typing import Any, Literal
 
-from pytikv.model.reflection.typed_values import TypedValues, hint_of
+from pytikv.model.reflection.dicts import TypedValues, hint_of
 from tests.model.description.built import BYTES, FLOAT, INT, NULL, TEXT, either, field, many, record, ref, required
 
 DATE, DAY, STORED = {"type": "string", "format": "date"}, datetime.date(2026, 1, 31), "2026-01-31"

@@ -11,7 +11,7 @@ import pydantic
 import pytest
 
 from pytikv.model import Index, Table, UniqueViolation
-from pytikv.model.rows.drift import drift_of
+from pytikv.model.rows.new_rows import drift_of
 from tests.support.cases import each_value
 from tests.support.table_parts import inner_table, writer_of
 from tests.support.user_releases import release

@@ -109,7 +109,7 @@ def test_a_kept_row_has_a_change_under_its_old_name_too(db):
 
 @pytest.mark.parametrize(("remembered", "price"), [(1, 700), (2, 70_000)])
 def test_a_transaction_that_has_read_too_many_rows_keeps_all_versions(db, monkeypatch, caplog, remembered, price):
-    monkeypatch.setattr("pytikv.model.rows.other_versions._MAX_KEYS", remembered)
+    monkeypatch.setattr("pytikv.model.rows.writes._MAX_KEYS", remembered)
     old, new = declared(db, Item), declared(db, LaterItem, version=1, upgrade={0: to_cents})
     new.put_many(db, [LaterItem(1, "tea", 500), LaterItem(2, "milk", 700)])
     earlier = old.get(db, 2)

@@ -6,7 +6,7 @@ import pytest
 
 from pytikv import InvalidArgument
 from pytikv.model import Has, Ref, Table
-from pytikv.model.queries.writing import related_steps
+from pytikv.model.queries.writing import stepwise
 from tests.model.select.shop import Customer, Order, shop_tables
 from tests.support.rivals import as_rival
 from tests.support.round_trips import simulate
@@ -32,7 +32,7 @@ def fill(db, customers, orders):
 @pytest.mark.parametrize("shape", QUERIES)
 def test_the_steps_delete_what_the_query_selects(db, new_prefix, monkeypatch, shape, way):
     tables = fill(db, *shop_tables(new_prefix(), by_shop=way == "workers"))
-    monkeypatch.setattr(related_steps, "MAX_LISTED", 2 if way == "walked" else 3)
+    monkeypatch.setattr(stepwise, "MAX_LISTED", 2 if way == "walked" else 3)
     query = QUERIES[shape](*tables)
     selected = query.all(db)
     staying = [row for table in tables for row in table.select().all(db) if row not in selected]

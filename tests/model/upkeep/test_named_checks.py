@@ -9,7 +9,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.errors import JobCancelled
 from pytikv.model import Index, Table
 from pytikv.model.catalog import leases
-from pytikv.model.upkeep import named_checks
+from pytikv.model.upkeep import checks
 from tests.jobs.counting import stored_jobs
 from tests.support.executors import Elsewhere
 from tests.support.stopped_jobs import Interruption
@@ -131,7 +131,7 @@ def test_the_stored_findings_are_bounded(db, monkeypatch):
     db.run(lambda txn: txn.batch_delete([key for key, _ in txn.scan(*layout_of(table).ranges("age")[0])]))
     report = table.check(db, name="nightly", batch=16, jobs=3)
     assert (report.found, len(set(report.problems))) == (130, 100)
-    monkeypatch.setattr(named_checks, "_LIST_BYTES", 1000)
+    monkeypatch.setattr(checks, "_LIST_BYTES", 1000)
     report = table.check(db, name="nightly", batch=16)
     assert report.found == 130
     assert 0 < len(report.problems) < 10

@@ -17,8 +17,7 @@ from pytikv.model.patterns import Lease
 from pytikv.model.rows.writer import Writer
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
-from pytikv.model.upkeep.sweep import Sweep
-from pytikv.model.upkeep.sweep_positions import Position
+from pytikv.model.upkeep.sweep import Position, Sweep
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import World

@@ -9,7 +9,7 @@ from pytikv.proto import eraftpb_pb2 as eraftpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun
-from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from tests.support.feed_calls import FeedCall, Writer, errors_of, registration, resolved_of, told
 
 INITIALIZED = ("INITIALIZED", b"", b"", b"")

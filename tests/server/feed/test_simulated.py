@@ -10,8 +10,8 @@ import dataclasses
 import pytest
 
 from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
-from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnRun
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from pytikv.types import KeyRange
 from pytikv.wire.errors import RpcError
 from tests.support.feed_calls import FeedCall, registration

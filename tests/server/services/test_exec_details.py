@@ -12,7 +12,7 @@ from pytikv.codec import envelope, hot_txn, memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.services import response_metrics
 from pytikv.server.services.batch_commands import BatchCommands
-from pytikv.server.services.results import Blocking
+from pytikv.server.services.errors import Blocking
 from pytikv.server.services.tikv import AsyncKvService
 from pytikv.server.services.txn import DETAILS
 from pytikv.server.storage.request_cost import DeadlineExceeded, RequestCost

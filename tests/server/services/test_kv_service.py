@@ -28,9 +28,9 @@ from pytikv.server.pd.server import PdServer
 from pytikv.server.raftstore.context import TimestampPool
 from pytikv.server.services import kv_service
 from pytikv.server.services.batch_commands import BatchCommands
+from pytikv.server.services.errors import Blocking, Durable
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.response_metrics import VALUE_HEADS
-from pytikv.server.services.results import Blocking, Durable
 from pytikv.server.services.tikv import AsyncKvService, tikv_routes
 from pytikv.server.splits import SplitChecker, SplitLimits
 from pytikv.server.storage.api_version import ApiVersion

@@ -8,7 +8,7 @@ import pytest
 from pytikv.backup import BackupInfo
 from pytikv.tools.doctor import duties
 from pytikv.tools.doctor import evidence as ev
-from pytikv.tools.doctor.backups import series_ends
+from pytikv.tools.doctor.runs import series_ends
 
 NOW = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
 BOTH = ("txn", "raw")

@@ -19,8 +19,7 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.peer_log import PeerLog, load_logs
 from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
-from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
-from pytikv.tools.simulation.cluster_simulation import run_cluster_raw, run_cluster_txn
+from pytikv.tools.simulation.cluster_simulation import ClusterNemesis, run_cluster_raw, run_cluster_txn
 from pytikv.tools.simulation.raw_simulation import RawOptions
 from tests.support.seed_order import starting_at
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pytikv.client.txn.writes.lock_requests import LockRequests
-from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import run_txn
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 
 ONE_BUSY_KEY = TxnRunOptions(
     clients=6,

@@ -17,7 +17,7 @@ from pytikv.tools.simulation.serial_simulation import (
     run_cluster_serial,
     run_serial,
 )
-from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 
 SERIALIZABLE = {"isolation": "serializable", "pessimistic": False}
 CROWDED = {"clients": 5, "pause_seconds": 0.005, "max_delay_seconds": 0.02, "fault_every_seconds": 1.5}

@@ -27,8 +27,8 @@ from pytikv.server.storage.actions import (
 )
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.tools.simulation import simulate
-from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, run_txn
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from tests.support.seed_order import starting_at
 
 MUTANT_SEEDS = 60

@@ -11,12 +11,19 @@ from typing import Any, Final, Literal
 from pytikv.backup.errors import BackupDamaged, PartsLost
 from pytikv.backup.folder.archives import Source
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.job import Job, OnProgress, Piece, Report, Step, warn
+from pytikv.backup.job import Job, OnProgress, Piece, Report, Step, warn, waves
 from pytikv.backup.moments import Moment
 from pytikv.backup.plan import restore_plan
-from pytikv.backup.plan.moment_plan import Choice, LogFacts, choose_moment, looks_for_begun
 from pytikv.backup.plan.requests import JOBS, Location, RestoreRequest, Scope
-from pytikv.backup.plan.restore_plan import BackupFacts, RestorePlan, Selection
+from pytikv.backup.plan.restore_plan import (
+    BackupFacts,
+    Choice,
+    LogFacts,
+    RestorePlan,
+    Selection,
+    choose_moment,
+    looks_for_begun,
+)
 from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, table_at, tables_in
 from pytikv.backup.plan.tables import Route, Task, find_table, lost_indexes, places_in, with_jobs
 from pytikv.backup.spans import Kind, joined
@@ -29,7 +36,6 @@ from pytikv.backup.store.reviews import Reviews
 from pytikv.backup.store.stores import LARGE_AT_ONCE, Store, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
 from pytikv.backup.store.writer import FOR_DAMAGE, Writer
-from pytikv.backup.waves import waves
 from pytikv.client.base import ConnectTarget
 from pytikv.model.upkeep.footprint import Footprint, Place
 

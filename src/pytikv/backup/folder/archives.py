@@ -40,8 +40,8 @@ from pytikv.backup.format.manifests import (
 from pytikv.backup.format.parts import CATALOG_START, MAX_PART_BYTES, PART_NAME, Block, Cipher, Part, as_damage, unpack
 from pytikv.backup.job import Fetched, Job, logger
 from pytikv.backup.moments import show
-from pytikv.backup.plan.moment_plan import LogFacts
 from pytikv.backup.plan.requests import JOBS, Location
+from pytikv.backup.plan.restore_plan import LogFacts
 from pytikv.backup.plan.tables import PartIndex, Task
 from pytikv.backup.spans import KINDS, Span
 from pytikv.client.pages import Pair

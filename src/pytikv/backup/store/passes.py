@@ -14,10 +14,9 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Final, Protocol, Self
 
 from pytikv.backup.format.parts import PART_BYTES
-from pytikv.backup.job import Fetched, Job, Piece, Step
+from pytikv.backup.job import Fetched, Job, Piece, Step, waves
 from pytikv.backup.spans import Span
 from pytikv.backup.store.stores import Store
-from pytikv.backup.waves import waves
 from pytikv.jobs import engine
 from pytikv.jobs.crews import check_workers_blocking, shares_memory
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State

@@ -28,17 +28,18 @@ from pytikv.client.arguments import (
 from pytikv.client.base import AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import ObservedPages, record_raw_page, recorded
-from pytikv.client.pages import Pages, Paging, Pair, ScanSpec, drain
+from pytikv.client.pages import Page, Pages, Paging, Pair, ScanSpec, Span, drain
 from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, Ttl, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
-from pytikv.client.raw.scan import raw_scan
 from pytikv.client.raw.updates import ttl_to_keep
 from pytikv.client.resilience.admission import gather_parts
+from pytikv.client.scanning import Scan
 from pytikv.client.scans import AsyncScans
 from pytikv.errors import BatchError, InvalidArgument, TikvError, WrongType, format_key
 from pytikv.observe.redaction import containing, quote_error
 from pytikv.observe.telemetry import Telemetry
+from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import view_options
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import KEEP, Checksum, CompareAndSwap, Keep, KeyRange
@@ -408,3 +409,34 @@ def _batch_error(name: str, count: int, failed: dict[bytes, TikvError]) -> Batch
     containing(error, quote_error(first))
     settle(error, count - len(failed))
     return error
+
+
+# --- scan -------------------------------------------------------------------------------------------------------------
+# A scan of raw data, page by page (`client.scanning`).
+#
+# A scan has no snapshot, so it does not show a single moment: changes are seen only in pages that are requested later.
+
+
+def raw_scan(rt: Runtime, backend: RawBackend, spec: ScanSpec) -> Scan:
+    """Return a scan of raw data."""
+    span = None if spec.is_empty else backend.codec.encode_range(spec.start, spec.end)
+    return Scan(_RawPages(rt, backend, spec), span, spec.limit, spec.paging)
+
+
+class _RawPages:
+    """The `PageSource` of a raw scan."""
+
+    __slots__ = ("_backend", "_spec", "is_remote", "options", "prefix_size", "rt")
+
+    def __init__(self, rt: Runtime, backend: RawBackend, spec: ScanSpec) -> None:
+        self.rt = rt
+        self.options = backend.config
+        self.prefix_size = backend.prefix_size
+        self.is_remote = backend.is_remote
+        self._backend = backend
+        self._spec = spec
+
+    async def read(self, span: Span, limit: int, max_bytes: int | None, is_ahead: bool) -> Page:
+        return await self._backend.scan_page(
+            span, limit, reverse=self._spec.reverse, keys_only=self._spec.keys_only, max_bytes=max_bytes
+        )

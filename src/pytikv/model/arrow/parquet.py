@@ -26,7 +26,7 @@ _GROUP_BYTES: Final = 16 << 20
 
 
 class ParquetFiles:
-    """The Parquet files of one table. Implements `loading.export_formats.Files`."""
+    """The Parquet files of one table. Implements `loading.export_steps.Files`."""
 
     suffix = "parquet"
 

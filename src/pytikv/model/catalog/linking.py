@@ -9,10 +9,10 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import snapshot_at
+from pytikv.client.txn.for_tables.access import Reader, run_alone, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration
@@ -20,7 +20,6 @@ from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.leases import Leases, is_alone, lease
 from pytikv.model.catalog.links import UNDATED, Link
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.stored_links import read_links, stored_like
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.storage.place import Place
 
@@ -194,3 +193,77 @@ async def _read(txn: AsyncTransaction, place: Place) -> CatalogRow:
 async def _write(txn: AsyncTransaction, place: Place, row: CatalogRow) -> None:
     await refuse_followed(txn, place.name, place.catalog_key)
     await txn.put(place.catalog_key, row.encode())
+
+
+# --- stored links -----------------------------------------------------------------------------------------------------
+# Read the links from and to a table, without any class.
+
+
+class StoredLink(NamedTuple):
+    """A link with the catalog row of its child. `is_listed`: the parent's writers know that child."""
+
+    link: Link
+    row: CatalogRow
+    is_listed: bool
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether there was no orphan when it was checked, and writers have kept the rule since."""
+        return self.is_listed and self.row.trusts(self.link)
+
+    def proves(self, declared: Link) -> bool:
+        """Tell whether a declared link that is like this one has no orphans."""
+        return self.is_ready and self.link.target == declared.target
+
+
+def stored_like(link: Link, stored: Iterable[StoredLink]) -> StoredLink | None:
+    """Return the stored form of a declared link."""
+    return next((one for one in stored if link.is_like(one.link)), None)
+
+
+async def _rows(reader: Reader, places: Iterable[Place]) -> dict[Place, CatalogRow]:
+    keys = {place: place.catalog_key for place in sorted(set(places))}
+    values = await reader.batch_get(keys.values()) if keys else {}
+    return {place: CatalogRow.decode(values.get(key)) for place, key in keys.items()}
+
+
+async def read_links(reader: Reader, child: Place) -> list[StoredLink]:
+    """Return the links from a table to its parents."""
+    row = CatalogRow.decode(await reader.get(child.catalog_key))
+    links = row.links_of(child)
+    parents = await _rows(reader, [link.target.place for link in links])
+    return [StoredLink(link, row, child in parents[link.target.place].children) for link in links]
+
+
+async def read_links_to(reader: Reader, parent: Place) -> list[StoredLink]:
+    """Return the links from the listed children of a table."""
+    children = await _rows(reader, CatalogRow.decode(await reader.get(parent.catalog_key)).children)
+    found = [StoredLink(link, row, True) for child, row in children.items() for link in row.links_of(child)]
+    return [one for one in found if one.link.target.place == parent]
+
+
+async def managed_rank(backend: TxnBackend, place: Place) -> int:
+    """Count a managed table and those that it refers to, directly or not. Return 0 if it has no references at all.
+
+    The result for a table without migrations is 0 too, and takes a request only if it was never used.
+    """
+    latest = Leases.of(backend, place.catalog_key).latest
+    if latest.value is not None and not latest.row.schema:
+        return 0
+    row = await _recent_row(backend, place)
+    if not row.schema or not (row.links or row.children):
+        return 0
+    found = [place]
+    for child in found:
+        links = (await _recent_row(backend, child)).links_of(child)
+        found += sorted({link.target.place for link in links}.difference(found))
+    return len(found)
+
+
+async def _recent_row(backend: TxnBackend, place: Place) -> CatalogRow:
+    leases = Leases.of(backend, place.catalog_key)
+    if recent := leases.recent(backend):
+        return recent.row
+    # A batch asks this before its transactions, and must get their retries.
+    view = await run_alone(backend, lambda _: leases.read(backend))
+    return view.row

@@ -14,8 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.model.catalog.expression_forms import has_rows_with_values
-from pytikv.model.catalog.index_forms import Form
+from pytikv.model.catalog.index_forms import Form, has_rows_with_values
 from pytikv.model.storage.layout import shard_part
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import Desc, encode

@@ -22,7 +22,6 @@ from typing import Any, Final
 
 from pytikv.model.catalog.index_forms import Form
 from pytikv.model.catalog.links import Link, place_in, place_text
-from pytikv.model.catalog.lockout import lock_out, unlock
 from pytikv.model.description.stored_form import without_empty
 from pytikv.model.storage.place import Place
 
@@ -79,7 +78,7 @@ class CatalogRow:
         unknown: Members that a later release wrote.
         stored_facts: What the rows of a table without migrations can contain, as JSON.
         schema: The digest of the stored schema (see `stored_schema`). Only a managed table has one.
-        lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lockout`.
+        lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lock_out`.
         closed: Why programs must refuse the table; see `closed_tables`.
     """
 
@@ -258,3 +257,36 @@ def is_catalog(value: bytes | None) -> bool:
         return value is not None and value.startswith(b'{"indexes"') and bool(CatalogRow.decode(value))
     except (ValueError, TypeError, LookupError, AttributeError):
         return False
+
+
+# --- lockout ----------------------------------------------------------------------------------------------------------
+# The stored form of a catalog row that pytikv 0.2 to 0.4 refuse.
+#
+# These versions know no schemas, and ignore unknown members. But they refuse a table whose shards are not the declared
+# ones, and their error shows the stored value. So a text takes the place of the number.
+#
+# They would take over an empty table whatever its shards. `Place.lockout_key` keeps a table from looking empty to them.
+# Text keys have no room for such a key, so there a value in `renamed` makes the takeover fail before it writes.
+
+_NOTICE: Final = "this table has migrations and needs a pytikv later than 0.4"
+_NO_FIELD: Final = "@lockout"
+
+
+def lock_out(members: dict[str, Any], keys: str) -> None:
+    """Change the JSON object of a row. `keys` is the style of the table's keys."""
+    members["lockout"] = {"keys": keys, "shards": members["rows"].get("shards", 0)}
+    members["rows"] = {**members["rows"], "shards": _NOTICE}
+    if keys == "text":
+        members["renamed"] = {**members.get("renamed", {}), _NO_FIELD: [_NOTICE]}
+
+
+def unlock(members: dict[str, Any]) -> str:
+    """Undo `lock_out`, and return its argument. Return an empty text for any other row."""
+    lockout = members.pop("lockout", None)
+    if lockout is None:
+        return ""
+    members["rows"].pop("shards", None)
+    if lockout["shards"]:
+        members["rows"]["shards"] = lockout["shards"]
+    members.get("renamed", {}).pop(_NO_FIELD, None)
+    return str(lockout["keys"])

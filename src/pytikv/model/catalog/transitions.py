@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Final, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -18,10 +18,11 @@ from pytikv.model.catalog.duties import Declaration, first_rows
 from pytikv.model.catalog.followed import Followed, is_followed, refuse_followed
 from pytikv.model.catalog.leases import Leases, is_alone, lease
 from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, marked_version
-from pytikv.model.catalog.shared_indexes import claim
+from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, is_catalog, marked_version
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
+from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.text_layout import overlap
 from pytikv.model.storage.tuples import prefix_range
 
 T = TypeVar("T")
@@ -321,3 +322,36 @@ def _without_index(row: CatalogRow, link: Link, index: str) -> Link:
     if paths.keys() == {index}:
         raise link_refusals.needed_index(link, index)
     return link._replace(since=max(link.since, *paths.values())) if row.trusts(link) else link
+
+
+# --- shared indexes ---------------------------------------------------------------------------------------------------
+# Text keys of entries do not name their table, so the indexes of two tables can have the same keys.
+#
+# A table cannot add or build such an index. Tables that share one already stay in use, since their rows are right.
+
+
+async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str]) -> dict[str, str]:
+    """Return those `indexes` whose keys overlap with an index of another stored table, each with that table's name."""
+    found: dict[str, str] = {}
+    if not schema.is_text or not indexes:
+        return found
+    head = Place("", schema.prefix, is_text=True).catalog_key
+    async for key, value in reader.scan(*prefix_range(head)):
+        table = key.removeprefix(head).decode(errors="replace")
+        if table != schema.name and is_catalog(value):
+            for taken in CatalogRow.decode(value).indexes:
+                found |= {index: table for index in indexes if overlap(index, taken)}
+    return found
+
+
+async def claim(txn: AsyncTransaction, schema: TableSchema, indexes: Collection[str]) -> None:
+    """Raise SchemaError if another table has the keys of one of these indexes. Text keys have no version marks."""
+    if not schema.is_text or not indexes:
+        return
+    # Two tables that claim at once write different rows, so only this lock makes them conflict.
+    await txn.lock_keys([Place("", schema.prefix, is_text=True).catalog_key])
+    for index, table in (await sharers(txn, schema, indexes)).items():
+        raise SchemaError(
+            f"the text keys of index {index!r} of table {schema.name!r} overlap with those of an index of table "
+            f"{table!r}: rename it with Index(..., name='{schema.name}_{index}'), or give the table a prefix"
+        )

@@ -7,7 +7,9 @@ docs/reference/table-format.md describes it.
 from __future__ import annotations
 
 import base64
+import enum
 import json
+import typing
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -15,6 +17,8 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.description.field_types import Schema
 from pytikv.model.description.value import Description, FieldDescription, IndexDescription, RefDescription
 from pytikv.model.errors import SchemaError
+from pytikv.model.records.fields import view_of
+from pytikv.model.records.hints import arms, class_of, wire_names_of
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import Part
 
@@ -203,3 +207,36 @@ def parts_of(texts: Iterable[str]) -> tuple[Part, ...]:
 def without_empty(members: dict[str, Any]) -> dict[str, Any]:
     """Leave out the members that are false, 0 or empty."""
     return {name: value for name, value in members.items() if value}
+
+
+# --- digests ----------------------------------------------------------------------------------------------------------
+
+
+def fields_digest(cls: type) -> str:
+    """Return a digest of the fields and types at any depth. Defaults and code are left out, as processes may differ."""
+    return checksum(ascii(_shape(cls, [])).encode())
+
+
+def _shape(hint: Any, seen: list[Any]) -> list[object]:
+    # Python caches unions that differ only in their order, so that order may differ between processes.
+    return [_shape_of_arm(arm, seen) for arm in sorted(arms(hint), key=_name)]
+
+
+def _name(arm: Any) -> str:
+    # The module is left out, because a worker knows the main module under another name.
+    return getattr(class_of(arm), "__name__", "")
+
+
+def _shape_of_arm(arm: Any, seen: list[Any]) -> object:
+    if arm in seen:
+        return seen.index(arm)
+    seen.append(arm)
+    if typing.get_origin(arm) is typing.Literal:
+        return sorted(map(repr, typing.get_args(arm)))
+    if isinstance(arm, enum.EnumType):
+        members: Any = arm.__members__
+        return [(name, one.value if isinstance(one.value, (str, int)) else None) for name, one in members.items()]
+    if (view := view_of(arm)) is not None:
+        stored = wire_names_of(view.cls)
+        return [(stored.get(field.name, field.name), _shape(field.hint, seen)) for field in view.fields]
+    return _name(arm), [_shape(one, seen) for one in typing.get_args(arm)]

@@ -35,11 +35,11 @@ from pytikv.jobs.ledgers import MemoryLedger
 from pytikv.jobs.parts import Label, Part
 from pytikv.jobs.turns import Turn
 from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.aggregate_planner import may_drop_rows
 from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.queries.planning.projection import may_drop_rows
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.loading import keys_of_rows
-from pytikv.model.queries.writing.recheck import Judge, entries_in
+from pytikv.model.queries.writing.atomic import Judge, entries_in
 from pytikv.model.rows.by_key import NewRow, Rows
 from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.storage.passes import read_during

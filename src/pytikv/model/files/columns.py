@@ -11,7 +11,7 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 from pytikv._properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
-from pytikv.model.files.nested_names import NestedNames
+from pytikv.model.files.members import NestedNames
 from pytikv.model.files.releases import Release
 from pytikv.model.files.text_values import has_texts
 from pytikv.model.records.classes import Records

@@ -20,10 +20,9 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.cutting import MAX_PARTS
 from pytikv.jobs.parts import Part
+from pytikv.model.files.arrow_input import ParquetRows
 from pytikv.model.files.bookmarks import differing_options
-from pytikv.model.files.changed_cells import Comparison, first_change
-from pytikv.model.files.folder_survey import Look, Survey, take_look
-from pytikv.model.files.frame_rows import ParquetRows
+from pytikv.model.files.folder_survey import Comparison, Look, Survey, first_change, take_look
 from pytikv.model.files.parquet_folders import (
     SourceFile,
     check_parquet,

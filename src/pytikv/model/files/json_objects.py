@@ -25,7 +25,7 @@ from pytikv.model.records.hints import aliases_of, input_names
 from pytikv.model.records.pydantic_schemas import code_gets_record
 from pytikv.transfer.csv_head import Wanted, match_names, refuse_rivals
 from pytikv.transfer.csv_rows import Note, QuotedText
-from pytikv.transfer.json_rows import json_text, plain_member, read_json
+from pytikv.transfer.readers import json_text, plain_member, read_json
 
 R = TypeVar("R")
 

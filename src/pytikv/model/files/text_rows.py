@@ -29,15 +29,14 @@ from pytikv._properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.columns import DEFAULT, EXTRAS, Cells, Column, GivenCells, RowReader
-from pytikv.model.files.members import renamer
-from pytikv.model.files.nested_names import NestedNames
+from pytikv.model.files.members import NestedNames, renamer
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
-from pytikv.model.files.postgres_values import Translate, translator
 from pytikv.model.files.releases import Release
 from pytikv.model.files.spellings import AS_JSON as AS_JSON
 from pytikv.model.files.spellings import GIVE_ALIAS, Spellings, dataclass_aliases
 from pytikv.model.files.text_values import (
     Reader,
+    Translate,
     chosen,
     column_reader,
     is_ambiguous,
@@ -46,6 +45,7 @@ from pytikv.model.files.text_values import (
     message_part,
     message_reader,
     plain_reader,
+    translator,
 )
 from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import Field

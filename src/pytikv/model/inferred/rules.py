@@ -21,9 +21,8 @@ from pytikv.errors import TransactionAborted
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.leases import Leases, View
-from pytikv.model.catalog.linking import Linking
+from pytikv.model.catalog.linking import Linking, read_links_to
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.stored_links import read_links_to
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import decode
@@ -31,15 +30,14 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.admission import Admission
 from pytikv.model.inferred.catalog.borrowed import with_borrowed_indexes
 from pytikv.model.inferred.catalog.comparisons import Comparisons
+from pytikv.model.inferred.catalog.descriptions import BecameManaged, UnmanagedTransitions, aborted
 from pytikv.model.inferred.catalog.sharing import Sharing
-from pytikv.model.inferred.catalog.unmanaged import BecameManaged, UnmanagedTransitions, aborted
 from pytikv.model.inferred.catalog.upgrade_proofs import UpgradeProofs
 from pytikv.model.inferred.description.declared import describer
 from pytikv.model.inferred.description.differences import has_same_expiry
 from pytikv.model.inferred.description.facts import Facts
 from pytikv.model.inferred.description.memory import Memory
-from pytikv.model.inferred.rows.fewer_fields import for_fewer_fields
-from pytikv.model.inferred.rows.kept_fields import KeptFields
+from pytikv.model.inferred.rows.fewer_fields import KeptFields, for_fewer_fields
 from pytikv.model.inferred.rows.read_checks import ReadChecks
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.types import MAX_TIMESTAMP

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
+import logging
 import operator
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
+from pytikv._pickles import loads_older_pickles, state_with_new_fields
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
@@ -17,19 +20,19 @@ from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.fence import read_fence
 from pytikv.jobs.parts import Part, totals
-from pytikv.model.description.digests import fields_digest
+from pytikv.model.description.stored_form import fields_digest
 from pytikv.model.errors import RowError
 from pytikv.model.loading import export_steps
 from pytikv.model.loading.export_folder import ExportLedger, Identity, PartFiles, WorkFolder, check_timestamp
-from pytikv.model.loading.export_formats import TextFiles
-from pytikv.model.loading.export_report import ExportReport, OnExport, with_notes
-from pytikv.model.loading.export_steps import ExportSteps, FileForm, rest_of
+from pytikv.model.loading.export_steps import ExportSteps, FileForm, TextFiles, rest_of
 from pytikv.model.loading.load_ledger import digest
+from pytikv.model.loading.load_options import latest_schema
 from pytikv.model.loading.pace import Pace
 from pytikv.model.regions import TablePart, table_parts
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import Table
+from pytikv.transfer.csv_writer import formulas_note
 from pytikv.transfer.dumper import check_target, exported_file, standard_output, sync_directory
 
 
@@ -224,3 +227,67 @@ def _is_moved(file: Path, target: Path) -> bool:
         # The file is missing, or the target is on another file system.
         return False
     return True
+
+
+# --- export report ----------------------------------------------------------------------------------------------------
+# The report of an export: its progress, and its notes for the user.
+
+logger: Final = logging.getLogger("pytikv.export")
+
+_CONTINUED: Final = (
+    "this run continued an unfinished export, so the rows are as they were when that one began: "
+    "export again for the present rows"
+)
+
+
+@loads_older_pickles
+@dataclasses.dataclass(slots=True)
+class ExportReport:
+    """The result of an export. It is updated during the export.
+
+    Attributes:
+        ts: Timestamp of the rows.
+        parts: Number of parts.
+        done_parts: Number of finished parts, those of an earlier run included.
+        rows: Number of exported rows.
+        files: The files that were written. Empty for standard output.
+        formulas: Number of cells of CSV that a spreadsheet would run as formulas.
+        notes: What a user of the files should know, such as that the rows are old. Each is logged as a warning.
+    """
+
+    ts: int
+    parts: int
+    done_parts: int = 0
+    rows: int = 0
+    files: list[Path] = dataclasses.field(default_factory=list)
+    formulas: int = 0
+    notes: list[str] = dataclasses.field(default_factory=list)
+
+    def __getstate__(self) -> object:
+        return state_with_new_fields(self, "notes")
+
+
+OnExport = Callable[[ExportReport], None]
+
+
+def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -> ExportReport:
+    """Add the notes to the report of a finished export, and log them."""
+    if has_old_rows:
+        report.notes.append(_CONTINUED)
+    if omitted := _omitted_fields(table):
+        report.notes.append(f"the class omits {', '.join(map(repr, omitted))}, so the export is no copy of the table")
+    if report.formulas:
+        report.notes.append(formulas_note(report.formulas))
+    for note in report.notes:
+        logger.warning("the export of table %r: %s", table.name, note)
+    return report
+
+
+def _omitted_fields(table: Table[Any]) -> list[str]:
+    """Return the fields of a stored schema that the class does not show, except those that wait to be dropped."""
+    records = table.rows.records
+    if records.has_extras or records.kind == "reflected" or (schema := latest_schema(table.rows)) is None:
+        return []
+    stored = schema.record
+    shown = list(map(stored.find, records.fields))
+    return [name for name, field in stored.fields.items() if field not in shown and not field.is_dropping]

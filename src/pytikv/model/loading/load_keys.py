@@ -18,7 +18,7 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
 from pytikv.transfer.csv_rows import BadRow
-from pytikv.transfer.duplicates import Duplicates
+from pytikv.transfer.large import Duplicates
 
 R = TypeVar("R")
 

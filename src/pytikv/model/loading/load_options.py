@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Collection
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.fence import Scope
 from pytikv.model.catalog.links import Link
 from pytikv.model.files.releases import Allowed, Release
-from pytikv.model.loading.deferred_fields import DeferredFields
-from pytikv.model.loading.latest_schema import latest_schema
 from pytikv.model.loading.load_report import Ending, LoadReport
-from pytikv.model.loading.losses import Losses
+from pytikv.model.loading.losses import DeferredFields, Losses
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import Table
+
+if TYPE_CHECKING:
+    from pytikv.model.managed.rows import BoundRows
+    from pytikv.model.schemas.schema import Schema
 
 
 @dataclasses.dataclass(frozen=True)
@@ -106,3 +109,12 @@ def release_of(
     own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
     key = table.schema.key_fields
     return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, strict)
+
+
+# --- latest schema ----------------------------------------------------------------------------------------------------
+
+
+def latest_schema(rows: Rows[Any]) -> Schema | None:
+    """Return the schema that has served the latest call of a declaration, or None if that table was not managed."""
+    latest = rows.bindings.latest
+    return None if latest is None else cast("BoundRows[Any]", latest[0]).stored_schema

@@ -11,8 +11,7 @@ from typing import Final, NamedTuple
 from pytikv._pickles import loads_older_pickles
 from pytikv.calls.outcome import settle
 from pytikv.errors import IncompleteWrite, TikvError
-from pytikv.model.loading.deferred_fields import DeferredFields
-from pytikv.model.loading.losses import Losses
+from pytikv.model.loading.losses import DeferredFields, Losses
 from pytikv.observe.redaction import Quoting, quote_error, quoting
 from pytikv.settings import strictness
 

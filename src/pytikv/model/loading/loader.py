@@ -17,21 +17,18 @@ from pytikv.jobs.fence import Fence, FenceLease
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.errors import ReferenceViolation
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
-from pytikv.model.loading.cycles import Form, Wave, unique_conflicts, waves_of
-from pytikv.model.loading.deferred_fields import advice_on_parent
 from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused
-from pytikv.model.loading.losses import Reset
-from pytikv.model.loading.own_rows import with_stored_values
+from pytikv.model.loading.losses import Reset, advice_on_parent
 from pytikv.model.loading.pace import Pace
-from pytikv.model.loading.plain_rows import Collected, PlainRows, value_of
+from pytikv.model.loading.plain_rows import Collected, PlainRows, value_of, with_stored_values
 from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
-from pytikv.model.loading.waiting_rows import WaitingRows
+from pytikv.model.loading.waiting_rows import Form, WaitingRows, Wave, unique_conflicts, waves_of
 from pytikv.model.loading.wave_rows import Given, Taken, WaveRows
 from pytikv.model.storage.dispatch import recorded_in_client
-from pytikv.transfer.duplicates import duplicates_note
+from pytikv.transfer.large import duplicates_note
 from pytikv.transfer.readers import BadRow
 
 _MORE, _ALL, _STOP = object(), object(), object()
@@ -561,7 +558,7 @@ class Loader:
         return errors
 
     async def _add_as_own(self, positions: list[int]) -> bool:
-        """Add rows of the wave again, if an earlier attempt may have written them; see `own_rows`."""
+        """Add rows of the wave again, if an earlier attempt may have written them; see `plain_rows`."""
         if self._state is None or self._state.own_since is None:
             return False
         taken = [self._added[at] for at in positions]

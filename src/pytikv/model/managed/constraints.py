@@ -22,7 +22,7 @@ from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.fit import fit
 from pytikv.model.schemas.schema import Schema
-from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.types import ANY, Type
 from pytikv.model.schemas.values import fault_of
 

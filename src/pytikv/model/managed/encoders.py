@@ -10,8 +10,7 @@ from collections.abc import Mapping
 from typing import Any, TypeVar
 
 from pytikv.model.errors import RowError
-from pytikv.model.managed import needs
-from pytikv.model.managed.codec import ManagedCodec
+from pytikv.model.managed.codec import ManagedCodec, groups_in_use, has_stored_values
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.structs import struct_of
 from pytikv.model.records.classes import Records
@@ -37,8 +36,7 @@ def layout_of(
     """Return the layout of a class under a schema. It has the class's names of the fields."""
     own = {name: declared for declared, name in view.names.items()}
     groups = {
-        group: tuple(own[name] for name in schema.groups[group] if name in own)
-        for group in needs.groups_in_use(view, schema)
+        group: tuple(own[name] for name in schema.groups[group] if name in own) for group in groups_in_use(view, schema)
     }
     table = TableSchema(
         name=schema.name,
@@ -57,7 +55,7 @@ def layout_of(
 
 def encoder_of(records: Records[R], codec: ManagedCodec[R], schema: Schema, view: Fit) -> Encoder[R]:
     """Return the encoder of a class under a schema."""
-    if not needs.has_stored_values(records, view, indexed_fields(schema)):
+    if not has_stored_values(records, view, indexed_fields(schema)):
         return IndirectEncoder(records, codec, schema, view)
     own = {name: declared for declared, name in view.names.items()}
     layout = layout_of(records, codec, schema, view, {name: one.renamed(own) for name, one in schema.indexes.items()})

@@ -15,10 +15,9 @@ from pytikv.model.records.classes import Records
 from pytikv.model.rows.changes import INSERT, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.expiry import Expiry
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.rows.participants import Participant
-from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.rows.row_checks import RowChecks
-from pytikv.model.rows.updated import Updated, time_of_write
+from pytikv.model.rows.stamps import Updated, time_of_write
 from pytikv.model.schemas.fields import Field
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow

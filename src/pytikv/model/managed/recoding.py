@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from pytikv.model.managed.rows import BoundRows
-from pytikv.model.records.extras import may_have_extras
+from pytikv.model.records.dropped_keys import may_have_extras
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import NewRow, Recoder
 from pytikv.model.schemas.fit import Fit

@@ -18,10 +18,10 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.migrations.files import load, log_warnings
 from pytikv.model.migrations.runner.calls import run_async, run_blocking
-from pytikv.model.migrations.runner.declarations import warn_of_prefixes
 from pytikv.model.migrations.runner.loop import Options
 from pytikv.model.migrations.runner.planning import Command
 from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus, status_of
+from pytikv.model.migrations.runner.stops import warn_of_prefixes
 from pytikv.model.migrations.runner.store import folder_and_state
 from pytikv.model.migrations.runner.tasks import Folder, skip_name
 from pytikv.model.storage.dispatch import in_client, listed

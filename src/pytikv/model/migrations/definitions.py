@@ -10,7 +10,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.schemas import fields, schema
 from pytikv.model.schemas.hints import Described, type_of, with_implied_missing
 from pytikv.model.schemas.limits import TESTS
-from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.types import ANY, Type, map_records, record_name
 from pytikv.model.schemas.values import as_json, fault_of, typed, with_field_names
 from pytikv.model.storage.table_schema import NAME, check_name

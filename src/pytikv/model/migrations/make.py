@@ -13,8 +13,7 @@ from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.migrations.drafting.answers import Answers
 from pytikv.model.migrations.drafting.differences import differences
-from pytikv.model.migrations.drafting.draft import Draft
-from pytikv.model.migrations.drafting.file_text import file_text
+from pytikv.model.migrations.drafting.draft import Draft, file_text
 from pytikv.model.migrations.files import Migration, load, log_warnings, migration_of, read_text, replay, save
 from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.schemas.declared import schema_of

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
-from pytikv.model.migrations.drafting.file_text import squash_text
+from pytikv.model.migrations.drafting.draft import squash_text
 from pytikv.model.migrations.files import Migration, load, read_text, replay, save
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.planning import plan

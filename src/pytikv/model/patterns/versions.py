@@ -20,8 +20,8 @@ from typing import Any, TypeVar, overload
 
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.rows.expiry import time_of
-from pytikv.model.rows.pending import read_to_write
-from pytikv.model.rows.revisions import Revisions
+from pytikv.model.rows.participants import read_to_write
+from pytikv.model.rows.stamps import Revisions
 from pytikv.model.storage.dispatch import AsyncWritable, Writable, writing
 from pytikv.model.table import PUT, Table
 

@@ -21,8 +21,7 @@ from pytikv.model.queries.running.executor import Finish, RowPages
 from pytikv.model.queries.running.reads import Reads, in_lockstep
 from pytikv.model.queries.running.semi_join import CorrelatedQuery
 from pytikv.model.records.values import comparable
-from pytikv.model.references.choosing import reference_between
-from pytikv.model.references.relations import Relations
+from pytikv.model.references.relations import Relations, reference_between
 from pytikv.model.storage.layout import given_key
 
 _PARENTS_AT_ONCE: Final = 512

@@ -9,30 +9,44 @@ An expired child is deleted whatever `on_delete` says. If it stayed, an older tr
 
 from __future__ import annotations
 
+import bisect
 import collections
 import dataclasses
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+import functools
+import itertools
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.for_tables.access import Reader, has_written, note_presence
+from pytikv.client.pages import Pages, Paging, ScanSpec
+from pytikv.client.txn.for_tables.access import (
+    ParallelReads,
+    Reader,
+    backend_of,
+    has_written,
+    note_later_read,
+    note_presence,
+    now_ts,
+    snapshot_at,
+)
 from pytikv.client.txn.retries.loop import ask_for_locks
 from pytikv.errors import TransactionAborted, TransactionTooLarge
+from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.links import CASCADE, RESTRICT, Link
 from pytikv.model.catalog.referrers import Referrer, referrers
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, shown
-from pytikv.model.references.children import Child, ChildSearch, Hit, children_at
 from pytikv.model.references.declaration import nullable_fields
-from pytikv.model.references.declared_rules import DeclaredRules
 from pytikv.model.references.guards import all_guards, mark_key, refuse_unguarded
 from pytikv.model.references.parents import violation
 from pytikv.model.references.relations import Relations, declared_at
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.pending import Pending
-from pytikv.model.storage.layout import given_key
+from pytikv.model.rows.expiry import time_of
+from pytikv.model.rows.participants import Pending
+from pytikv.model.storage.layout import Layout, given_key
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.stored_rows import Held, StoredRow
+from pytikv.model.storage.tuples import encode
 
 # With these limits, the changes of a cascade fit into the default buffer of a watch.
 MAX_ROWS = 20_000
@@ -153,7 +167,7 @@ class Cascade:
     async def _require_same_rule(self, link: Link, rows: Rows[Any]) -> None:
         """Raise TransactionAborted if a migration has changed or dropped the rule that this cascade has followed.
 
-        `managed.ending_references` cannot refuse such a cascade, because it checks only rules that are still stored.
+        `managed.binding` cannot refuse such a cascade, because it checks only rules that are still stored.
         """
         present = link.among((await rows.catalog.duty(self._txn)).links)
         if present is None or present.on_delete != link.on_delete:
@@ -229,3 +243,211 @@ def _undeclared(referrer: Referrer, hit: Hit) -> ReferenceViolation:
         "these rows alone: import that table with its refs, or delete the rows first"
     )
     return violation(link, hit.parent, text)
+
+
+# --- children ---------------------------------------------------------------------------------------------------------
+# Search for the rows that refer to some parents, by the key or index that begins with the reference's fields.
+#
+# An optimistic transaction searches its snapshot. A child that commits later makes its commit conflict at a guard. A
+# pessimistic transaction has waited for such children, so it searches at a new timestamp. It must hold the guards by
+# then. Both see their own writes, and those that the call has decided: `set_null` may move a row's entry in any index.
+
+_SCANS_AT_ONCE: Final = 256
+_OWN_CHUNK: Final = 256
+_WORTH_A_SORT: Final = 64
+
+
+class Hit(NamedTuple):
+    """The key of a parent, and the index entry of a child. Without an index: its stored key, and no value."""
+
+    parent: tuple[Any, ...]
+    key: bytes
+    value: bytes
+
+
+class _DecidedKeys:
+    """The keys of a call's writes, in order. All its searches share them, since a long chain has one for each row."""
+
+    def __init__(self, writes: dict[bytes, bytes | None]) -> None:
+        self._writes = writes
+        self._keys: list[bytes] = []
+
+    def pairs(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
+        """Return the pairs that the call puts in a range."""
+        self._add_new()
+        keys = self._keys[bisect.bisect_left(self._keys, start) : bisect.bisect_left(self._keys, end)]
+        return [(key, value) for key in keys if (value := self._writes[key]) is not None]
+
+    def _add_new(self) -> None:
+        # No key leaves the writes, so the new ones are the last.
+        new = list(itertools.islice(reversed(self._writes), len(self._writes) - len(self._keys)))
+        if len(new) >= _WORTH_A_SORT:
+            self._keys = sorted(self._keys + new)
+        else:
+            for key in new:
+                bisect.insort(self._keys, key)
+
+
+class ChildSearch:
+    """One search. `first` is the size of the first page for each parent."""
+
+    def __init__(self, pending: Pending, referrer: Referrer, parents: Sequence[tuple[Any, ...]], first: int) -> None:
+        self._txn = txn = pending.txn
+        self._decided = pending.writes
+        self._decided_keys: _DecidedKeys = pending.shared.setdefault(_DecidedKeys, _DecidedKeys(pending.writes))
+        self._keys_only = referrer.index is None
+        self._paging = Paging(first=first, growth=max(1, 1024 // first), long_after=None)
+        self._waiting = collections.deque((key, *span) for key in parents for span in referrer.ranges(key))
+        self._open: list[tuple[tuple[Any, ...], Pages]] = []
+        self._reads: ParallelReads | None = None
+        self._own = ParallelReads(txn).own if txn.is_pessimistic else None
+        """The writes that a scan at a new timestamp does not see."""
+
+    async def next_page(self) -> list[Hit]:
+        """Return further children, in no particular order. There are none only at the end."""
+        hits: list[Hit] = []
+        while not hits and (self._open or self._waiting):
+            reads = self._reads or await self._begin()
+            earlier: list[Hit] = []
+            while self._waiting and len(self._open) < _SCANS_AT_ONCE:
+                parent, start, end = self._waiting.popleft()
+                hits += [Hit(parent, *pair) for pair in self._decided_keys.pairs(start, end)]
+                earlier += self._own_hits(parent, start, end)
+                pages = reads.scan(ScanSpec(start, end, None, False, self._keys_only, self._paging))
+                self._open.append((parent, pages))
+            earlier += await self._fetch(reads)
+            hits += [hit for hit in earlier if hit.key not in self._decided]
+        return hits
+
+    async def _begin(self) -> ParallelReads:
+        if self._txn.is_pessimistic:
+            backend = backend_of(self._txn)
+            note_later_read(self._txn)
+            self._reads = ParallelReads(snapshot_at(backend, await now_ts(backend)))
+        else:
+            self._reads = ParallelReads(self._txn)
+        return self._reads
+
+    def _own_hits(self, parent: tuple[Any, ...], start: bytes, end: bytes) -> list[Hit]:
+        hits: list[Hit] = []
+        if self._own:
+            view = self._own.view(start, end, reverse=False)
+            while chunk := view.chunk(_OWN_CHUNK):
+                hits += [Hit(parent, key, entry.value) for key, entry in chunk if entry.found is not None]
+        return hits
+
+    async def _fetch(self, reads: ParallelReads) -> list[Hit]:
+        """Fetch a page of each open scan."""
+        scans, self._open = self._open, []
+        own = self._own or ()
+        hits: list[Hit] = []
+
+        async def fetch(parent: tuple[Any, ...], pages: Pages) -> None:
+            page = await pages.next_page()
+            hits.extend(Hit(parent, key, value) for key, value in page if key not in own)
+            if page and not pages.is_done:
+                self._open.append((parent, pages))
+
+        await reads.run([functools.partial(fetch, *scan) for scan in scans])
+        return hits
+
+
+class Child(NamedTuple):
+    """A row that refers to the parent with this key."""
+
+    parent: tuple[Any, ...]
+    row: StoredRow
+    is_expired: bool
+
+
+async def children_at(pending: Pending, rows: Rows[Any], referrer: Referrer, hits: Sequence[Hit]) -> list[Child]:
+    """Read the rows of hits, and return those that still refer to their parent.
+
+    The call itself may have changed a row since the search, and in a pessimistic transaction so may others.
+    """
+    layout = (await rows.catalog.duty(pending.txn)).layout
+    if referrer.index is not None and referrer.index not in layout.schema.indexes:
+        if referrer.is_managed:
+            raise TransactionAborted(
+                f"index {referrer.index!r} of table {rows.schema.name!r} was dropped while the transaction ran: "
+                "retry it"
+            )
+        # The index is another release's, and this one has just taken it out of use.
+        raise link_refusals.no_index(referrer.link)
+    parent_of = {_row_key(layout, referrer.index, hit): hit.parent for hit in hits}
+    stored = rows.stored.all_at(await pending.read(list(parent_of)))
+    if referrer.index is not None:
+        held = await rows.stored.held(pending.read, layout, stored, [referrer.index])
+        stored = [row for row, one in zip(stored, held, strict=True) if _refers(one, parent_of[row.row_key])]
+    expired: Container[bytes] = ()
+    if stored and rows.schema.expires is not None:
+        expired = await rows.expired(pending.read, stored, await time_of(pending.txn))
+    return [Child(parent_of[row.row_key], row, row.row_key in expired) for row in stored]
+
+
+def _row_key(layout: Layout, index: str | None, hit: Hit) -> bytes:
+    if index is None:
+        return hit.key
+    key, _ = layout.read_entry(layout.schema.indexes[index], hit.key, hit.value)
+    return layout.row_key(layout.encoded_key(key))
+
+
+def _refers(held: Held, parent: tuple[Any, ...]) -> bool:
+    # If the row's entries cannot be computed, the one that led to it is all that is known.
+    if held.unknown:
+        return True
+    return any(encode(entry.values[: len(parent)]) == encode(parent) for entry in held.entries)
+
+
+# --- declared rules ---------------------------------------------------------------------------------------------------
+# Keep a delete from following the stored rule of a managed child, if the child's class declares another one.
+#
+# That happens when a release runs before `apply` or `finish`. `managed.binding` covers the rules that a class
+# has only removed, which cannot be told from omitted ones before `apply`.
+
+
+def _is_of_migration(table: Declaration) -> bool:
+    """Tell whether a migration file defines the class of a table."""
+    from pytikv.jobs.source_modules import source_of
+
+    return source_of(table.records.cls.__module__) is not None
+
+
+class DeclaredRules:
+    """The rules that the classes declare along one cascade, which begins in `table`."""
+
+    def __init__(self, table: Declaration) -> None:
+        self._table = table
+        self._children: dict[Place, Mapping[Place, Relations]] = {}
+        """The declared children of the tables that were reached. The rows of a nested delete do not know them."""
+
+    async def allowed(self, txn: Reader, link: Link, children: Mapping[Place, Relations]) -> Link:
+        """Return a stored link, changed to `restrict` if the child's class declares that.
+
+        Raises SchemaError if the class lacks the stored rule and does not fit the schema, as happens before `apply`.
+        """
+        child = self._children.setdefault(link.target.place, children).get(link.child)
+        if child is None:
+            return link
+        declaration = child.rows.catalog.declaration
+        # A migration may run in a program whose classes are several files ahead.
+        if _is_of_migration(self._table) and not _is_of_migration(declaration):
+            return link
+        self._children.setdefault(link.child, child.children)
+
+        rule = _rule_for(link, declaration)
+        # A program that counts on a refusal must not delete children, even before its migration is finished.
+        if RESTRICT in (link.on_delete, rule):
+            return link._replace(on_delete=RESTRICT)
+        if rule != link.on_delete:
+            # This raises SchemaError if the class declares a rule that the schema does not have yet.
+            await child.rows.bindings.on(txn)
+        return link
+
+
+def _rule_for(link: Link, child: Declaration) -> str | None:
+    """Return the `on_delete` that the child declares for a stored link, or None if it lacks that reference."""
+    for own in child.parents:
+        if (own.fields, own.target.place) == (link.fields, link.target.place):
+            return own.on_delete
+    return None

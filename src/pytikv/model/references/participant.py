@@ -21,8 +21,7 @@ from pytikv.model.references.parents import Parent, hold_parents, keys_to_read, 
 from pytikv.model.references.relations import Relations
 from pytikv.model.rows.changes import DELETE, PUT, UPDATE, RowChange, Write
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.rows.participants import Participant
-from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.place import Place
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import functools
 import itertools
-from collections.abc import Callable, Collection, Sequence
-from typing import Any, Generic, TypeVar, cast
+from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from pytikv._dates import datetime
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -26,22 +26,22 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
+from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.expiry import Expiry, is_expired, rely_on, time_of
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues
 from pytikv.model.rows.new_rows import Encoder, NewRow
-from pytikv.model.rows.other_versions import OtherVersions
-from pytikv.model.rows.parts import part_for
-from pytikv.model.rows.pending import Pending, read_ahead_to_write
-from pytikv.model.rows.revisions import Revisions
+from pytikv.model.rows.participants import Pending, read_ahead_to_write
 from pytikv.model.rows.row_checks import Checks, RowChecks
+from pytikv.model.rows.stamps import Revisions, Updated
 from pytikv.model.rows.unset_keys import UnsetKeys, numbering_fields
-from pytikv.model.rows.updated import Updated
 from pytikv.model.rows.writer import Writer
+from pytikv.model.rows.writes import OtherVersions
 from pytikv.model.storage.entry_pages import EntryPage
-from pytikv.model.storage.stored_rows import Read, StoredRow
+from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
+from pytikv.model.storage.table_schema import TableSchema
 
 __all__ = ["NewRow", "Reader", "Rows"]
 
@@ -488,3 +488,40 @@ class Rows(Generic[R]):
     async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
         """Return the stored keys of the rows that are expired, even if they do not fit the class."""
         return set() if self._expiry is None else await self._expiry.expired(read, rows, now)
+
+
+# --- parts ------------------------------------------------------------------------------------------------------------
+# What a read of some fields has used of a stored value. A serializable commit compares only that.
+#
+# The fields are compared as they are stored, so 1 and 1.0 differ, and so do a missing field and its stored default.
+
+
+class FieldsPart(NamedTuple):
+    """A `Part`: some fields of a row's main value or of one of its groups."""
+
+    stored: StoredRows[Any]
+    codec: RowCodec[Any]
+    names: tuple[str, ...]
+
+    def __call__(self, value: bytes) -> bytes | None:
+        """Return the stored form of the fields, or None if all of the value may matter."""
+        try:
+            # An upgrade may compute a field from any other.
+            if self.stored.is_old(value):
+                return None
+            return self.codec.stored_part(value, self.names)
+        except RowError:
+            return None
+
+
+def part_for(
+    schema: TableSchema, stored: StoredRows[Any], codec: RowCodec[Any], fields: Iterable[str]
+) -> FieldsPart | None:
+    """Return the part for a read that decodes these fields alone, or None if whole values must be compared."""
+    # The value of a group does not show whether its row needs an upgrade.
+    if schema.groups and stored.upgrades is not None:
+        return None
+    names = set(fields)
+    if schema.expires is not None:
+        names.add(schema.expires)
+    return FieldsPart(stored, codec, tuple(sorted(names)))

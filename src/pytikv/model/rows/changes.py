@@ -36,7 +36,7 @@ class RowChange(Generic[R]):
     is_expired = False
     """Whether the old row is expired."""
     was_read = False
-    """Whether the transaction has read the row, and its version is not the class's; see `other_versions`."""
+    """Whether the transaction has read the row, and its version is not the class's; see `writes`."""
     is_time_kept = False
     """See `NewRow`."""
     before: Sequence[Entry] = ()
@@ -103,7 +103,7 @@ class Write(Generic[R]):
     foresights: Sequence[Callable[[Write[Any]], Iterable[bytes]]] = ()
     """The participants' hooks `keys_ahead`."""
     keeps_unknown = False
-    """Whether a put keeps the stored fields that the class lacks; see `kept_fields`."""
+    """Whether a put keeps the stored fields that the class lacks; see `fewer_fields`."""
     other_fields: Mapping[str, set[str]] | None = None
     """The fields of other releases, by class, which such a put keeps even if the class reads them as extra fields."""
     start_ts = 0

@@ -24,8 +24,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.rows.changes import Write
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.rows.participants import Participant
-from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
 from pytikv.model.storage.tuples import decode, encode

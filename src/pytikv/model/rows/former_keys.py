@@ -13,8 +13,7 @@ from typing import Any
 from pytikv.model.errors import RowError
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.changes import UPDATE, RowChange, Write
-from pytikv.model.rows.participants import Participant
-from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.layout import EncodedKey, Layout
 from pytikv.model.storage.stored_rows import Read
 from pytikv.model.storage.table_schema import TableSchema

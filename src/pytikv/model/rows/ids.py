@@ -12,8 +12,7 @@ from pytikv.model.errors import RowExists, SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.changes import PROGRAM, RowChange, Write
 from pytikv.model.rows.id_blocks import IdBlocks
-from pytikv.model.rows.participants import Participant
-from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.table_schema import TableSchema
 
 R = TypeVar("R")

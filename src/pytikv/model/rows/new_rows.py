@@ -8,7 +8,7 @@ import dataclasses
 import operator
 import types
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from pytikv._properties import cached_property
 from pytikv.client.txn.state.buffer import MAX_KEY_BYTES
@@ -16,9 +16,11 @@ from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.rows.drift import can_drift, drift_of, with_record
+from pytikv.model.records.loose import Loose
 from pytikv.model.storage.layout import Entry, Layout, given_key
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows
+from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.upgrades import plain_fields
 
 R = TypeVar("R")
 
@@ -48,7 +50,7 @@ class NewRow(Generic[R]):
     may_repeat: bool = False
     """Whether its load may have written it before. If so, it must not count as a change of the row."""
     may_backdate: bool = False
-    """Whether its load may move the time of a row back without another change; see `updated`."""
+    """Whether its load may move the time of a row back without another change; see `stamps`."""
     is_time_kept: bool = False
     """Whether its latest write has kept the stored time instead of the earlier one that it brings."""
     check_old: Callable[[R], None] | None = None
@@ -112,7 +114,7 @@ class Encoder(Generic[R]):
 
     @cached_property
     def can_drift(self) -> bool:
-        """Whether stored rows may have other entries than their records (see `drift`)."""
+        """Whether stored rows may have other entries than their records (see `drift_of`)."""
         return can_drift(self)
 
     def has_drifted(self, row: StoredRow) -> bool:
@@ -191,7 +193,7 @@ class Encoder(Generic[R]):
     def suit_other_releases(self, old: StoredRow, row: NewRow[R], seen: Seen, duty: Duty) -> None:
         """Change the values of an updated row so that all releases read them alike."""
         places = self.stored.places(row.encoded_key)
-        # It must store the values that its new entries are computed from; see `drift`.
+        # It must store the values that its new entries are computed from; see `drift_of`.
         if self.can_drift and duty.layout.schema.indexes and (fields := drift_of(self, duty.layout, old).fields):
             patch = self.codec.encode(row.record, fields, is_group=True)
             values: list[bytes | None] = [*(row.puts[place] for place in places), patch]
@@ -314,3 +316,97 @@ def _copied(changes: Mapping[str, Any]) -> dict[str, Any]:
         with contextlib.suppress(TypeError, RecursionError):
             copies[name] = copy.deepcopy(value)
     return copies
+
+
+# --- drift ------------------------------------------------------------------------------------------------------------
+# Rows that a class reads with other values than they store, for example after it got a validator.
+#
+# Such a row has *drifted* if that changes its index entries. It usually has the entries of its stored values, which an
+# earlier release wrote and still expects. So a write looks up which entries exist, and stores the values as they are
+# read. After that, all releases compute the same entries.
+
+_UNFIT: Final = (RowError, AttributeError)
+
+
+class _Rows(Protocol):
+    schema: TableSchema
+    records: Records[Any]
+    codec: RowCodec[Any]
+    stored: StoredRows[Any]
+
+
+class Drift(NamedTuple):
+    """The fields whose stored values give other entries, and the entries of the stored values."""
+
+    fields: Sequence[str] = ()
+    entries: Sequence[Entry] = ()
+    is_unsure: bool = False
+    """Whether a nested value differs too. Its stored form cannot be read without the class's code."""
+
+
+_NONE: Final = Drift()
+
+
+def can_drift(rows: _Rows) -> bool:
+    """Tell whether the class runs code when it reads a row, or an index may depend on a nested class that does."""
+    fields = rows.records.fields.keys()
+    looks_inside = (one.where or one.covering or not fields >= set(one.fields) for one in rows.schema.indexes.values())
+    return rows.records.runs_code or (rows.records.is_deep and any(looks_inside))
+
+
+def with_record(rows: _Rows, row: StoredRow) -> StoredRow:
+    """Return a whole row with its record if its values give one, so that they are decoded only once."""
+    if row.record is None:
+        codec, values = rows.codec, row.values
+        try:
+            record = codec.decode_one(values[0]) if len(values) == 1 else codec.decode(values)
+            return StoredRow(row.key, row.encoded_key, row.row_key, values, record)
+        except RowError:
+            pass
+    return row
+
+
+def drift_of(rows: _Rows, layout: Layout, row: StoredRow) -> Drift:
+    """Return how a row has drifted in the indexes of a layout. A row that does not fit its class has no drift."""
+    try:
+        record = rows.stored.as_stored(row)
+        again = rows.codec.encode(record, rows.schema.main_fields if rows.schema.groups else None)
+        return _NONE if again == row.values[0] else _compare(rows, layout, row, record, again)
+    except _UNFIT:
+        return _NONE
+
+
+def _compare(rows: _Rows, layout: Layout, row: StoredRow, record: Any, again: bytes) -> Drift:
+    fields = {name: getattr(record, name) for name in rows.records.fields if hasattr(record, name)}
+    stored, read = (plain_fields(rows.codec, rows.records, [one], by_field=True) for one in (row.values[0], again))
+    differing = [name for name in fields if name in stored and stored[name] != read.get(name)]
+    # A nested value may also differ by members of a newer release, which must not be overwritten.
+    flat = {name: _typed(rows, name, stored[name], fields[name]) for name in differing if _is_flat(stored[name])}
+
+    def entries(changes: Mapping[str, Any]) -> list[Entry]:
+        loose = Loose(rows.records.view, fields | dict(changes))
+        found: list[Entry] = []
+        for name in layout.schema.indexes:
+            with contextlib.suppress(*_UNFIT):
+                found += layout.entries(loose, row.encoded_key, row.key, (name,))
+        return found
+
+    is_unsure = len(flat) < len(differing)
+    if not flat or (of_stored := entries(flat)) == (of_record := entries({})):
+        return Drift(is_unsure=is_unsure)
+    drifted = [name for name, value in flat.items() if entries({name: value}) != of_record]
+    return Drift(drifted or list(flat), of_stored, is_unsure)
+
+
+def _is_flat(plain: Any) -> bool:
+    return all(map(_is_flat, plain)) if isinstance(plain, list) else not isinstance(plain, dict)
+
+
+def _typed(rows: _Rows, name: str, plain: Any, read: Any) -> Any:
+    """Return a stored value with the type of its field, without running code of the class."""
+    import msgspec
+
+    for hint in (rows.records.fields[name].hint, type(read)):
+        with contextlib.suppress(TypeError, ValueError, msgspec.ValidationError):
+            return msgspec.convert(plain, hint)
+    return plain

@@ -10,19 +10,17 @@ from pytikv.client.txn.batches.record_batches import Item, Operation
 from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
+from pytikv.model.catalog.linking import managed_rank
 from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.stored_links import managed_rank
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, RowError, SchemaError, read_only, shown
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import Encoder, NewRow, Recoder
-from pytikv.model.rows.other_versions import OtherVersions
-from pytikv.model.rows.participants import Participant
-from pytikv.model.rows.pending import Pending, read_to_write
-from pytikv.model.rows.revisions import Revisions
-from pytikv.model.rows.writes import Way
+from pytikv.model.rows.participants import Participant, Pending, read_to_write
+from pytikv.model.rows.stamps import Revisions
+from pytikv.model.rows.writes import OtherVersions, Way
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
@@ -201,7 +199,7 @@ class Writer(Generic[R]):
     ) -> list[NewRow[R]]:
         """Change fields of the rows that exist, and return these rows.
 
-        Even without changes, this stores upgrades, the defaults of missing fields and drifted values (`drift`).
+        Even without changes, this stores upgrades, the defaults of missing fields and drifted values (`new_rows`).
         Everything else keeps its bytes, since programs of several releases may run at once. A row also keeps its
         version, so that `migrate` finds it, unless `version` is higher. Without changes it keeps its revision too.
         """

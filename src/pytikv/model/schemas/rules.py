@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from pytikv.model.description.stored_form import part_texts, parts_of, without_empty
+from pytikv.model.expressions.evaluation import holds_without_none
 from pytikv.model.expressions.expression_json import from_json, to_json
-from pytikv.model.expressions.implication import holds_without_none
 from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.terms import Term
 from pytikv.model.storage.table_schema import IndexSchema

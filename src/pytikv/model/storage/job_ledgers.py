@@ -8,13 +8,12 @@ from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.jobs.continuing import Restart
-from pytikv.jobs.fence import Fence, Scope, begin_new_life, read_fence
+from pytikv.jobs.fence import Fence, Scope, begin_new_life, note_directory, read_fence
 from pytikv.jobs.ledgers import Ledger, UnrepeatableLedger
 from pytikv.jobs.parts import Label
 from pytikv.jobs.slots import RESERVED, Directory
 from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
 from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger
-from pytikv.jobs.table_notes import note_directory
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 

@@ -66,7 +66,7 @@ class Place(NamedTuple):
 
     @property
     def lockout_key(self) -> bytes:
-        """A key that earlier versions take for a field group; see `catalog.lockout`. It sorts after all real ones."""
+        """A key that earlier versions take for a field group; see `catalog.row`. It sorts after all real ones."""
         return self.head + GROUPS + b"\xfe\xff"
 
     @property

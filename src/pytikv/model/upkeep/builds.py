@@ -38,7 +38,7 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.indexes import violation
 from pytikv.model.rows.new_rows import MAX_KEY
-from pytikv.model.rows.pending import read_to_write
+from pytikv.model.rows.participants import read_to_write
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.key_columns import entry_pairs

@@ -3,14 +3,14 @@
 The pass over the rows also lists those whose parent is missing (`orphans`). Only their owner can decide about them.
 
 Each batch is compared at one snapshot. Before a repair, a problem is checked again in a transaction, since it may be
-gone. If two rows claim a unique entry, its current owner keeps it. A drifted row (`rows.drift`) is written again, so
+gone. If two rows claim a unique entry, its current owner keeps it. A drifted row (`rows.new_rows`) is written again, so
 that its entries also suit the releases that read it unchanged. If it is a duplicate, it keeps the entries that it has.
 
 The pass over the rows finds the entries that are missing or wrong, and sums up the others (`_Balance`). The pass over
 an index subtracts all its entries. An entry can be dangling only where a difference remains, so only the rows of such
 entries are read again.
 
-Only a check with a name stores positions (`named_checks`). Otherwise the next check would skip rows in silence,
+Only a check with a name stores positions. Otherwise the next check would skip rows in silence,
 although its caller expects a whole check. That caller can pass on the reported position instead, which never moves past
 a problem that is left. A continued check lacks the sums, so it reads the row of each entry.
 """
@@ -21,9 +21,10 @@ import contextlib
 import dataclasses
 import functools
 import hashlib
+import json
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv._moved import pickled_in
@@ -33,17 +34,23 @@ from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.engine import Job
+from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.fence import FenceLease
+from pytikv.jobs.parts import Part, totals
+from pytikv.jobs.slots import Slot
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY, CatalogRow
-from pytikv.model.catalog.shared_indexes import sharers
-from pytikv.model.catalog.transitions import SchemaChanged, require_own_schema
+from pytikv.model.catalog.transitions import SchemaChanged, require_own_schema, sharers
+from pytikv.model.description.stored_form import fields_digest
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes, time_of
-from pytikv.model.rows.pending import read_to_write
+from pytikv.model.rows.participants import read_to_write
+from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.layout import Entry, given_key
-from pytikv.model.storage.passes import Repair
+from pytikv.model.storage.passes import Inspection, Repair
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, behind, repeatable
@@ -460,3 +467,96 @@ class Check(TableJob):
         except (UniqueViolation, RowError):
             return False
         return True
+
+
+# --- named checks -----------------------------------------------------------------------------------------------------
+# A check with a name, which continues after an interruption.
+#
+# Each step stores its position together with the numbers of problems that it has found and repaired. The first problems
+# of all parts are listed in the notes of the job. Once that list is full, no step writes it, so parts do not conflict.
+#
+# The sums of `checks` are too large to store with each step, so a check with a name reads the row of each entry.
+
+_LIST_BYTES: Final = 512 << 10
+"""The limit for the stored list of problems. Only the values of covering indexes can be large enough to reach it."""
+
+_Listed = Mapping[str, Any]
+"""A problem as values of JSON."""
+
+
+def _listed(problem: Problem) -> _Listed:
+    expected = None if problem.expected is None else problem.expected.hex()
+    key = problem.key.hex()
+    return {"kind": problem.kind, "index": problem.index, "key": key, "expected": expected, "reason": problem.reason}
+
+
+def _extended(listed: Sequence[_Listed], problems: Sequence[Problem]) -> list[_Listed]:
+    """Return a list of problems with those of some further ones that fit into it."""
+    extended, size_bytes = list(listed), len(json.dumps(listed))
+    for one in map(_listed, problems[: KEPT_PROBLEMS - len(listed)]):
+        own_bytes = len(json.dumps(one))
+        if size_bytes + own_bytes <= _LIST_BYTES:
+            extended.append(one)
+            size_bytes += own_bytes
+    return extended
+
+
+class NamedCheck(Check):
+    """One call of a check with a name."""
+
+    _has_finished = False
+
+    async def run_named(self, name: str) -> CheckReport:
+        """Start or continue the check. The report covers all its calls. Raises JobCancelled."""
+        indexes = await self._prepare(finds_orphans=True)
+        self._doubts_all = True
+        look = functools.partial(self._look_at_rows, list(indexes))
+        passes = [Inspection(self._layout.ranges(None), look, self._repairing)]
+        for index in indexes:
+            look = functools.partial(self._look_at_entries, index, None)
+            passes.append(Inspection(self._layout.ranges(index), look, self._repairing))
+
+        place = self._schema.place
+        label = label_of(place, "check", f".{name}", f"table {place.name}")
+        # If any of this has changed, the earlier findings answer another question, so the check starts again.
+        links = [(link.fields, link.target.place) for link in self._links]
+        # Many classes fit one schema, and each may refuse other rows.
+        shape = "" if self._of_class is None else fields_digest(self._of_class.records.cls)
+        identity = (self._repairs, indexes, links, self._catalog.rules.digest() + shape)
+        ledger = await stored_ledger(self._db, place, label, identity)
+        await self._walker(related=self._parents).inspect(ledger, passes, self._keep, self._tell_tally, self._finish)
+        if not self._has_finished:
+            raise JobCancelled(f"another program has finished the job {label.name!r}, and has got its report")
+        return self._report
+
+    async def _keep(self, txn: AsyncTransaction, slot: Slot, findings: Findings) -> dict[str, int]:
+        problems = findings.problems
+        if problems:
+            listed = (await slot.read_notes(txn)).get("problems", [])
+            if not self._repairs:
+                # A wrong entry that names another row is dangling too, but it is one problem.
+                known = {one["key"] for one in listed}
+                problems = [one for one in problems if one.kind != "dangling" or one.key.hex() not in known]
+            if (extended := _extended(listed, problems)) != listed:
+                await slot.write_notes(txn, {"problems": extended})
+        counts = {"counted": findings.rows, "entries": findings.entries}
+        return counts | {"found": len(problems), "repaired": findings.repaired}
+
+    def _tell_tally(self, tally: Tally) -> None:
+        # The empty position is that of the start, so it is safe as the `after` of another check.
+        if self._on_progress is not None:
+            self._on_progress(Progress(tally.counts["counted"], tally.counts["repaired"], b""))
+
+    async def _finish(self, job: Job, parts: list[Part]) -> None:
+        notes = (await job.ledger.poll(job.record)).notes
+        report, counts = self._report, totals(parts)
+        report.rows, report.entries = counts["counted"], counts["entries"]
+        report.found, report.repaired = counts["found"], counts["repaired"]
+        report.problems = list(map(self._problem, notes.get("problems", [])))
+        self._has_finished = True
+
+    def _problem(self, listed: _Listed) -> Problem:
+        key = bytes.fromhex(listed["key"])
+        expected = None if listed["expected"] is None else bytes.fromhex(listed["expected"])
+        row = None if listed["index"] else self._stored.key_to_show(key)
+        return Problem(listed["kind"], listed["index"], key, expected, row, listed["reason"])

@@ -1,4 +1,4 @@
-"""Delete a table as a whole: rows, indexes, description and catalog row. Its name is free afterwards.
+"""Delete all rows of a table, or the table as a whole with its description and catalog row.
 
 It works on stored keys, so the declaration need not fit the rows any more. The order keeps every step safe for programs
 that still run, and after an interruption:
@@ -15,6 +15,7 @@ drop of a migration stops such programs instead; see `catalog.closed_tables`.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
@@ -26,15 +27,16 @@ from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.closed_tables import DROPPING, TOMBSTONE
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
+from pytikv.model.catalog.links import CASCADE, Link
 from pytikv.model.catalog.row import CatalogRow, marked_version
-from pytikv.model.catalog.shared_indexes import sharers
-from pytikv.model.catalog.transitions import is_empty, is_managed
-from pytikv.model.errors import SchemaError
+from pytikv.model.catalog.transitions import is_empty, is_managed, sharers
+from pytikv.model.errors import ReferenceViolation, RowError, SchemaError, UniqueViolation
+from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.job_ledgers import emptying, table_label
-from pytikv.model.storage.walk import Found, OnProgress, Pace, repeatable
+from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
-from pytikv.model.upkeep.referred import links_in_use
+from pytikv.model.upkeep.orphans import links_in_use
 from pytikv.model.upkeep.table_job import TableJob
 
 LastChange = Callable[[AsyncTransaction], Awaitable[object]]
@@ -166,3 +168,74 @@ class _Drop(TableJob):
             f"the rows of table {self._place.name!r} were deleted, but the table still exists, because a program used "
             "it meanwhile: stop that program and drop the table again. To keep it, build its indexes again"
         )
+
+
+# --- truncating -------------------------------------------------------------------------------------------------------
+# Delete all rows of a table with their entries, as ordinary writes do. No step leaves a row without its parent.
+
+
+class Truncation(TableJob):
+    """One truncation of a table."""
+
+    async def run(self) -> Progress:
+        """Raises SchemaError, before any change, if the declaration does not fit or rows still need the table."""
+        declared = self._declaration
+        await self._follow_schema()
+        if not self._declaration.digest and self._declaration.moved(await self._db.run(self._catalog.read)):
+            # With other shards, the walk may find no row, and so reach no write that would refuse the declaration.
+            await self._catalog.require_table(await self._db.snapshot())
+        links = await links_in_use(await self._db.snapshot(), declared)
+        if declared is not self._declaration:
+            # A migration may have renamed the fields of a link.
+            own = self._catalog.duty_of(await self._catalog.load(self._backend)).links
+            links = {link.among(own) or link: is_declared for link, is_declared in links.items()}
+        for link, is_declared in links.items():
+            if link.child != self._schema.place or not (self._nullable(link) or _cascades(link, is_declared)):
+                raise link_refusals.parent_in_use(link, "truncated")
+        for link in filter(self._nullable, links):
+            await self._clear(link)
+
+        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+            rows = await self._rows_to_delete(txn)
+            return await rows.writer.delete_at(txn, [row_key for row_key, _ in found])
+
+        async with emptying(self._db, self._schema.place):
+            return await self._walker(self._on_progress).run(self._layout.ranges(None), step)
+
+    def _nullable(self, link: Link) -> list[str]:
+        has_fields = self._rows.records.fields.keys() >= set(link.fields)
+        return nullable_fields(self._rows, link.fields) if has_fields else []
+
+    async def _clear(self, link: Link) -> None:
+        """Set a reference within the table to None in all rows, since a parent may come before its children."""
+        pick = self._rows.records.key_picker(link.fields)
+
+        async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
+            keys = []
+            for row in await self._stored.whole(txn.batch_get, self._stored.all_at(dict(found))):
+                # A row that does not fit its class cannot be updated, but it can be deleted.
+                with contextlib.suppress(RowError):
+                    if None not in pick(self._stored.record_of(row)):
+                        keys.append(row.encoded_key)
+            return await self._detach(txn, link, keys)
+
+        await self._walker().run(self._layout.ranges(None), step)
+
+    async def _detach(self, txn: AsyncTransaction, link: Link, keys: Sequence[bytes]) -> int:
+        """Set the reference of some rows to None, or else to their own keys. If rules refuse both, change nothing."""
+        writer, records, key_fields = self._rows.writer, self._rows.records, self._schema.key_fields
+        with contextlib.suppress(RowError, UniqueViolation):
+            return len(await writer.update_rows(txn, keys, dict.fromkeys(self._nullable(link))))
+
+        def own_key(record: object) -> dict[str, object]:
+            pairs = zip(link.fields, key_fields, strict=True)
+            return {field: records.get(record, part) for field, part in pairs if field not in key_fields}
+
+        # A rule may allow None only for roots.
+        with contextlib.suppress(RowError, UniqueViolation, ReferenceViolation):
+            return len(await writer.update_rows(txn, keys, {}, compute=own_key))
+        return 0
+
+
+def _cascades(link: Link, is_declared: bool) -> bool:
+    return is_declared and link.on_delete == CASCADE

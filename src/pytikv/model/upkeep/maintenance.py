@@ -12,8 +12,7 @@ from collections.abc import Sequence
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.stored import forget_job
-from pytikv.model.catalog.shared_indexes import sharers
-from pytikv.model.catalog.transitions import refuse_managed
+from pytikv.model.catalog.transitions import refuse_managed, sharers
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.builds import build_label

@@ -35,25 +35,88 @@ import functools
 import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, Final, TypeVar, TypeVarTuple
+from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import for_deleting, write_all
+from pytikv.client.txn.for_tables.access import Reader, for_deleting, write_all
+from pytikv.client.txn.reads.restores import last_restore
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import READY
+from pytikv.jobs.fence import change_note, read_note
+from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
-from pytikv.model.rows.pending import read_to_write
-from pytikv.model.storage.layout import Span
-from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, repeatable
+from pytikv.model.rows.participants import read_to_write
+from pytikv.model.storage.job_ledgers import table_label
+from pytikv.model.storage.layout import Layout, Span
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
+from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, read_batch, repeatable
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.sweep_guard import SweepGuard, SweepRefused
-from pytikv.model.upkeep.sweep_positions import Position, Positions
 from pytikv.model.upkeep.table_job import TableJob
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp
+
+# --- sweep positions --------------------------------------------------------------------------------------------------
+# Where the sweeps of a table continue. `sweep` explains the rules.
+#
+# A position is stored among the keys of its table. But an unattended sweep that deletes nothing must leave these keys
+# as they are, so that a store and its copy stay equal. It keeps its position in the table's note, which copies leave
+# out.
+
+_HOUR: Final = Timestamp.compose(3_600_000)
+
+
+class Position(NamedTuple):
+    """The timestamps at which two finished sweeps began: the last one, and the first since the index was built."""
+
+    swept: int = 0
+    first: int = 0
+
+    def advanced(self, now: int, built: int) -> tuple[int, Position]:
+        """Return the timestamp after which a sweep at `now` reads (0: the beginning), and the position after it.
+
+        `built` is the timestamp from which on the index is complete.
+        """
+        if not built < self.first <= self.swept <= now:
+            return 0, Position(now, now)
+        was, hours = (self.swept - self.first) // _HOUR, (now - self.first) // _HOUR
+        if hours.bit_length() > was.bit_length():
+            return 0, Position(now, self.first)
+        return max(0, self.swept - 2 * _HOUR) if hours > was else self.swept, Position(now, self.first)
+
+
+class Positions(NamedTuple):
+    """The positions in one expiry index, while its position key has the value `stored`."""
+
+    place: Place
+    index_name: str
+    stored: bytes | None
+
+    async def last(self, reader: Reader) -> Position:
+        """Return the position of the last finished sweep that has left one in the store."""
+        noted = list((await read_note(reader, table_label(self.place))).swept)
+        if noted[:2] == self._subject() and not await self.is_outdated(reader, Position(*noted[2:])):
+            return Position(*noted[2:])
+        held = json.loads(self.stored or b"{}")
+        return Position(held.get("swept", 0), held.get("first", 0))
+
+    async def note(self, db: AsyncTransactionClient, position: Position) -> None:
+        """Keep a position without a change of the table's keys. It holds until a sweep stores another one."""
+        noted = [*self._subject(), *position]
+        await change_note(db, table_label(self.place), lambda note, _: note._replace(swept=noted))
+
+    async def is_outdated(self, reader: Reader, position: Position) -> bool:
+        """Tell whether a restore may have brought back entries that a position has already passed."""
+        return position.swept <= await last_restore(reader, self.place.ranges([self.index_name]))
+
+    def _subject(self) -> list[str]:
+        return [self.index_name, (self.stored or b"").hex()]
+
+
+# --- sweep ------------------------------------------------------------------------------------------------------------
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -70,7 +133,7 @@ class Unattended:
     """The state of periodic sweeps that run outside the table's own programs, as in `pytikv maintain`.
 
     Such sweeps always use `SweepGuard`, even if the client is not strict. A sweep that deletes nothing keeps its
-    `position` here, and once an hour in the table's note (`sweep_positions`). That position is valid as long as the
+    `position` here, and once an hour in the table's note. That position is valid as long as the
     position key in the store has the value `stored`.
     """
 
@@ -260,3 +323,77 @@ class Sweep(TableJob):
     async def _paused(self) -> None:
         if self.pause is not None:
             await self.pause()
+
+
+# --- backlog ----------------------------------------------------------------------------------------------------------
+# Count the expired rows that wait for a sweep, without reading any row. Writes nothing.
+#
+# The count looks where the next sweep would: in the expiry index after the position of the last sweep, and in the late
+# notes (see `sweep`). So it does not cross the entries that earlier sweeps have deleted.
+
+
+class Backlog(NamedTuple):
+    """`rows` counts the overdue rows. `swept` is the timestamp at which the last finished sweep began, or 0."""
+
+    rows: int = 0
+    swept: int = 0
+
+
+async def backlog(snapshot: AsyncSnapshot, layout: Layout, now: int, *, grace_s: float, limit: int) -> Backlog:
+    """Count the overdue rows of a declared or reflected table, up to `limit`. Without a ready index, count 0.
+
+    If a sweep has finished within `grace_s`, a row is overdue only that long after it has expired.
+    """
+    index = _index_on_time(layout.schema)
+    if index is None:
+        return Backlog()
+    row = CatalogRow.decode(await snapshot.get(layout.catalog_key))
+    if row.indexes.get(index.name) != READY:
+        return Backlog()
+
+    stored = await snapshot.get(layout.sweep_key(index.name))
+    swept, first = await Positions(layout.schema.place, index.name, stored).last(snapshot)
+    # The position is invalid if the index was built again, or if a restore has brought it from another clock.
+    if not row.since.get(index.name, 0) < first <= swept <= now:
+        swept = 0
+    grace_began = now - Timestamp.compose(int(grace_s * 1000))
+    upto = grace_began if swept > grace_began else now
+
+    found = await read_batch(snapshot, _ranges(layout, index, swept, upto), None, limit)
+    entries = {entry for entry, _ in found}
+    if swept and len(entries) < limit:
+        entries.update(await _noted(snapshot, layout, index, swept, upto, limit))
+    return Backlog(min(len(entries), limit), swept)
+
+
+def _index_on_time(schema: TableSchema) -> IndexSchema | None:
+    """Return the expiry index, or None. A reflected table does not name this index, so it is found by its form."""
+    if schema.expires is None:
+        return None
+    for index in schema.indexes.values():
+        if index.parts == (Part(schema.expires),) and not index.is_unique and index.where is None:
+            return index
+    return None
+
+
+def _ranges(layout: Layout, index: IndexSchema, after: int, upto: int) -> list[tuple[bytes, bytes]]:
+    """Return the ranges of the entries with a time between two timestamps. `after` may be 0 for any time."""
+    low = time_at(after) if after else None
+    spans = layout.spans(index.name, *layout.encoding.between(index, (), low, time_at(upto)))
+    return [(span.head + span.start, span.head + span.end) for span in spans]
+
+
+async def _noted(
+    snapshot: AsyncSnapshot, layout: Layout, index: IndexSchema, swept: int, upto: int, limit: int
+) -> list[bytes]:
+    """Return up to `limit` entries that were written since the last sweep, with a time before `upto`."""
+    since = max(0, swept - Timestamp.compose(LATE_S * 1000))
+    notes = await read_batch(snapshot, layout.late_ranges(index.name, since), None, limit)
+    overdue = _ranges(layout, index, 0, upto)
+    entries: set[bytes] = set()
+    for _, note in notes:
+        entries.update(entry for entry in noted_entries(note) if any(low <= entry < high for low, high in overdue))
+        if len(entries) >= limit:
+            break
+    # The rows may have been deleted or extended since.
+    return list(await snapshot.batch_get(sorted(entries)))

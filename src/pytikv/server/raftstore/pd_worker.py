@@ -263,7 +263,7 @@ def _lowest(regions: Sequence[tuple[TxnStorage, KeyRange]]) -> int:
 # --- stale replicas ---------------------------------------------------------------------------------------------------
 # Deletes replicas that missed their own removal. PD tells which replicas these are.
 #
-# Usually a replica applies its own removal, or a member responds to its vote request with the news (`inbox`). Neither
+# Usually a replica applies its own removal, or a member responds to its vote request with the news. Neither
 # happens if all members that the replica knows are gone too, or if the replica is a learner or hibernates. Such a
 # replica would keep its data for ever, and block the snapshots of other regions in its range.
 #

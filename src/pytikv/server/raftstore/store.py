@@ -3,8 +3,7 @@
 Each turn proposes new writes, collects what all groups must store, writes it as one synced batch, sends the messages
 that had to wait for this, and applies committed entries. Only groups with work take part.
 
-`replicas` has the replicas, `activity` says which of them have work or hibernate, and `inbox` handles messages from
-other stores.
+`replicas` has the replicas and gives them their messages. `activity` says which of them have work or hibernate.
 
 Sources: TiKV components/raftstore/src/store/fsm.
 """
@@ -26,11 +25,10 @@ from pytikv.server.raft.messages import Message
 from pytikv.server.raft.node import Ready
 from pytikv.server.raft.state import Role, Settings
 from pytikv.server.raftstore.activity import Activity, Timing
-from pytikv.server.raftstore.inbox import Inbox, Sender
 from pytikv.server.raftstore.neighbours import Neighbours
 from pytikv.server.raftstore.peer import Peer, Split
 from pytikv.server.raftstore.peer_log import LogLimits, PeerLog
-from pytikv.server.raftstore.replicas import Replicas
+from pytikv.server.raftstore.replicas import Inbox, Replicas, Sender
 from pytikv.server.raftstore.snapshots import Arrival, SnapshotViews, install
 from pytikv.server.raftstore.wire import encode_message
 

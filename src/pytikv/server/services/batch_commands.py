@@ -26,10 +26,9 @@ from pytikv.errors import StorageError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import tikvpb_pb2 as tikvpb
 from pytikv.server.requests import decode, encode
-from pytikv.server.services.errors import not_durable_body
+from pytikv.server.services.errors import Blocking, Durable, not_durable_body
 from pytikv.server.services.on_loop import ServiceOnLoop
 from pytikv.server.services.response_metrics import Answer
-from pytikv.server.services.results import Blocking, Durable
 from pytikv.wire.errors import RpcError, Status
 from pytikv.wire.server import ServerStream, StreamHandler
 

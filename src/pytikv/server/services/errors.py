@@ -9,18 +9,23 @@ Sources: TiKV src/server/service/kv.rs, src/storage/errors.rs.
 
 from __future__ import annotations
 
+import dataclasses
 import logging
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
 
 from pytikv.codec.envelope import varint
 from pytikv.errors import Outcome, StorageError
 from pytikv.proto import errorpb_pb2 as errorpb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
+from pytikv.rt.shared import SharedFuture
 from pytikv.server.regions import RegionError
 from pytikv.server.requests import encode
 from pytikv.server.storage.concurrency import InvalidMaxTsUpdate
 from pytikv.server.storage.errors import FatalRequest, RaftEntryTooLarge, StorageRefusal
+from pytikv.server.storage.latches import Hold
 from pytikv.server.storage.request_cost import DEADLINE_REASON, DeadlineExceeded
+from pytikv.server.storage.txn_waits import Done, Waiting
 
 Refusal = RegionError | InvalidMaxTsUpdate | StorageRefusal | StorageError
 """The errors that a command may raise."""
@@ -119,3 +124,64 @@ def not_durable_body(error: StorageError) -> bytes:
     """Return the response to a write that did not become durable, or to a read that saw such a write."""
     text = str(error)
     return region_error_body(stale_command(text) if isinstance(error, ProposalLost) else _undetermined(text))
+
+
+# --- results ----------------------------------------------------------------------------------------------------------
+# The result of running a command: a response, or what must happen before the response exists.
+
+
+class Durable(NamedTuple):
+    """A response that must wait until the change with `ticket` is durable."""
+
+    body: bytes
+    ticket: int
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Blocking:
+    """A command that takes long or writes to disk. It has not started, and must run in another thread."""
+
+    run: Callable[[], Result]
+    in_turn: bool = dataclasses.field(default=False, kw_only=True)
+    """For large writes: those of one client run one after the other, to leave time for other clients."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Waits:
+    """A request that waits for a lock. Respond to it when `waiting` ends."""
+
+    waiting: Waiting
+    finish: Callable[[Done], bytes | Durable]
+
+
+class Queued:
+    """A command that waits for the latches of its keys.
+
+    The command runs in the thread that releases the last latch.
+    """
+
+    def __init__(self, hold: Hold, run: Callable[[], Result]) -> None:
+        self.result: SharedFuture[Result] = SharedFuture()
+        self._hold, self._run = hold, run
+        self._is_cancelled = False
+        hold.on_turn(self._begin)
+
+    def cancel(self) -> None:
+        """Do not run the command, unless it has begun."""
+        self._is_cancelled = True
+
+    def _begin(self) -> None:
+        if self._is_cancelled:
+            self._hold.release()
+            return
+        try:
+            self.result.set_result(self._hold.use(self._run))
+        except Exception as error:
+            self.result.set_exception(error)
+
+
+Unfinished = Blocking | Waits | Queued
+"""A command without a response yet."""
+
+Result = bytes | Durable | Unfinished
+"""A serialized response that may leave at once, or one of the above."""

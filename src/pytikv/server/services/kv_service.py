@@ -1,6 +1,6 @@
 """The RPCs of a store by name: serialized request in, serialized response out.
 
-A handler runs in the calling thread and returns what is left to do (see `results`); it uses neither network nor event
+A handler runs in the calling thread and returns what is left to do (see `errors`); it uses neither network nor event
 loop. The hottest commands bypass protobuf. `_serve` handles all other raw commands, `services.txn` the
 transactional commands. Reads wait until the writes that they may have seen are durable (`pending_writes`). Commands
 that crash TiKV (conformance README, item 15) get an error.
@@ -27,7 +27,7 @@ from pytikv.server.mvcc.errors import MvccError
 from pytikv.server.mvcc.scanner import SNAPSHOT, ReadRules
 from pytikv.server.regions import Claim, RegionError, overlaps
 from pytikv.server.requests import check_cluster, decode, encode
-from pytikv.server.services.errors import REFUSALS, refusal_body, region_error_of
+from pytikv.server.services.errors import REFUSALS, Blocking, Durable, Queued, Result, refusal_body, region_error_of
 from pytikv.server.services.pending_writes import NothingPending, PendingWrites
 from pytikv.server.services.raw import RawCommands, count
 from pytikv.server.services.response_metrics import (
@@ -37,7 +37,6 @@ from pytikv.server.services.response_metrics import (
     AnswerMetrics,
     ServiceClock,
 )
-from pytikv.server.services.results import Blocking, Durable, Queued, Result
 from pytikv.server.services.txn import DETAILS, TxnCommands
 from pytikv.server.storage.api_version import ApiVersion, check_raw_keys, check_txn_keys
 from pytikv.server.storage.errors import StorageRefusal

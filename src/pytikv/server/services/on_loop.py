@@ -12,9 +12,8 @@ from pytikv.rt.interface import Future, Runtime
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import Engine
 from pytikv.server.metrics.counters import StoreMetrics
-from pytikv.server.services.errors import not_durable_body
+from pytikv.server.services.errors import Blocking, Durable, Queued, Result, Unfinished, not_durable_body
 from pytikv.server.services.kv_service import KvService
-from pytikv.server.services.results import Blocking, Durable, Queued, Result, Unfinished
 from pytikv.server.storage.txn_waits import Done, Waiting
 from pytikv.wire.errors import RpcError
 from pytikv.wire.server import CallInfo, Unary

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator
 
 from pytikv.rt.locks import mutex
 from pytikv.server.engine.interface import CommandEngine
-from pytikv.server.services.results import Durable
+from pytikv.server.services.errors import Durable
 
 
 class PendingWrites:

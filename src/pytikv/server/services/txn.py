@@ -29,7 +29,16 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.metrics.counters import StoreMetrics, command_of
 from pytikv.server.regions import RegionEntry, RegionError
 from pytikv.server.requests import check_cluster, decode, encode
-from pytikv.server.services.errors import REFUSALS, data_is_not_ready, refusal_body
+from pytikv.server.services.errors import (
+    REFUSALS,
+    Blocking,
+    Durable,
+    Queued,
+    Result,
+    Waits,
+    data_is_not_ready,
+    refusal_body,
+)
 from pytikv.server.services.pending_writes import PendingWrites
 from pytikv.server.services.raw import check_deleted_range, check_seek, count, count_read
 from pytikv.server.services.response_metrics import (
@@ -40,7 +49,6 @@ from pytikv.server.services.response_metrics import (
     write_header,
     write_parts,
 )
-from pytikv.server.services.results import Blocking, Durable, Queued, Result, Waits
 from pytikv.server.storage.api_version import check_txn_keys, check_txn_range
 from pytikv.server.storage.errors import InvalidReqRange, KeyOutOfRegion
 from pytikv.server.storage.latches import KeysBusy

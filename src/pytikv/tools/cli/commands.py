@@ -10,8 +10,7 @@ import typer
 
 from pytikv._version import __version__
 from pytikv.tools.cli.failures import CommandGroup
-from pytikv.tools.cli.help_pages import epilog_of, lay_out
-from pytikv.tools.cli.options import command_name
+from pytikv.tools.cli.options import command_name, epilog_of, lay_out
 
 _PANELS: Final = {
     "Start here": ["demo:demo", "serve:serve", "shell:shell", "cluster:cluster"],

@@ -13,7 +13,7 @@ import typer
 
 from pytikv.settings.disk_support import has_disk_support, require_disk_support
 from pytikv.tools.cli import output
-from pytikv.tools.cli.bench_points import PERCENTILES, print_latencies
+from pytikv.tools.cli.bench import PERCENTILES, print_latencies
 from pytikv.tools.cli.cluster import BinariesCommand, BinariesOption
 from pytikv.tools.cli.demo_cluster import demo_cluster
 from pytikv.tools.cli.failures import FAILED

@@ -169,7 +169,7 @@ def create(
     given |= {option: given[option].read_text() for option in ("pd_config", "tikv_config") if option in given}
 
     def create_cluster(client: OperatorClient) -> ClusterState:
-        from pytikv.k8s.kubeconfig_file import load_document
+        from pytikv.k8s.kubeconfig import load_document
 
         if spec.overrides is not None:
             given["overrides"] = load_document(spec.overrides)

@@ -17,11 +17,10 @@ from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimite
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import note_transactional_data, noting_expiry, scan_selected
 from pytikv.tools.cli.session import raw_client
-from pytikv.transfer.checkpoint import Checkpoint
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
 from pytikv.transfer.dialects import Given
 from pytikv.transfer.dump_text import as_plain_csv
-from pytikv.transfer.dumper import dump
+from pytikv.transfer.dumper import Checkpoint, dump
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.loader import Loader, LoadOptions, LoadReport
 from pytikv.transfer.opening import check_encoding

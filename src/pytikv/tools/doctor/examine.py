@@ -17,7 +17,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.tools.doctor import backups, data, duties, gather, judges, runs, tables
+from pytikv.tools.doctor import data, duties, gather, judges, runs, tables
 from pytikv.tools.doctor.findings import CheckResult, Finding, Report
 from pytikv.tools.doctor.scope import Scope
 from pytikv.tools.doctor.site import CannotCheck, Site, open_site
@@ -57,7 +57,7 @@ CHECKS: Final[tuple[Check, ...]] = (
     Check("jobs", "Jobs", runs.jobs, duties.jobs, finds_duties=True),
     Check("restores", "Restores and copies", runs.restores, duties.restores, finds_duties=True),
     Check("followers", "Followers", runs.followers, duties.followers, finds_duties=True),
-    Check("backups", "Backups", backups.backups, duties.backups, finds_duties=True),
+    Check("backups", "Backups", runs.backups, duties.backups, finds_duties=True),
 )
 
 

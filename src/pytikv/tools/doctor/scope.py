@@ -22,7 +22,7 @@ class BackupFolder:
     def __init__(self, root: str, max_age_s: float) -> None:
         # The import is here because backups need an extra.
         from pytikv.backup import list_backups
-        from pytikv.backup.folder.locations import without_secrets
+        from pytikv.backup.folder.folders import without_secrets
 
         self.name = without_secrets(root)[0] if "://" in root else root
         self.max_age_s = max_age_s

@@ -14,14 +14,14 @@ from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model import SchemaError, Table
+from pytikv.model.catalog.linking import read_links
 from pytikv.model.catalog.row import BUILDING, LEAVING, READY, CatalogRow
-from pytikv.model.catalog.stored_links import read_links
 from pytikv.model.catalog.transitions import is_empty, is_managed
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord, decode, file_of, folder_key
 from pytikv.model.storage.place import Place
-from pytikv.model.upkeep.backlog import backlog
 from pytikv.model.upkeep.discovery import StoredTable, stored_tables
 from pytikv.model.upkeep.footprint import TEXT_CATALOGS
+from pytikv.model.upkeep.sweep import backlog
 from pytikv.model.upkeep.sweep_guard import SweepGuard
 from pytikv.observe.redaction import quoting
 from pytikv.tools.doctor import evidence as ev
@@ -92,7 +92,7 @@ async def _declared(db: AsyncTransactionClient, label: str, table: Table[Any]) -
 
 
 async def _inferred(db: AsyncTransactionClient, label: str, table: Table[Any]) -> ev.TableState:
-    from pytikv.model.inferred.changes.link_steps import LinkSteps
+    from pytikv.model.inferred.changes.planning import LinkSteps
 
     state = ev.TableState(label, table.name, ranges=tuple(table.schema.place.ranges(table.schema.indexes)))
     snapshot, catalog, guard = await db.snapshot(), table.rows.catalog, SweepGuard(table.rows)

@@ -37,9 +37,9 @@ from pytikv.server.pd.services import pd_routes
 from pytikv.server.pd.store_service import VERSION
 from pytikv.server.raftstore import context
 from pytikv.server.regions import Claim, RegionEntry, RegionError, RegionTable, split_parts
+from pytikv.server.services.errors import Blocking, Durable, Unfinished
 from pytikv.server.services.forwarding import Forwarder
 from pytikv.server.services.kv_service import Handler, KvService
-from pytikv.server.services.results import Blocking, Durable, Unfinished
 from pytikv.server.services.tikv import AsyncKvService, routes_of
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.causal_ts import CausalTs

@@ -34,8 +34,8 @@ from pytikv.tools.simulation.serial_history import Played, replay
 from pytikv.tools.simulation.serial_workload import KEYS, SerialProcess
 from pytikv.tools.simulation.simulated import Outcome, attempt
 from pytikv.tools.simulation.store_records import commit_records
-from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnRun
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from pytikv.wire.errors import ConnectionLost
 
 HOLDER_DEATH: Final = "death of a turn's holder"

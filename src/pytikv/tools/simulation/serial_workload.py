@@ -23,7 +23,7 @@ from pytikv.errors import KeyExists, Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.tools.simulation.serial_history import Exists, Get, Pairs, Played, Scan, Step, Undone, Write
 from pytikv.tools.simulation.simulated import attempt
-from pytikv.tools.simulation.txn_options import TxnRunOptions
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 
 KEYS: Final = [b"s-%02d" % number for number in range(14)]
 END: Final = b"s."

@@ -45,8 +45,7 @@ from pytikv.tools.simulation.nemesis import Action, Nemesis
 from pytikv.tools.simulation.simulated import SERVER, Outcome, SimulatedRun, attempt
 from pytikv.tools.simulation.store_records import RecordingEngine, commit_records, settle
 from pytikv.tools.simulation.txn_fresh_reads import FreshRead, FreshReadingProcess, check_fresh_reads
-from pytikv.tools.simulation.txn_options import TxnRunOptions, TxnWorkload
-from pytikv.tools.simulation.txn_workload import TxnProcess, balance
+from pytikv.tools.simulation.txn_workload import TxnProcess, TxnRunOptions, TxnWorkload, balance
 from pytikv.types import Timestamp
 
 _LOCK_LIVES_S: Final = 25.0  # the longest time that a dead client's lock blocks others: 20 s, plus some delay

@@ -32,8 +32,8 @@ from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.cluster_simulation import ClusterTxnRun, milder
 from pytikv.tools.simulation.simulated import Outcome, attempt
 from pytikv.tools.simulation.store_records import all_versions
-from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, TxnRun, judge
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 from pytikv.tools.simulation.watch_judge import Delivery, Versions, differences, gaps, owed_changes
 
 _CATCH_UP_S: Final = 90.0

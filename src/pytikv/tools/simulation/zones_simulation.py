@@ -16,14 +16,13 @@ from typing import Any, Final
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.errors import Outcome, TikvError
 from pytikv.testing.sim import Link, SimRuntime
-from pytikv.tools.simulation.cluster_nemesis import ClusterNemesis
-from pytikv.tools.simulation.cluster_simulation import ClusterRawRun, ClusterRun, ClusterTxnRun, milder
+from pytikv.tools.simulation.cluster_simulation import ClusterNemesis, ClusterRawRun, ClusterRun, ClusterTxnRun, milder
 from pytikv.tools.simulation.nemesis import Action
 from pytikv.tools.simulation.raft_judge import BrokenPromise
 from pytikv.tools.simulation.raw_simulation import RawOptions, RawOutcome
 from pytikv.tools.simulation.simulated import attempt
-from pytikv.tools.simulation.txn_options import TxnRunOptions
 from pytikv.tools.simulation.txn_simulation import TxnOutcome, judge
+from pytikv.tools.simulation.txn_workload import TxnRunOptions
 
 _CHOICES: Final[dict[str, Sequence[Any]]] = {
     "forwarding": (True,),

@@ -4,9 +4,9 @@ import dataclasses
 
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.model import Ref, Table
+from pytikv.model.catalog.linking import read_links
 from pytikv.model.catalog.referrers import referrers
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.stored_links import read_links
 from pytikv.model.storage.dispatch import in_client
 from tests.support.table_parts import catalog_of, row_key_of
 

@@ -8,8 +8,8 @@ import pytest
 from pytikv.errors import TransactionAborted, WriteConflict
 from pytikv.model import ReferenceViolation, SchemaError, apply
 from pytikv.model.catalog.leases import LEASE_S
+from pytikv.model.catalog.linking import read_links
 from pytikv.model.catalog.referrers import referrers
-from pytikv.model.catalog.stored_links import read_links
 from tests.model.catalog.links.support import Post, User, release
 from tests.support.table_parts import catalog_of
 from tests.support.two_clients import PROTOCOLS, simulated

@@ -13,7 +13,7 @@ import pytest
 import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, RowError, SchemaError, Table, apply, plan
-from pytikv.model.inferred.changes import samples
+from pytikv.model.inferred.changes import trial
 from pytikv.model.patterns import Counter
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.tuples import encode
@@ -128,7 +128,7 @@ def test_a_damaged_row_is_unsafe(db):
 @pytest.mark.parametrize("shards", [0, 3])
 @pytest.mark.parametrize(("odd", "is_sampled"), [(0, True), (59, True), (30, False)])
 def test_the_sample_has_the_first_and_the_last_rows(db, monkeypatch, odd, is_sampled, shards):
-    monkeypatch.setattr(samples, "_PAGE", 20)
+    monkeypatch.setattr(trial, "_PAGE", 20)
     old = release(("size", int | str), shards=shards)
     fill(db, old, 60, size=1)
     db.run(old.put, old.cls(odd, "Oslo", "large"))
@@ -209,14 +209,14 @@ def test_the_search_for_tables_ends_after_its_limit_of_other_keys(db, monkeypatc
 
 def sampled(db, table, size):
     async def read(core):
-        sample = samples.Sample(core, table, size)
+        sample = trial.Sample(core, table, size)
         return sorted([row.key[0] async for _, page in sample.pages() for row in page]), sample.has_all_rows
 
     return in_client(db, read)
 
 
 def test_a_sample_has_equally_many_rows_of_both_ends_and_knows_if_these_are_all(db, monkeypatch):
-    monkeypatch.setattr(samples, "_PAGE", 2)
+    monkeypatch.setattr(trial, "_PAGE", 2)
     table = release()
     fill(db, table, 8)
     assert sampled(db, table, 1) == ([0, 7], False)
@@ -232,7 +232,7 @@ def test_a_sample_is_spread_over_a_limited_number_of_parts(db, monkeypatch):
     layout = layout_of(table)
     shards = [[layout.key_of_row(key)[0] for key, _ in db.snapshot().scan(*span)] for span in layout.ranges(None)]
     assert sampled(db, table, 12) == (sorted(key for keys in shards for key in keys[:2] + keys[-2:]), False)
-    monkeypatch.setattr(samples, "_MAX_PARTS", 2)
+    monkeypatch.setattr(trial, "_MAX_PARTS", 2)
     assert sampled(db, table, 100) == (sorted(shards[0] + shards[2]), False)
 
 
@@ -307,7 +307,7 @@ def test_a_migration_names_a_row_whose_version_is_damaged(db):
 
 
 def test_a_tally_counts_each_fault_and_keeps_its_first_example():
-    tally = samples.Tally()
+    tally = trial.Tally()
     for number in range(1000):
         tally.add("age", "lack it", f"row {number}")
     assert tally.found(3000) == [("age", "1,000 of 3,000 rows read lack it, for example: row 0")]

@@ -10,10 +10,8 @@ import msgspec
 import pytest
 
 from pytikv.model import Index, apply, plan
-from pytikv.model.inferred.changes.history import History
-from pytikv.model.inferred.changes.planning import plan_of
-from pytikv.model.inferred.changes.samples import Sample
-from pytikv.model.inferred.changes.trial import Trial
+from pytikv.model.inferred.changes.planning import History, plan_of
+from pytikv.model.inferred.changes.trial import Sample, Trial
 from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.place import Place
@@ -212,7 +210,7 @@ def test_apply_adds_the_mark_of_the_newest_version_and_keeps_undeclared_groups(d
 
 
 def test_a_proof_of_plan_reads_only_its_sample_and_that_of_apply_all_rows(db, monkeypatch):
-    monkeypatch.setattr("pytikv.model.inferred.catalog.misread_rows.FIRST_ROWS", 1)
+    monkeypatch.setattr("pytikv.model.inferred.catalog.comparisons.FIRST_ROWS", 1)
     filled(db, release(NAME), 3)
     new = release(("name", bytes, b""))
     assert ["would misread" in plan(db, [new], sample=size)[0].reason for size in (2, 3, None)] == [True, False, False]

@@ -11,8 +11,7 @@ from hypothesis import strategies as st
 
 from pytikv.model import SchemaError
 from pytikv.model.migrations import Field
-from pytikv.model.migrations.drafting.answers import FieldGone, ValueText
-from pytikv.model.migrations.drafting.value_text import value_of
+from pytikv.model.migrations.drafting.answers import FieldGone, ValueText, value_of
 from tests.model.migrations.make.folders import record, table
 
 Level = enum.IntEnum("Level", {"LOW": 1, "HIGH": 2})

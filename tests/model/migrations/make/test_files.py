@@ -6,7 +6,7 @@ from pytikv.model import SchemaError
 from pytikv.model.migrations import AddCheck, AlterField, c
 from pytikv.model.migrations.files import load
 from pytikv.model.schemas.stored_form import decode, encode
-from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.text import type_text
 from pytikv.model.storage.place import Place
 
 FIRST = """

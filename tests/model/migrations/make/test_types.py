@@ -19,7 +19,7 @@ from pytikv.model.migrations import Limits
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.hints import type_of
 from pytikv.model.schemas.subtypes import includes, joined
-from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.values import fault_of
 from tests.model.migrations.make.folders import record, table
 

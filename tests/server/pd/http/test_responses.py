@@ -10,8 +10,8 @@ import threading
 
 import pytest
 
-from pytikv.cluster.endpoints import Pages
 from pytikv.cluster.errors import ClusterError
+from pytikv.cluster.report import Pages
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server.pd.scheduling.cluster_view import Schedule
 from pytikv.server.pd.state.region_map import RegionMap

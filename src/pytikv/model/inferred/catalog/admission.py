@@ -27,7 +27,6 @@ from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.description.stored_form import Stored, with_releases
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
-from pytikv.model.inferred.catalog.advice import way_to_accept
 from pytikv.model.inferred.catalog.borrowed import lost_indexes
 from pytikv.model.inferred.catalog.comparisons import Comparisons
 from pytikv.model.inferred.catalog.descriptions import run_repeatable
@@ -42,6 +41,7 @@ from pytikv.model.inferred.catalog.doubts import (
     rewordings,
     spares_indexes,
     spares_queries,
+    way_to_accept,
     without_wording,
 )
 from pytikv.model.inferred.description.changes import Change, Difference
@@ -50,8 +50,14 @@ from pytikv.model.inferred.description.evidence import Evidence
 from pytikv.model.inferred.description.facts import Facts
 from pytikv.model.inferred.description.memory import Memory
 from pytikv.model.inferred.description.releases import READS, WRITES, Release, Releases, by_source, source_digest
-from pytikv.model.inferred.description.reviews import is_accepted, to_review
-from pytikv.model.inferred.description.verdicts import OF_NEW_ROWS, Verdict, ignored_revision, still_needed
+from pytikv.model.inferred.description.verdicts import (
+    OF_NEW_ROWS,
+    Verdict,
+    ignored_revision,
+    is_accepted,
+    still_needed,
+    to_review,
+)
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import reachable
 from pytikv.observe.redaction import containing, free_of_values, quoting

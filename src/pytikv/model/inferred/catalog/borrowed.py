@@ -14,8 +14,7 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from pytikv.model.catalog.duties import Borrowed, Declaration, Duty
-from pytikv.model.catalog.expression_forms import fields_read
-from pytikv.model.catalog.index_forms import Form, described_index
+from pytikv.model.catalog.index_forms import Form, described_index, fields_read
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.description.field_types import NULL, Schema, scalar_in
 from pytikv.model.description.value import Description

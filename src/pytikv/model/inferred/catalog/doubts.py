@@ -30,11 +30,12 @@ import sys
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.description.matching import TOP, FieldMatch, Matching
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.description.value import Description
 from pytikv.model.inferred.description.changes import Change, Difference
-from pytikv.model.inferred.description.class_traits import reading_texts
+from pytikv.model.inferred.description.class_types import reading_texts
 from pytikv.model.inferred.description.fingerprint_parts import Fingerprint, Parts
 from pytikv.model.inferred.description.read_code import (
     all_fingerprints,
@@ -48,7 +49,7 @@ from pytikv.model.inferred.description.read_code import (
     validated_fields,
 )
 from pytikv.model.inferred.description.releases import Fingerprints, with_edited_code
-from pytikv.model.inferred.description.reviews import is_accepted
+from pytikv.model.inferred.description.verdicts import is_accepted
 
 _UNKNOWN: Final = Difference(
     Change.READING_CHANGED, "", "runs code that is not accepted, such as another helper, setting or version of Python"
@@ -298,3 +299,18 @@ def without_wording(description: Description, reworded: Mapping[str, str]) -> De
         return {label: reworded.get(Parts.decode(one).source, one) for label, one in code.items()}
 
     return with_edited_code(description, edit) if reworded else description
+
+
+# --- advice -----------------------------------------------------------------------------------------------------------
+
+_OF_CODE: Final = frozenset(
+    {Change.READING_CHANGED, Change.CODE_CHANGED, Change.VALIDATOR_CHANGED, Change.FACTORY_CHANGED}
+)
+"""A migration file does not record a class's code, so migrations would end the refusal and repair nothing."""
+
+
+def way_to_accept(table: str, cls: type, changes: Sequence[Difference]) -> str:
+    """Return a clause that says how to go on with changes that are right."""
+    subjects = dict.fromkeys(f"{table}.{one.name}" if one.name else table for one in changes)
+    accept = f"run: pytikv table accept {' '.join(subjects)} --tables MODULE"
+    return accept if any(one.change in _OF_CODE for one in changes) else migrations_or(accept, cls)

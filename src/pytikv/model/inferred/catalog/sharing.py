@@ -26,10 +26,15 @@ from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.errors import SchemaError
 from pytikv.model.inferred.catalog.admission import Admission
-from pytikv.model.inferred.catalog.advice import way_to_accept
 from pytikv.model.inferred.catalog.comparisons import Comparisons
-from pytikv.model.inferred.catalog.descriptions import edit_row, run_repeatable
-from pytikv.model.inferred.catalog.unmanaged import BecameManaged, UnmanagedTransitions, aborted
+from pytikv.model.inferred.catalog.descriptions import (
+    BecameManaged,
+    UnmanagedTransitions,
+    aborted,
+    edit_row,
+    run_repeatable,
+)
+from pytikv.model.inferred.catalog.doubts import way_to_accept
 from pytikv.model.inferred.description.changes import Change, Difference
 from pytikv.model.inferred.description.facts import Facts
 from pytikv.settings.strictness import Hazard, report

@@ -29,7 +29,7 @@ from pytikv.model.inferred.description.evidence import records_within
 from pytikv.model.inferred.description.memory import Memory, Names
 from pytikv.model.inferred.rules import rules_of
 from pytikv.model.records.renames import resolved
-from pytikv.model.rows.pending import read_to_write
+from pytikv.model.rows.participants import read_to_write
 from pytikv.model.rows.plain_updates import PlainUpdates
 from pytikv.model.storage.job_ledgers import call_ledger, fence_of, label_of, stored_ledger
 from pytikv.model.storage.jobs import Walk

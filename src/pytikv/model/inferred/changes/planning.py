@@ -2,35 +2,36 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import logging
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv._moved import pickled_in
 from pytikv._pickles import loads_older_pickles
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, is_strict, now_ts, snapshot_at
+from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.duties import IndexStatus
+from pytikv.model.catalog.linking import StoredLink, read_links, stored_like
+from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
-from pytikv.model.catalog.stored_links import read_links
-from pytikv.model.description.matching import Matching
+from pytikv.model.description.matching import TOP, Matching
 from pytikv.model.description.stored_form import Stored, digest_of
 from pytikv.model.description.value import Description
-from pytikv.model.errors import SchemaError
+from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.inferred.catalog.admission import Review
 from pytikv.model.inferred.catalog.borrowed import lost_indexes
-from pytikv.model.inferred.changes.history import History
-from pytikv.model.inferred.changes.link_steps import LinkSteps
 from pytikv.model.inferred.changes.migrating import RowMigration
-from pytikv.model.inferred.changes.samples import Sample
-from pytikv.model.inferred.changes.trial import Trial
+from pytikv.model.inferred.changes.trial import Sample, Tally, Trial, Upgraded, row_text
 from pytikv.model.inferred.changes.upgrade_trial import UpgradeTrial
 from pytikv.model.inferred.description.changes import AFTER, BEFORE, LATER, STOPPED, TIMES, Change, Difference
 from pytikv.model.inferred.description.differences import GROUP_MOVE, differences, stopped_queries, stopped_writes
-from pytikv.model.inferred.description.evidence import Evidence
+from pytikv.model.inferred.description.evidence import Evidence, records_within
 from pytikv.model.inferred.description.facts import Facts, lineage_names
 from pytikv.model.inferred.description.field_differences import BACKFILL_NONE
 from pytikv.model.inferred.description.memory import Memory
@@ -39,9 +40,13 @@ from pytikv.model.inferred.description.releases import Releases, first_digest, i
 from pytikv.model.inferred.description.verdicts import Verdict
 from pytikv.model.inferred.rules import rules_of
 from pytikv.model.records.fields import is_flat
+from pytikv.model.records.renames import names_for
 from pytikv.model.rows.expiry import time_at
+from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.upgrades import library_of, plain_fields
 from pytikv.model.storage.walk import Pace
 from pytikv.model.table import Table
+from pytikv.model.upkeep.orphans import orphans_among
 from pytikv.types import MAX_TIMESTAMP
 
 logger: Final = logging.getLogger("pytikv")
@@ -481,3 +486,219 @@ class _Findings:
         kept = {one.name for one in matches if one.old.name == one.new.name and not one.unmatched}
         is_known = kept >= {*index.fields, *index.covering} and all(is_flat(fields[one].hint) for one in index.covering)
         return BEFORE if is_known and may_write_early else AFTER
+
+
+# --- history ----------------------------------------------------------------------------------------------------------
+# Compare a sample of rows with the release before. This finds which fields they store, and what upgrades change.
+
+_GROUP_VALUES: Final = 64
+
+
+class History:
+    """Compares rows with the release before, which has the description `before`. None: the store has none."""
+
+    def __init__(self, table: Table[Any], before: Description | None, memory: Memory, misfits: Tally) -> None:
+        self._declared = declared = table.description
+        self._rows = table.rows
+        self._before = before
+        self._reshaped = -1 if memory.reshaped is None else memory.reshaped
+        self._misfits = misfits
+        matching = Matching(before or declared, declared)
+        self._shared = {new.name: old.default for old, new in matching.top.pairs}
+        """The fields of both releases, each with its default in the release before."""
+        self._added = {field.name for field in matching.top.added if not field.may_be_absent and not field.number}
+        self._nested_added = {field.stored_name for one in matching.records[1:] for field in one.added}
+        self._name_changes = [change for change in matching.name_changes() if not change.is_rollback]
+        self._in_main: set[str] = set()
+        self._in_groups: set[str] = set()
+        self.in_place = Tally()
+        """The rows in which a new upgrade changes a field that the release before has too."""
+        self.converted: set[str] | None = None
+        self.unconverted: set[str] = set()
+        self.lacking: set[tuple[str, str]] = set()
+        self.present: set[tuple[str, str]] = set()
+        """These four are as in `Evidence`."""
+
+    def look(self, rows: Iterable[Upgraded]) -> None:
+        """Check the rows that a `Trial` could read."""
+        for row, upgraded in rows if self._before != self._declared else ():
+            # A class may store its records as something other than a map of fields.
+            with contextlib.suppress(RowError):
+                self._look_at(row, upgraded)
+
+    def _look_at(self, row: StoredRow, upgraded: Sequence[bytes]) -> None:
+        if self._before is None:
+            if self._rows.schema.groups:
+                self._in_main.update(self._values(row.values[:1]))
+                self._in_groups.update(self._values(row.values[1:]))
+            return
+        if self._name_changes:
+            self._look_at_names(row)
+        stored = self._values(row.values)
+        converted = stored if upgraded is row.values else self._values(upgraded)
+        if self._rows.records.kind != "protobuf":
+            self.present.update(place for place, is_stored in self._places(stored) if is_stored)
+            self.lacking.update(place for place, is_stored in self._places(converted) if not is_stored)
+        if upgraded is row.values:
+            self.unconverted |= self._added - stored.keys()
+        elif self._rows.codec.version_of(row.values[0]) > max(self._before.upgrades, default=-1):
+            self._look_at_upgrade(row, stored, converted)
+
+    def _look_at_names(self, row: StoredRow) -> None:
+        plain = plain_fields(self._rows.codec, self._rows.records, row.values)
+        for field, *lists in self._name_changes:
+            before, after = ([name for name in names if name in plain] for names in lists)
+            if before and (not after or plain[after[0]] != plain[before[0]]):
+                fault = f"have this field's value only under its old name {before[0]!r}, which renamed must list first"
+                self._misfits.add(field, fault, row_text(row))
+
+    def _look_at_upgrade(self, row: StoredRow, stored: dict[str, Any], converted: dict[str, Any]) -> None:
+        names = stored.keys() | converted.keys()
+        changed = {name for name in names if repr(stored.get(name, ...)) != repr(converted.get(name, ...))}
+        self.converted = changed.union(self.converted or ())
+        # Any update stores the defaults of the fields that were added since, so these may stand for no value.
+        predates_fields = self._rows.codec.version_of(row.values[0]) <= self._reshaped
+        for name, default in self._shared.items():
+            if name not in stored or self._keeps(stored[name], converted.get(name)):
+                continue
+            if not (predates_fields and stored[name] in default and self._fills(row, name, converted.get(name))):
+                self.in_place.add(name, "get another value, which the release before may misread", row_text(row))
+
+    def _fills(self, row: StoredRow, name: str, result: Any) -> bool:
+        """Tell whether the upgrades compute a field from the others: None in its place gives the same result."""
+        if self._rows.records.kind == "protobuf":
+            return False  # an update stores no defaults in a message
+        codec, declared = self._rows.codec, self._declared
+        blanks = dict.fromkeys(names_for(declared.fields[name].stored_name, declared.renames))
+        body = library_of(codec).encode(plain_fields(codec, self._rows.records, row.values) | blanks)
+        try:
+            upgraded = self._rows.stored.upgraded([codec.closed(body, codec.version_of(row.values[0]))])
+        except RowError:
+            return False
+        return repr(self._values(upgraded).get(name)) == repr(result)
+
+    def _keeps(self, stored: Any, converted: Any) -> bool:
+        """Tell whether an upgrade has at most set the new fields of nested records in a value."""
+        if isinstance(stored, dict) and isinstance(converted, dict):
+            names = (stored.keys() | converted.keys()) - (self._nested_added - stored.keys())
+            return all(self._keeps(stored.get(name, ...), converted.get(name, ...)) for name in names)
+        if isinstance(stored, list) and isinstance(converted, list):
+            return len(stored) == len(converted) and all(map(self._keeps, stored, converted))
+        return repr(stored) == repr(converted)
+
+    def _places(self, row: dict[str, Any]) -> Iterator[tuple[tuple[str, str], bool]]:
+        """Yield each declared field of the records in a row, and whether it is stored."""
+        declared = self._declared
+        for name, field in declared.fields.items():
+            yield (TOP, field.stored_name), name in row
+            for record, members in records_within(declared, field.schema, row.get(name)):
+                for member in declared.definitions[record]["properties"]:
+                    yield (record, member), member in members
+
+    def _values(self, values: Sequence[bytes]) -> dict[str, Any]:
+        """Return the stored fields by their names in the class, without regard to their declared types."""
+        codec, records = self._rows.codec, self._rows.records
+        if records.kind == "protobuf":
+            return {field.name: value for field, value in codec.decode(values).ListFields()}
+        return plain_fields(codec, records, values, by_field=True)
+
+    async def look_at_groups(self, snapshot: AsyncSnapshot, rows: Sequence[Upgraded], groups: Iterable[str]) -> None:
+        """Count the rows whose upgrade needs one of some undeclared groups, which it does not get."""
+        old = [row for row, upgraded in rows if upgraded is not row.values]
+        for group in sorted(groups) if old else ():
+            places = {self._rows.layout.group_key(row.encoded_key, group): row for row in old}
+            fault = f"get another value from the upgrade without the group {group!r}: declare it until apply has run"
+            for place, value in (await snapshot.batch_get(list(places))).items():
+                for name in self._depending_on(value, places[place].values):
+                    self._misfits.add(name, fault, row_text(places[place]))
+
+    def _depending_on(self, group: bytes, values: Sequence[bytes]) -> list[str]:
+        """Return the fields to which the upgrade gives another value if it also gets a group."""
+        upgraded = self._rows.stored.upgraded
+        try:
+            # The second run shows which fields differ each time, as a random id does.
+            results = [self._values(upgraded(one)) for one in (values, values, [*values, group])]
+        except RowError:
+            return []
+        first, second, whole = results
+        return [name for name in self._rows.records.fields if first.get(name) == second.get(name) != whole.get(name)]
+
+    async def lost_fields(self, snapshot: AsyncSnapshot) -> dict[str, str]:
+        """Return the fields that the first rows have only in a group that is not declared, each with the group."""
+        layout, lost = self._rows.layout, dict[str, str]()
+        if self._before is not None or self._rows.schema.is_text:
+            return lost
+        async for key, value in snapshot.scan(*layout.group_range(), limit=_GROUP_VALUES):
+            with contextlib.suppress(RowError, InvalidArgument):
+                row_key, group = layout.row_of_group(key)
+                if group not in self._rows.schema.groups and (main := await snapshot.get(row_key)):
+                    fields = self._values([value]).keys() - self._values([main]).keys()
+                    lost |= dict.fromkeys(sorted(fields & self._rows.records.fields.keys()), group)
+        return lost
+
+    def moved_fields(self) -> list[tuple[str, str]]:
+        """Return the fields that no row has in their group yet, each with the group. Only without a description."""
+        return [
+            (field, group)
+            for group, fields in self._rows.schema.groups.items()
+            for field in fields
+            if field in self._in_main and field not in self._in_groups
+        ]
+
+
+# --- link steps -------------------------------------------------------------------------------------------------------
+
+
+class LinkSteps:
+    """The methods that yield give the name of a reference and a reason. Raises SchemaError if a parent is unknown."""
+
+    def __init__(self, table: Table[Any], row: CatalogRow, stored: Sequence[StoredLink]) -> None:
+        self._rows = table.rows
+        self._declared = [reference.link for reference in table.references.outgoing]
+        self._original = row.original
+        self._stored = stored
+        self.misfits = Tally()
+        """The orphans that keep a reference from becoming ready."""
+        self.strays = Tally()
+        """The orphans of references that are ready."""
+
+    async def look(self, snapshot: AsyncSnapshot, rows: Sequence[Upgraded]) -> None:
+        """Look for the parents of some readable rows."""
+        if not self._declared:
+            return
+        records = [(row, self._rows.stored.record(row.row_key, values)) for row, values in rows]
+        for orphan in await orphans_among(snapshot, self._rows, self._declared, records):
+            if self._why_unchecked(orphan.link):
+                self.misfits.add(orphan.link.name, "have no parent", str(orphan))
+            else:
+                fault = "have no parent, so a program that cannot keep references has written"
+                self.strays.add(orphan.link.name, fault, str(orphan))
+
+    def to_remove(self) -> Iterator[tuple[str, str]]:
+        """Yield the stored links that are not declared."""
+        for link, _, _ in self._stored:
+            if not link.among(self._declared):
+                parent = link.target.place.name
+                yield link.name, f"the store has this reference to {parent!r}, and the table does not declare it"
+
+    def to_store(self, *, has_rows: bool) -> Iterator[tuple[str, str]]:
+        """Yield the declared references that must be stored or checked. An empty table's first write does that."""
+        for link in self._declared:
+            stored = stored_like(link, self._stored)
+            if has_rows and (reason := self._why_unchecked(link)):
+                yield link.name, reason
+            elif stored is not None and stored.link.on_delete != link.on_delete:
+                yield link.name, f"the store has on_delete={stored.link.on_delete!r}"
+
+    def _why_unchecked(self, link: Link) -> str:
+        stored = stored_like(link, self._stored)
+        if stored is None and self._original:
+            return f"this copy of table {self._original!r} takes no part in cascades until its reference is stored"
+        if stored is None:
+            return f"the table had rows before the reference to {link.target.place.name!r} was declared"
+        if not stored.proves(link):
+            return "a restore, a lost index or an unfinished apply may have left rows without a parent"
+        declaration = self._rows.catalog.declaration
+        if all(index and declaration.change(stored.row, index) for index in stored.row.paths(stored.link)):
+            return "its index is built again"
+        return ""

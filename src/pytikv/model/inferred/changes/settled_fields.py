@@ -36,7 +36,7 @@ from pytikv.model.inferred.description.facts import (
 from pytikv.model.inferred.description.memory import Memory, Names
 from pytikv.model.inferred.rules import rules_of
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.pending import read_to_write
+from pytikv.model.rows.participants import read_to_write
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import library_of, plain_fields
 from pytikv.model.storage.walk import Pace

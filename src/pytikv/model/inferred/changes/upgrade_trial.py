@@ -21,8 +21,7 @@ from pytikv.model.description.matching import Matching, arms_of
 from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError
-from pytikv.model.inferred.changes.samples import Tally
-from pytikv.model.inferred.changes.trial import Upgraded, row_text
+from pytikv.model.inferred.changes.trial import Tally, Upgraded, row_text
 from pytikv.model.inferred.description.changes import Change, Difference
 from pytikv.model.inferred.description.evidence import records_within
 from pytikv.model.records.renames import resolved

@@ -8,22 +8,34 @@ This runs the validators of the field, so it is done only for a new field, when 
 
 from __future__ import annotations
 
+import collections
+import copy
+import datetime
 import enum
+import functools
 import re
+import types
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.introspection.libraries import has_pydantic_schema, pydantic_fields
+from pytikv.introspection.functions import UNKNOWN, has_effects, is_enclosed, needs_arguments, references
+from pytikv.introspection.libraries import (
+    has_pydantic_post_init,
+    has_pydantic_schema,
+    pydantic_decorators,
+    pydantic_fields,
+)
 from pytikv.model.description.value import DefaultFault
-from pytikv.model.inferred.description.defaults import factory_of, is_constant
+from pytikv.model.inferred.description.fingerprints import TYPES
 from pytikv.model.records.equality import is_kept
-from pytikv.model.records.fields import ClassView, Field, has_records
+from pytikv.model.records.fields import CONSTANT_FACTORIES, ClassView, Field, has_records, view_of
 from pytikv.model.records.hints import arms
 from pytikv.model.records.plain import Plain
 from pytikv.model.records.pydantic_schemas import field_schemas, nodes_of, settings_of, traits_of
+from pytikv.model.records.scalars import BY_CLASS
 
 _CODECS: Final = ("json", "msgpack")
 _REFUSED: Final = object()
@@ -144,3 +156,78 @@ def _value_text(value: Any) -> str:
     if isinstance(value, enum.Enum):
         return f"{type(value).__name__}.{value.name}"
     return repr(value)
+
+
+# --- defaults ---------------------------------------------------------------------------------------------------------
+# Decide whether a default factory always returns the same value.
+#
+# Calling a factory twice would prove nothing, as `date.today` shows, and would advance a counter. So a factory is
+# constant only if all that it uses is on a short list.
+
+_PURE: Final = (
+    *CONSTANT_FACTORIES,
+    *BY_CLASS,
+    *(bytearray, range, sorted, copy.copy, copy.deepcopy),
+    *(collections.Counter, collections.OrderedDict, collections.defaultdict),
+)
+_PURE_ATTRIBUTES: Final = (".copy", ".split", ".value")
+_MAX_DEPTH: Final = 8
+
+
+def factory_of(cls: Any, field: Field) -> Any:
+    """Return the program's function that computes the default of a field, or None."""
+    if field.constant:
+        return None
+    info = pydantic_fields(cls).get(field.name)
+    return field.default if info is None else info.default_factory
+
+
+def is_constant(factory: Any, depth: int = 0) -> bool:
+    """Tell whether a function or class returns equal values for equal arguments, and has no effects."""
+    if depth > _MAX_DEPTH:
+        return False
+    if any(factory is one for one in _PURE):
+        return True
+    if isinstance(factory, functools.partial):
+        arguments = [*factory.args, *factory.keywords.values()]
+        return is_constant(factory.func, depth + 1) and all(_is_fixed(one, depth) for one in arguments)
+    if isinstance(factory, type):
+        return issubclass(factory, enum.Enum) or _is_constant_record(factory, depth)
+    if isinstance(factory, types.FunctionType):
+        return _is_constant_function(factory, depth)
+    if isinstance(factory, types.BuiltinMethodType):
+        return factory.__name__ == "copy" and TYPES.is_data(factory.__self__)
+    return False
+
+
+def _is_fixed(value: Any, depth: int) -> bool:
+    return TYPES.is_data(value) or isinstance(value, datetime.timezone) or is_constant(value, depth + 1)
+
+
+def _is_constant_record(cls: type, depth: int) -> bool:
+    view = view_of(cls)
+    if view is None:
+        return False
+    if getattr(cls, "__post_init__", None) or has_pydantic_post_init(cls):
+        return False
+    decorators = pydantic_decorators(cls)
+    if decorators is not None and (decorators.model_validators or decorators.field_validators):
+        return False
+    factories = [factory_of(cls, field) for field in view.fields]
+    return all(factory is None or is_constant(factory, depth + 1) for factory in factories)
+
+
+def _is_constant_function(function: types.FunctionType, depth: int) -> bool:
+    # pydantic passes the other fields to a factory that has an argument.
+    if needs_arguments(function) or has_effects(function):
+        return False
+    for name, value in references(function):
+        if value is UNKNOWN:
+            if name not in _PURE_ATTRIBUTES:
+                return False
+        elif not _is_fixed(value, depth):
+            return False
+        elif TYPES.is_data(value) and not is_enclosed(function, name) and "." not in name and not name.isupper():
+            # The program may assign to a global variable.
+            return False
+    return all(_is_fixed(one, depth) for one in function.__defaults__ or ())

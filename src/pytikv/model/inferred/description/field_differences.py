@@ -9,7 +9,7 @@ from pytikv.model.description.field_types import CLASS, CODE, LIMITS, NULL, RANK
 from pytikv.model.description.matching import TOP, FieldMatch, Matching, RecordMatch, arms_of
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.inferred.description.changes import Change, Difference
-from pytikv.model.inferred.description.class_traits import note_words
+from pytikv.model.inferred.description.class_types import note_words
 from pytikv.model.inferred.description.evidence import Evidence, way_to_rewrite
 from pytikv.model.inferred.description.fingerprint_parts import Parts, changed_labels
 from pytikv.model.inferred.description.members import member_differences, reused_values

@@ -19,8 +19,7 @@ import sys
 from typing import Any, Final
 
 from pytikv._interrupts import pass_interrupt
-from pytikv.introspection.code_texts import HelperReader, Reader, Rules, Types, ValueReader
-from pytikv.introspection.messages import LogicReader
+from pytikv.introspection.code_texts import HelperReader, LogicReader, Reader, Rules, Types, ValueReader
 from pytikv.model.description.sources import classes_within
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.inferred.description.fingerprint_parts import NOTHING, Fingerprint, Parts

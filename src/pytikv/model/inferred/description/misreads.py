@@ -2,7 +2,7 @@
 
 Most unsafe changes make a read raise RowError, and a rollback must go on with the rows that it can read. So this names
 only what gives wrong values in silence, and another codec, whose writes nobody else could read. The catalog row has
-what decides about keys and groups (`Declaration.moved`), and the rows may disprove a misread (`catalog.misread_rows`).
+what decides about keys and groups (`Declaration.moved`), and the rows may disprove a misread (`catalog.comparisons`).
 
 What a program has, and the remedy if its declaration is right:
 

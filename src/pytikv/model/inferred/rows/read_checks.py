@@ -12,9 +12,8 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.inferred.catalog.admission import Admission
-from pytikv.model.inferred.catalog.advice import way_to_accept
 from pytikv.model.inferred.catalog.comparisons import Comparisons
-from pytikv.model.inferred.catalog.doubts import Doubt
+from pytikv.model.inferred.catalog.doubts import Doubt, way_to_accept
 from pytikv.model.inferred.rows.stored_values import ChangedValue, StoredValues
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRows

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 
 from pytikv.model.schemas.fields import Record, by_name, definitions_in, records_in
-from pytikv.model.schemas.pairing import paired_records
+from pytikv.model.schemas.fit import paired_records
 from pytikv.model.schemas.types import Type, map_records, record_name
 from pytikv.model.schemas.values import Scope
 

@@ -15,14 +15,13 @@ from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.schemas.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
 from pytikv.model.schemas.fields import Field, Record, records_in, tag_in
-from pytikv.model.schemas.fit import in_names_of, layout_difference
-from pytikv.model.schemas.pairing import field_for, rivals
+from pytikv.model.schemas.fit import field_for, in_names_of, layout_difference, rivals
 from pytikv.model.schemas.paths import records_along, retyped
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import literal, one_line
 from pytikv.model.schemas.subtypes import includes, is_same, joined, renames_members
-from pytikv.model.schemas.type_text import file_value, type_text
+from pytikv.model.schemas.text import file_value, type_text
 from pytikv.model.schemas.types import (
     Type,
     arms_of,

@@ -10,11 +10,10 @@ from typing import Any
 from pytikv.model.migrations.drafting.alignment import aligned
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, Record, records_in
-from pytikv.model.schemas.fit import in_names_of, layout_difference
-from pytikv.model.schemas.pairing import field_for
+from pytikv.model.schemas.fit import field_for, in_names_of, layout_difference
 from pytikv.model.schemas.schema import OPTIONS, Schema
 from pytikv.model.schemas.subtypes import conflict, joined
-from pytikv.model.schemas.type_text import type_text
+from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.types import ANY, Type, map_records
 from pytikv.model.schemas.values import Scope
 from pytikv.model.storage.table_schema import IndexSchema

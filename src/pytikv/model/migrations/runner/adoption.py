@@ -28,8 +28,7 @@ from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
-from pytikv.model.migrations.runner.scans import Scan
-from pytikv.model.migrations.runner.schema_rows import shared_rows
+from pytikv.model.migrations.runner.scans import Scan, shared_rows
 from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Run

@@ -15,10 +15,10 @@ from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.index_forms import widened
 from pytikv.model.catalog.links import Link, Target
 from pytikv.model.catalog.row import MISSING, READY, CatalogRow
-from pytikv.model.catalog.shared_indexes import claim
 from pytikv.model.catalog.stored_schema import write_schema
+from pytikv.model.catalog.transitions import claim
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, TableRecord
-from pytikv.model.migrations.runner.schema_rows import shared_rows
+from pytikv.model.migrations.runner.scans import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.schemas.schema import Reference, Schema
 from pytikv.model.storage.place import Place

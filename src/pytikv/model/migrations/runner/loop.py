@@ -17,19 +17,18 @@ from pytikv.jobs.crews import check_workers
 from pytikv.jobs.errors import JobCancelled
 from pytikv.model.catalog import leases
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
-from pytikv.model.managed.ending_references import program_tables
+from pytikv.model.managed.binding import program_tables
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.adoption import check_adoption, first_repair
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for, within_step
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import parent_of
-from pytikv.model.migrations.runner.declarations import stopped_by_finish, warn_of_classes
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.losses import refuse_repeated_drops
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.status import StepStatus, steps_of
-from pytikv.model.migrations.runner.stops import due_narrowings, refuse_without_stop
+from pytikv.model.migrations.runner.stops import due_narrowings, refuse_without_stop, stopped_by_finish, warn_of_classes
 from pytikv.model.migrations.runner.store import StateChanged, commit, folder_and_state, read_state, write_state
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.runner.work import NO_ROWS, Work

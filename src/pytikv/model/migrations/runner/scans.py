@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
@@ -16,9 +17,11 @@ from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
 from pytikv.jobs.parts import Label, Part
 from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.managed.binding import rows_of
 from pytikv.model.migrations.runner.members import nested_records, surplus_in
-from pytikv.model.migrations.runner.schema_rows import shared_rows
 from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.schemas import stored_form
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.passes import Pass
@@ -155,3 +158,17 @@ class Purge(TableJob):
                 del one.members[one.name]
                 kept[name] = nested
         return value if kept == members else codec.closed(library.encode(kept), codec.version_of(value))
+
+
+# --- schema rows ------------------------------------------------------------------------------------------------------
+# Share the rows of a schema, which take milliseconds to make. A test suite applies the same folder for each test.
+
+
+def shared_rows(schema: Schema) -> Rows[Any]:
+    """Like `rows_of`, with one object for equal schemas."""
+    return _rows_at(schema.place, stored_form.encode(schema))
+
+
+@functools.lru_cache(256)
+def _rows_at(place: Place, encoded: bytes) -> Rows[Any]:
+    return rows_of(stored_form.decode(encoded, place))

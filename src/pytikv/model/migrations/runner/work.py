@@ -23,8 +23,7 @@ from pytikv.model.migrations.runner.adoption import EarlierRows, read_past
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import link_of, parent_of
 from pytikv.model.migrations.runner.effects import schema_before, step_for
-from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label
-from pytikv.model.migrations.runner.schema_rows import shared_rows
+from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label, shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.steps.base import RowWork
@@ -37,8 +36,8 @@ from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.builds import Build
+from pytikv.model.upkeep.checks import NamedCheck
 from pytikv.model.upkeep.maintenance import Maintenance
-from pytikv.model.upkeep.named_checks import NamedCheck
 from pytikv.model.upkeep.orphans import LinkCheck, link_label
 from pytikv.model.upkeep.sweep import Sweep
 from pytikv.transfer.escape import escape

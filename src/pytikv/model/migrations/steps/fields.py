@@ -18,7 +18,7 @@ from pytikv.model.schemas.hints import with_implied_missing
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.subtypes import conflict, includes, joined, renames_members
-from pytikv.model.schemas.type_text import field_options, type_source, type_text
+from pytikv.model.schemas.text import field_options, type_source, type_text
 from pytikv.model.schemas.types import ANY, Type, outline
 
 

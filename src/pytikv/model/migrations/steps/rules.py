@@ -12,9 +12,9 @@ from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork,
 from pytikv.model.queries.language.rules import expression_of, index_as_data
 from pytikv.model.records.terms import Term
 from pytikv.model.schemas import paths, rules
-from pytikv.model.schemas.rule_text import expression_source, index_arguments
 from pytikv.model.schemas.schema import Schema
 from pytikv.model.schemas.source import Source, call, literal
+from pytikv.model.schemas.text import expression_source, index_arguments
 from pytikv.model.storage.table_schema import NAME, Index, IndexSchema, Part, index_name
 from pytikv.model.storage.tuples import Desc
 

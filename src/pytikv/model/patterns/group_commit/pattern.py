@@ -4,20 +4,44 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import logging
+import math
 from collections.abc import Callable, Hashable, Iterator
-from typing import Any, NamedTuple, TypeVar, TypeVarTuple, Unpack, cast
+from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple, Unpack, cast
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.blocks import current_block, surrounding_transactions
-from pytikv.calls.current import context, current_context
+from pytikv.calls.context import NOBODY
+from pytikv.calls.current import context, current_context, current_deadline, deadline, end_of_call, seconds_of_call
+from pytikv.calls.outcome import count_writes, may_retry, settle
 from pytikv.client.arguments import check_count, check_seconds
-from pytikv.client.txn.blocking.client import TransactionClient
+from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, check_keywords, core_of, runtime_of
-from pytikv.errors import ClientClosed, InvalidArgument, WrongType
-from pytikv.model.patterns.group_commit.call import Call
-from pytikv.model.patterns.group_commit.committer import Committer
-from pytikv.model.patterns.group_commit.queue import Limits, Queue
+from pytikv.client.txn.for_tables.access import (
+    backend_of,
+    check_keywords,
+    core_of,
+    own_store,
+    runtime_of,
+    was_committed,
+)
+from pytikv.client.txn.for_tables.lending import Borrower, Lender, SharedTransaction, run_shared
+from pytikv.client.txn.retries.arguments import awaitable_result, plain_result
+from pytikv.errors import (
+    ClientClosed,
+    CommitUndetermined,
+    DeadlineExceeded,
+    InvalidArgument,
+    KeyExists,
+    Outcome,
+    TikvError,
+    TransactionTooLarge,
+    WriteConflict,
+    WrongType,
+)
+from pytikv.model.patterns.group_commit.queue import Group, Limits, Member, Queue, Signal
+from pytikv.observe.redaction import containing, quote_error
+from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
 
@@ -185,3 +209,253 @@ def _queue_key(key: Hashable) -> _QueueKey:
 def _context_of(key: _QueueKey) -> context:
     token = None if key.user_token is None else key.user_token.reveal()
     return context(user_token=token, resource_group=key.resource_group, priority=key.priority)
+
+
+# --- call -------------------------------------------------------------------------------------------------------------
+
+_POLL_S: Final = 0.05
+
+
+class Call:
+    """One call of `GroupCommit.run`. Belongs to its thread or task."""
+
+    def __init__(
+        self,
+        db: TransactionClient | AsyncTransactionClient,
+        fn: Callable[..., Any],
+        args: tuple[Any, ...],
+        limits: Limits,
+    ) -> None:
+        self._backend = backend = backend_of(core_of(db))
+        self._fn = fn
+        self._args = args
+        self._borrower = Borrower(db, fn, args)
+        now, deadline, context = backend.rt.now(), current_deadline(), current_context() or NOBODY
+        self._until = end_of_call(now, backend.config)
+        self.member = Member(now, math.inf if deadline is None else deadline, limits.calls, context)
+        self._result: Any = None
+        self._error: Exception | None = None
+
+    def run_alone(self) -> Any:
+        """Run the function like `db.run`."""
+        return self._borrower.run_alone()
+
+    async def run_in_task(self, queue: Queue) -> Any:
+        """Take part in the groups of a queue that the call has joined, and return the function's result."""
+        while (signal := await self._next_signal(queue)) is Signal.RUN:
+            txn = self._borrow()
+            try:
+                self._result = await awaitable_result(self._fn(txn, *self._args))
+                txn.check_loan()
+            except Exception as error:
+                pass_interrupt()
+                self._error = error
+            await txn.finish_calls()
+            self._give_back(queue, txn)
+        return await self.run_alone() if signal is Signal.RUN_ALONE else self._committed_result()
+
+    def run_in_thread(self, queue: Queue, rt: CallerRuntime) -> Any:
+        """Like `run_in_task`, for a blocking client."""
+        while (signal := self._block_for_signal(queue, rt)) is Signal.RUN:
+            txn = self._borrow()
+            try:
+                self._result = plain_result(self._fn(Transaction(txn, rt), *self._args))
+            except Exception as error:
+                pass_interrupt()
+                self._error = error
+            self._give_back(queue, txn)
+        return self.run_alone() if signal is Signal.RUN_ALONE else self._committed_result()
+
+    def leave(self, queue: Queue) -> bool:
+        """Take the call out of its queue and group. Return whether its writes may be applied."""
+        # The traceback of the error refers to this object.
+        self._error = None
+        may_be_applied = queue.leave(self.member, self._backend.rt.now()) is not Outcome.NOT_APPLIED
+        count_writes(may_be_applied)
+        return may_be_applied
+
+    # --- the function's turn ------------------------------------------------------------------------------------------
+
+    def _borrow(self) -> SharedTransaction:
+        assert self.member.group is not None
+        self._borrower.prepare_attempt()
+        self._error = None
+        self.member.loan = self.member.group.txn.lend(self._borrower)
+        return self.member.loan
+
+    def _give_back(self, queue: Queue, txn: SharedTransaction) -> None:
+        error = self._error
+        self.member.has_failed = error is not None
+        needs_retry = error is not None and (may_retry(error, None) or isinstance(error, TransactionTooLarge))
+        queue.finish(self.member, self._backend.rt.now(), stays=not needs_retry and not txn.wants_own_commit)
+
+    def _committed_result(self) -> Any:
+        if self._error is not None:
+            raise self._error
+        return self._result
+
+    # --- waiting ------------------------------------------------------------------------------------------------------
+
+    def _block_for_signal(self, queue: Queue, rt: CallerRuntime) -> Signal:
+        try:
+            return rt.run(self._next_signal(queue))
+        except TikvError as error:
+            # Another thread may have closed the client during the commit.
+            settle(error, self.leave(queue))
+            raise
+
+    async def _next_signal(self, queue: Queue) -> Signal:
+        """Return RUN, RUN_ALONE or COMMITTED. Raises DeadlineExceeded and CommitUndetermined."""
+        member = self.member
+        await self._wait()
+        signal = member.signal.result() if member.signal.done() else None
+        if signal is Signal.UNDETERMINED:
+            assert member.group is not None
+            cause = member.group.lost_commit or quote_error(ClientClosed("the client was closed"))
+            raise containing(CommitUndetermined(f"the commit of this call's group may have happened: {cause}"), cause)
+        if signal is Signal.COMMITTED or (signal is not None and self._backend.rt.now() < self._until):
+            return signal
+        raise self._timed_out(queue)
+
+    async def _wait(self) -> None:
+        rt, member = self._backend.rt, self.member
+        with ignore_timeout():
+            await rt.wait(member.signal, self._until)
+            return
+        # As in `run`, only a deadline cuts a running attempt short. Its commit has the time of a further call.
+        last = min(member.deadline, rt.now() + seconds_of_call(self._backend.config))
+        while member.group is not None and not member.signal.done() and rt.now() < last:
+            with ignore_timeout():
+                await rt.wait(member.signal, min(last, rt.now() + _POLL_S))
+
+    def _timed_out(self, queue: Queue) -> TikvError:
+        text = f"the time ran out after {self._backend.rt.now() - self.member.began:.3g} s"
+        if self.leave(queue):
+            return CommitUndetermined(f"{text}, during the commit of this call's group, which may have happened")
+        text += " of waiting for a group commit, and the call has written nothing"
+        if not isinstance(self._error, TikvError):
+            return DeadlineExceeded(text)
+        last_error = quote_error(self._error)
+        return containing(DeadlineExceeded(f"{text}. Its last attempt raised: {last_error}"), last_error)
+
+
+# --- committer --------------------------------------------------------------------------------------------------------
+# Begins and commits the transactions of one queue. It runs in the background, and calls no code of the program.
+
+logger: Final = logging.getLogger("pytikv")
+
+ATTEMPTS: Final = 8
+"""A group that still conflicts may have a call that can never commit."""
+PATIENCE_S: Final = 1.0
+"""A function or a commit may hold up the other calls for this time."""
+_SLOW_COMMIT: Final = 4
+"""On a slow link, a commit may instead take so many times as long as the one before."""
+
+
+class Committer:
+    """One call of `run` for the calls at the head of a queue. Each of its attempts is a group."""
+
+    def __init__(self, db: AsyncTransactionClient, queue: Queue) -> None:
+        self._db = db
+        self._rt = backend_of(db).rt
+        self._queue = queue
+        self._longest_s = backend_of(db).config.timeout / 4
+        self._patience_s = min(PATIENCE_S, self._longest_s)
+        self._is_embedded = own_store(backend_of(db)) is not None
+        self._last_number = 0
+        self._conflicted: list[Member] | None = None
+
+    async def run(self) -> None:
+        """Commit one group, or decide how its calls go on."""
+        try:
+            await run_shared(self._db, self._attempt, ATTEMPTS, self._note_arrivals)
+        except TikvError as error:
+            logger.debug("the calls of a group commit go on alone: %s", error)
+            self._queue.dismiss(self._conflicted)
+
+    def _note_arrivals(self) -> None:
+        self._last_number = self._queue.last_number
+
+    async def _attempt(self, txn: Lender) -> None:
+        queue = self._queue
+        group = queue.open(txn, self._last_number, self._rt.now())
+        try:
+            await self._wait_for_functions(group)
+            if queue.begin_commit(group):
+                await self._commit(group)
+        finally:
+            if txn.outcome is Outcome.NOT_APPLIED:
+                queue.dissolve(group, queue.limits.calls)
+            else:
+                queue.announce(group, Signal.COMMITTED if txn.outcome is Outcome.APPLIED else Signal.UNDETERMINED)
+
+    async def _wait_for_functions(self, group: Group) -> None:
+        """Wait until the group is closed, or until a slow function has kept its other calls for too long."""
+        began, seconds = self._rt.now(), self._queue.limits.seconds
+        with ignore_timeout():
+            await self._rt.wait(group.closed, began + seconds)
+            return
+        # The other calls need the rest of their time for a second attempt.
+        halfway = [(began + member.deadline) / 2 for member in tuple(group.members)]
+        with ignore_timeout():
+            await self._rt.wait(group.closed, min([began + seconds + self._patience_s, *halfway]))
+        while group.running is not None and not (group.closed.done() or group.members or self._queue.waiting):
+            with ignore_timeout():
+                await self._rt.wait(group.closed, self._rt.now() + seconds)
+
+    async def _commit(self, group: Group) -> None:
+        queue, began = self._queue, self._rt.now()
+        patience_s = max(self._patience_s, _SLOW_COMMIT * queue.commit_s)
+        # An embedded store cannot tell afterwards what became of a commit that was cut short.
+        if self._is_embedded:
+            patience_s = max(patience_s, self._longest_s)
+        try:
+            with deadline(patience_s), _common_context(list(group.members)):
+                await group.txn.commit()
+        except WriteConflict as error:
+            self._conflicted = list(group.members)
+            if queue.is_new_conflict(error.key) and _is_about_one_call(error, self._conflicted):
+                queue.group_size = len(self._conflicted) // 2
+            raise
+        except KeyExists:
+            await self._separate_duplicates(group)
+        except TikvError as error:
+            # Halving would wait again at each step, for example for the lock on one call's row.
+            was_slow = self._rt.now() - began >= patience_s / 2
+            await self._recover(group, error, largest_group=0 if was_slow else len(group.members) // 2)
+        queue.commit_s = min(self._rt.now() - began, patience_s)
+
+    async def _separate_duplicates(self, group: Group) -> None:
+        """Let the calls that have inserted an existing key run alone. The error of the commit names only one."""
+        members, taken = list(group.members), set[bytes]()
+        with contextlib.suppress(TikvError), deadline(self._patience_s):
+            taken.update(await self._db.snapshot().batch_get(group.txn.inserted_keys()))
+        duplicates = [member for member in members if not taken.isdisjoint(member.keys)]
+        self._queue.dissolve(group, len(members) if duplicates else len(members) // 2)
+        self._queue.dismiss(duplicates)
+
+    async def _recover(self, group: Group, error: TikvError, largest_group: int) -> None:
+        """Find out whether a failed commit is applied, and dissolve its group if it is not."""
+        group.lost_commit = quote_error(error)
+        if isinstance(error, CommitUndetermined):
+            await was_committed(group.txn, error)
+        if group.txn.outcome is Outcome.NOT_APPLIED:
+            self._queue.dissolve(group, largest_group)
+
+
+def _common_context(members: list[Member]) -> context:
+    """Attribute a commit to the tenant and the source of its calls, where they all agree."""
+    tenant_id = _common({member.context.tenant_id for member in members})
+    request_source = _common({member.context.request_source for member in members})
+    return context(tenant_id=tenant_id, request_source=request_source)
+
+
+def _common(values: set[str | None]) -> str | None:
+    return values.pop() if len(values) == 1 else None
+
+
+def _is_about_one_call(error: WriteConflict, members: list[Member]) -> bool:
+    """Tell whether a smaller group would conflict less. At the busy row or range itself, only turns help."""
+    if len(members) < 2 or getattr(error, "key_range", None) is not None:
+        return False
+    return sum(error.key in member.keys for member in members) <= 1

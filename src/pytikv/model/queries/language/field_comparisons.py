@@ -40,7 +40,7 @@ class FieldComparison(Condition):
         return False
 
     def is_mismatch(self, left: object, right: object) -> bool:
-        """Tell whether Python cannot compare two values; see `running.filtering`."""
+        """Tell whether Python cannot compare two values; see `running.index_scan`."""
         return self.operator != "==" and _lack_order(left, right)
 
     def subjects(self) -> Iterable[Subject]:

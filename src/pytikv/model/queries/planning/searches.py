@@ -7,8 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 from pytikv.model.errors import SchemaError
-from pytikv.model.expressions.evaluation import is_unset_class
-from pytikv.model.expressions.implication import finds_none, implies
+from pytikv.model.expressions.evaluation import finds_none, implies, is_unset_class
 from pytikv.model.expressions.nodes import Expression, all_of
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation

@@ -15,7 +15,7 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.writing.atomic import AtomicChange
-from pytikv.model.queries.writing.related_steps import all_subqueries, candidates, changed_relative
+from pytikv.model.queries.writing.stepwise import all_subqueries, candidates, changed_relative
 from pytikv.model.storage.dispatch import Work, WriteNeeds, on_whole_table, writing
 from pytikv.model.storage.walk import OnProgress, Pace
 

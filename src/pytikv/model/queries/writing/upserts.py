@@ -25,7 +25,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field, kind_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import INSERT, PROGRAM, UPDATE, RowChange, Write
-from pytikv.model.rows.pending import Pending
+from pytikv.model.rows.participants import Pending
 from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
 from pytikv.model.rows.writer import Compute
 from pytikv.model.storage.layout import given_key

@@ -17,8 +17,8 @@ from pytikv.transfer.escape import escape, unescape
 if TYPE_CHECKING:
     from pytikv import AsyncTransactionClient, TransactionClient
     from pytikv.model import Table
+    from pytikv.model.catalog.linking import StoredLink
     from pytikv.model.catalog.links import Link
-    from pytikv.model.catalog.stored_links import StoredLink
     from pytikv.model.description.value import IndexDescription
     from pytikv.model.upkeep.footprint import Place
     from pytikv.model.upkeep.sizes import Size, TableSizes
@@ -219,7 +219,7 @@ def _checks(db: TransactionClient, table: Table[Any]) -> dict[str, str]:
 
 def _references(db: TransactionClient, table: Table[Any]) -> dict[str, list[dict[str, Any]]]:
     """Return the references from a table, declared or stored, and the stored ones to it. Each has its state."""
-    from pytikv.model.catalog.stored_links import read_links, read_links_to, stored_like
+    from pytikv.model.catalog.linking import read_links, read_links_to, stored_like
     from pytikv.model.storage.dispatch import in_client
 
     async def read(core: AsyncTransactionClient) -> list[list[StoredLink]]:
