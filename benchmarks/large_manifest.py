@@ -15,8 +15,8 @@ from pytikv.backup.folder.archives import Archive
 from pytikv.backup.folder.documents import ManifestWriter
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.volumes import Volume, volumes_of
-from pytikv.backup.format.manifests import MANIFEST, Origin, Plan
-from pytikv.backup.format.parts import PART_BYTES, Part
+from pytikv.backup.format.manifests import MANIFEST, BackupPlan, Origin
+from pytikv.backup.format.parts import PART_BYTES, BackupPart
 from pytikv.backup.job import Job
 from pytikv.backup.plan.tables import PartIndex
 from pytikv.backup.spans import Span
@@ -30,21 +30,21 @@ def key(part: int) -> bytes:
     return b"orders/%013d" % part
 
 
-def parts_of(volume: Volume) -> list[Part]:
+def parts_of(volume: Volume) -> list[BackupPart]:
     """Make up the entries of a volume."""
     parts = []
     for region in volume.regions:
         stem, first = f"{volume.prefix}txn-{region:06}", region * REGION_PARTS
         for number, bounds in enumerate(itertools.pairwise(map(key, range(first, first + REGION_PARTS + 1)))):
             name = f"{stem}-{number:06}-{HASH[:16]}.zst"
-            parts.append(Part(name, Span("txn", *bounds), PART_BYTES // 3, HASH, 20_000, PART_BYTES, 0))
+            parts.append(BackupPart(name, Span("txn", *bounds), PART_BYTES // 3, HASH, 20_000, PART_BYTES, 0))
     return parts
 
 
 def write(folder: Folder, count: int) -> None:
     """Write the manifest of so many regions."""
     regions = [Span("txn", key(at * REGION_PARTS), key((at + 1) * REGION_PARTS)) for at in range(count)]
-    plan = Plan("id", "", "", Origin("", 1, None, 2), 1, [Span("txn", key(0), regions[-1].end)], regions)
+    plan = BackupPlan("id", "", "", Origin("", 1, None, 2), 1, [Span("txn", key(0), regions[-1].end)], regions)
     writer = ManifestWriter(folder, plan, None)
     *volumes, last = volumes_of(count)
     for volume in volumes:

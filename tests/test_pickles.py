@@ -22,6 +22,7 @@ from pytikv.model import CheckReport, Problem, RowExists, Step, Table
 from pytikv.model.bulk import LoadReport, Refused
 from pytikv.model.export import ExportReport
 from pytikv.model.regions import TablePart
+from pytikv.model.schemas.schema import StoredSchema
 from tests.pickle_samples import USERS, User, results
 from tests.support.paths import ROOT
 from tests.support.releases import RELEASES, environment_of, files_of
@@ -52,6 +53,12 @@ def test_pickles_of_a_release_load(commit):
 )
 def test_newer_fields_keep_their_values(value):
     assert pickle.loads(pickle.dumps(value)) == value
+
+
+def test_a_stored_schema_is_pickled_by_the_name_that_releases_know():
+    pickled = pickle.dumps(StoredSchema, protocol=2)
+    assert b"pytikv.model.schemas.schema\nSchema\n" in pickled
+    assert pickle.loads(pickled) is StoredSchema
 
 
 def test_the_report_of_a_load_is_pickled_by_the_names_that_releases_know():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.follow.log_writer import LogWriter
-from pytikv.backup.follow.steps import Step
+from pytikv.backup.follow.steps import FollowStep
 from pytikv.backup.format import logs
 from pytikv.backup.job import Job
 
@@ -23,7 +23,7 @@ def start(folder, encrypt=None, backup_id="id", ts=START):
 
 def follow(writer, steps):
     for _ in range(steps):
-        writer.write(Step([change(writer.position + 1)], writer.position + 1))
+        writer.write(FollowStep([change(writer.position + 1)], writer.position + 1))
         writer.flush()
         writer.tidy()
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pytikv import Timestamp
 from pytikv.backup import Unfinished
-from pytikv.backup.format.manifests import Manifest, Origin, Plan
-from pytikv.backup.format.parts import Part
+from pytikv.backup.format.manifests import BackupPlan, Manifest, Origin
+from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.plan.restore_plan import LogFacts
 from pytikv.backup.spans import Span
 from pytikv.model.upkeep.footprint import Place, footprint
@@ -17,10 +17,10 @@ ORIGIN = Origin("tikv://source", 1, None, 2)
 USER = footprint(Place("user", b"", is_text=False), b'{"indexes": {}}')
 BORDER = USER.place.head + b"\x14m"
 PARTS = [
-    Part("first", Span("txn", b"", BORDER), 9, "", 5, 50, 0),
-    Part("second", Span("txn", BORDER, b"a"), 9, "", 5, 50, 0),
-    Part("third", Span("txn", b"a", b""), 9, "", 5, 50, 0),
+    BackupPart("first", Span("txn", b"", BORDER), 9, "", 5, 50, 0),
+    BackupPart("second", Span("txn", BORDER, b"a"), 9, "", 5, 50, 0),
+    BackupPart("third", Span("txn", b"a", b""), 9, "", 5, 50, 0),
 ]
-MANIFEST = Manifest(Plan("id", "", "", ORIGIN, START, [ALL], [ALL]), PARTS)
+MANIFEST = Manifest(BackupPlan("id", "", "", ORIGIN, START, [ALL], [ALL]), PARTS)
 LOG = LogFacts("id", START, END, END)
 MARKER = Unfinished("restore", "folder", [ALL], "id", ts=START)

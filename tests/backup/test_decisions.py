@@ -12,7 +12,7 @@ from pytikv import InvalidArgument, Timestamp
 from pytikv.backup import BackupError, BackupInfo, Unfinished
 from pytikv.backup.follow.following import Standing, standing
 from pytikv.backup.format import manifests
-from pytikv.backup.format.parts import Part
+from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.moments import check_log_moment, to_timestamp
 from pytikv.backup.plan import backup_plan, restore_plan, retention
 from pytikv.backup.plan.entry import TargetFacts, judge_age, plan_copy
@@ -245,7 +245,9 @@ def test_a_copy_of_a_folder_without_its_log_does_not_hide_that_log():
 
 def parts_of(sizes):
     """Return a part for each number of pairs and bytes. Part `n` begins at the key that is the byte `n`."""
-    return [Part(str(at), Span("txn", bytes([at]), bytes([at + 1])), 0, "", *size, 0) for at, size in enumerate(sizes)]
+    return [
+        BackupPart(str(at), Span("txn", bytes([at]), bytes([at + 1])), 0, "", *size, 0) for at, size in enumerate(sizes)
+    ]
 
 
 def planned(sizes, regions=()):

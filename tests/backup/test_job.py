@@ -10,7 +10,7 @@ import pytest
 
 from pytikv import InvalidArgument
 from pytikv.backup import Follow, Report, job
-from pytikv.backup.format.parts import Part
+from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.job import Amount, Job, time_left
 from pytikv.backup.spans import Span
 from pytikv.errors import WrongType
@@ -128,7 +128,7 @@ def test_a_step_reports_once_a_second_and_counts_no_written_pairs(start, clock, 
 def test_only_whole_parts_without_expiry_tell_the_time_left(start, clock, span, expiring, left):
     run = start()
     clock.sleep(30)
-    run.expect([(Part("file", ALL, 0, "", 4, 40, expiring), span)])
+    run.expect([(BackupPart("file", ALL, 0, "", 4, 40, expiring), span)])
     clock.sleep(2)
     run.advance("txn", 1, 10)
     assert run.report.seconds_left == left

@@ -15,11 +15,11 @@ from pytikv.backup import (
     BackupError,
     PartsLost,
     backup,
-    job,
     list_backups,
     prune_backups,
     restore,
     verify,
+    waves,
 )
 from pytikv.backup.folder import documents, volumes
 from pytikv.backup.folder.folders import Folder
@@ -40,7 +40,7 @@ def tiny_limits(monkeypatch, small_parts):
     monkeypatch.setattr(volumes, "VOLUME_REGIONS", 2)
     monkeypatch.setattr(documents, "PAGE_PARTS", 3)
     monkeypatch.setattr(documents, "_CACHED_PAGES", 2)
-    monkeypatch.setattr(job, "WAVE_TASKS", 4)
+    monkeypatch.setattr(waves, "WAVE_TASKS", 4)
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from pytikv.backup import BackupDamaged, BackupError, ChangesLost
 from pytikv.backup.folder.archives import Overlay
 from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.follow import log_writer
-from pytikv.backup.follow.steps import Step
+from pytikv.backup.follow.steps import FollowStep
 from pytikv.backup.format import logs, manifests, parts
 from pytikv.backup.format.logs import Extent, Head
 from pytikv.backup.format.manifests import MANIFEST, Manifest
@@ -46,7 +46,7 @@ def requests_to(files):
 def test_a_head_says_how_far_the_log_is_and_whether_it_runs(files):
     writer = start(files)
     assert log_in(files).head == Head("id", START, [])
-    writer.write(Step([change(1001), change(1002), change(1003)], 1005))
+    writer.write(FollowStep([change(1001), change(1002), change(1003)], 1005))
     writer.flush()
     head = log_in(files).head
     assert (head.position, head.last_commit, head.is_stopped, head.before_restore) == (1005, 1003, False, 0)
@@ -64,7 +64,7 @@ def test_a_follower_without_news_makes_no_request_after_its_first_head(files):
 
 def test_resuming_forgets_what_was_not_stored(files):
     writer = start(files)
-    writer.write(Step([change(1001)], 1001))
+    writer.write(FollowStep([change(1001)], 1001))
     writer.resume()
     writer.save()
     assert read(files)[:2] == (START, set())
@@ -76,7 +76,7 @@ def test_a_full_segment_reaches_only_up_to_the_commit_before_the_next_change(fil
     monkeypatch.setattr(parts, "PART_BYTES", limit)
     writer = start(files)
     commits = [1010, 1020, 1020, 1030, 1040, 1050, 1060]
-    writer.write(Step(list(map(change, commits)), 1070))
+    writer.write(FollowStep(list(map(change, commits)), 1070))
     writer.flush()
     assert [file.position for file in log_in(files).layout.files] == positions
 
@@ -84,9 +84,9 @@ def test_a_full_segment_reaches_only_up_to_the_commit_before_the_next_change(fil
 def test_a_pair_that_is_too_large_ends_the_log_for_good(files, monkeypatch):
     monkeypatch.setattr(log_writer, "MAX_PAIR_BYTES", 5)
     writer = start(files)
-    writer.write(Step([(1001, b"key", b"12")], 1001))
+    writer.write(FollowStep([(1001, b"key", b"12")], 1001))
     with pytest.raises(ChangesLost, match="the pair of b'key'"):
-        writer.write(Step([(1002, b"key", b"123")], 1002))
+        writer.write(FollowStep([(1002, b"key", b"123")], 1002))
     with pytest.raises(ChangesLost, match=r"ends at 1001 .* a pair was too large"):
         start(files)
 
@@ -95,7 +95,7 @@ def test_a_log_remembers_the_moment_before_a_restore_until_that_has_finished(fil
     found = []
     for position, holds in ((1001, ""), (1002, "a restore"), (1003, "a restore"), (1004, "")):
         writer = start(files)
-        writer.write(Step([], position, source_holds=holds))
+        writer.write(FollowStep([], position, source_holds=holds))
         writer.flush()
         found.append(log_in(files).head.before_restore)
     assert found == [0, 1001, 1001, 0]

@@ -90,5 +90,5 @@ def test_commits_are_joined_up_to_8_mib_with_the_values_that_they_replace(cut):
 
 
 def test_a_step_knows_its_newest_commit():
-    assert steps.Step([(ts, b"k", None) for ts in (5, 6, 7)], 9).last_commit == 7
-    assert steps.Step([], 9).last_commit == 0
+    assert steps.FollowStep([(ts, b"k", None) for ts in (5, 6, 7)], 9).last_commit == 7
+    assert steps.FollowStep([], 9).last_commit == 0

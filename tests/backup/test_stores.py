@@ -13,7 +13,7 @@ from pytikv.backup import BackupError, Follow, RangeChanged, TakenOver, Unfinish
 from pytikv.backup.follow import following
 from pytikv.backup.follow.following import FollowerNote, Standing
 from pytikv.backup.follow.mirror import Mirror, OtherWriters
-from pytikv.backup.follow.steps import Step
+from pytikv.backup.follow.steps import FollowStep
 from pytikv.backup.format import parts
 from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job
@@ -315,13 +315,13 @@ def mirror(store):
 
 def test_the_portions_of_a_commit_appear_together_or_not_at_all(store, mirror, caplog):
     mirror.resume()
-    mirror.write(Step([(20, b"dropped", b"v")], 10, is_whole=False))
+    mirror.write(FollowStep([(20, b"dropped", b"v")], 10, is_whole=False))
     mirror.resume()
     for key in (b"a", b"b"):
-        mirror.write(Step([(20, key, b"v")], 10, is_whole=False))
+        mirror.write(FollowStep([(20, key, b"v")], 10, is_whole=False))
     assert (mirror.position, mirror.last_commit) == (10, 0)
-    mirror.write(Step([(20, b"c", b"v")], 25))
-    mirror.write(Step([], 30))
+    mirror.write(FollowStep([(20, b"c", b"v")], 25))
+    mirror.write(FollowStep([], 30))
     assert (mirror.position, mirror.last_commit) == (30, 20)
     assert list(dict(store.scan(Span("txn", b"", b"z")))) == [b"a", b"b", b"c"]
     assert caplog.text.count("will compare all pairs") == 1
@@ -342,7 +342,7 @@ def test_the_keys_of_other_writers_are_known_up_to_their_limit(store, monkeypatc
 def test_without_pipelined_transactions_each_portion_is_applied_at_once(store, mirror, monkeypatch, caplog):
     monkeypatch.setattr("pytikv.backup.follow.mirror.flush_portion", failing(UnsupportedByServer("too old")))
     for key in (b"a", b"b"):
-        mirror.write(Step([(20, key, b"v")], 10, is_whole=False))
+        mirror.write(FollowStep([(20, key, b"v")], 10, is_whole=False))
         assert store.txn.snapshot().get(key) == b"v"
     assert caplog.text.count("has no pipelined transactions") == 1
 
@@ -365,7 +365,7 @@ def follow(store, clock, monkeypatch):
 def test_a_log_is_stored_every_five_seconds_and_at_the_end(follow, clock):
     def steps(since, options):
         for second in range(8):
-            yield Step([], since + 1 + second)
+            yield FollowStep([], since + 1 + second)
             clock.sleep(1)
 
     positions = []

@@ -10,7 +10,7 @@ from pytikv.backup.folder.documents import read_outline
 from pytikv.backup.folder.encryption import Recipients
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.follow.log_writer import LogWriter
-from pytikv.backup.follow.steps import Step
+from pytikv.backup.follow.steps import FollowStep
 from tests.backup.following import restored
 
 KEY = pyrage.x25519.Identity.generate()
@@ -35,7 +35,7 @@ class Diary:
     def write(self, days):
         for _ in range(days):
             ts = self.writer.position + 1
-            self.writer.write(Step([(ts, b"day %03d" % (ts - self.label.ts), b"fine")], ts))
+            self.writer.write(FollowStep([(ts, b"day %03d" % (ts - self.label.ts), b"fine")], ts))
             self.writer.flush()
 
     def merge(self):

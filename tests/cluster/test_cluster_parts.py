@@ -22,7 +22,7 @@ from pytikv.cluster.binaries import find_binaries
 from pytikv.cluster.certificates import write_certificates
 from pytikv.cluster.control import Control, command
 from pytikv.cluster.faults import Faults
-from pytikv.cluster.home import Description, Home, choosing_ports, clusters, running_cluster
+from pytikv.cluster.home import ClusterFile, Home, choosing_ports, clusters, running_cluster
 from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.members import Member, Programs, pd_command, pd_settings, store_command, store_settings
 from pytikv.cluster.processes import choose_ports, place, reserved_ports
@@ -92,11 +92,11 @@ def test_real_servers_are_found(binaries, tmp_path, monkeypatch):
 
 def test_a_copy_of_a_cluster_without_a_name_is_kept(home_of_clusters):
     home = Home.claim(None)
-    home.write(Description(home.path.name, True, members=[PD]))
+    home.write(ClusterFile(home.path.name, True, members=[PD]))
     shutil.copytree(home.path, home_of_clusters / "saved")
     home.delete()
     copy = Home.claim("saved")
-    assert copy.read() == Description("saved", False, members=[PD])
+    assert copy.read() == ClusterFile("saved", False, members=[PD])
     copy.release()
 
 
@@ -113,7 +113,7 @@ def test_a_port_that_is_taken_is_replaced():
 
 def test_ports_of_stopped_servers_stay_reserved():
     first, second = Home.claim("first"), Home.claim("second")
-    first.write(Description("first", False, members=[dataclasses.replace(PD, address="127.0.0.1:23790")]))
+    first.write(ClusterFile("first", False, members=[dataclasses.replace(PD, address="127.0.0.1:23790")]))
     member = Member("pd", "127.0.0.1:23790", "127.0.0.1:0")
     with choosing_ports():
         (note,) = place([member], reserved_ports(second))
@@ -220,7 +220,7 @@ def test_certificates_are_made_once_and_named_in_the_url(tmp_path):
     write_certificates(folder)
     assert key.read_bytes() == made
     assert key.stat().st_mode & 0o77 == 0
-    target = parse_target(Description("shop", False, certificates=folder, members=[PD]).url)
+    target = parse_target(ClusterFile("shop", False, certificates=folder, members=[PD]).url)
     assert target.endpoints == ("127.0.0.1:2379",)
     assert target.query["key"] == str(key)
     context = ssl.create_default_context(cafile=f"{folder}/ca.pem")
@@ -232,7 +232,7 @@ def test_certificates_are_made_once_and_named_in_the_url(tmp_path):
 
 def test_a_name_is_claimed_once_and_its_cluster_found():
     home = Home.claim("shop")
-    home.write(Description("shop", False, members=[PD, STORE]))
+    home.write(ClusterFile("shop", False, members=[PD, STORE]))
     with pytest.raises(ClusterError, match="already running"):
         Home.claim("shop")
     assert running_cluster(None)[1].url == "tikv://127.0.0.1:2379"
@@ -246,7 +246,7 @@ def test_a_name_is_claimed_once_and_its_cluster_found():
 
 def test_what_a_crash_left_is_cleared():
     home = Home.claim(None)
-    home.write(Description(home.path.name, True))
+    home.write(ClusterFile(home.path.name, True))
     (home.member("store-1") / "data").mkdir()
     home.release()  # as after a crash
     assert not clusters()
@@ -258,7 +258,7 @@ def test_what_a_crash_left_is_cleared():
 
 
 def test_a_full_disk_stops_no_running_cluster():
-    home, description = Home.claim("shop"), Description("shop", False, members=[dataclasses.replace(PD)])
+    home, description = Home.claim("shop"), ClusterFile("shop", False, members=[dataclasses.replace(PD)])
     # Now the description cannot be written.
     (home.path / "cluster.json.new").mkdir()
     launcher = Launcher(home, description, Programs(), ({}, {}), 1.0)
@@ -274,7 +274,7 @@ def test_a_name_never_takes_over_what_a_crash_left():
     for _ in range(2):
         homes = [Home.claim(None), Home.claim(None)]
         for home in homes:
-            home.write(Description(home.path.name, True))
+            home.write(ClusterFile(home.path.name, True))
             home.release()  # as after a crash
         named = Home.claim("cluster-2")
         # Otherwise the cluster's data would be deleted when it stops.
@@ -285,7 +285,7 @@ def test_a_name_never_takes_over_what_a_crash_left():
 
 
 def test_a_crashed_launcher_gets_no_commands(tmp_path):
-    crashed = Description("shop", False, launcher=1, control=str(tmp_path / "control"), members=[PD, STORE])
+    crashed = ClusterFile("shop", False, launcher=1, control=str(tmp_path / "control"), members=[PD, STORE])
     home = Home.claim("shop")
     home.write(crashed)
     description = LocalCluster(name="shop")._describe(home)
@@ -295,7 +295,7 @@ def test_a_crashed_launcher_gets_no_commands(tmp_path):
 
 def test_a_named_cluster_keeps_its_description():
     home = Home.claim("shop")
-    home.write(Description("shop", False, api_version="2", members=[PD, STORE]))
+    home.write(ClusterFile("shop", False, api_version="2", members=[PD, STORE]))
     home.release()
     with pytest.raises(ClusterError, match="has stores 1, not 3"):
         LocalCluster(3, name="shop").start()
@@ -433,7 +433,7 @@ def runs(pid: int) -> bool:
 
 def test_the_description_is_json_that_others_may_read():
     home = Home.claim("shop")
-    home.write(Description("shop", False, members=[PD]))
+    home.write(ClusterFile("shop", False, members=[PD]))
     record = json.loads((home.path / "cluster.json").read_text())
     assert record["members"][0]["address"] == PD.address
     (home.path / "cluster.json").write_text(json.dumps(record | {"format": 2}))

@@ -14,7 +14,7 @@ from pytikv.jobs.cutting import cut
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled, WorkerFailed
 from pytikv.jobs.ledgers import FileLedger, MemoryLedger
-from pytikv.jobs.parts import Part, totals
+from pytikv.jobs.parts import JobPart, totals
 from pytikv.jobs.stored import cancel_job, limit_job
 from tests.jobs.counting import LABEL, SPANS, Increment, call, counters, fill, job_of, process_pool, run, stored_jobs
 from tests.support.executors import Elsewhere
@@ -206,7 +206,7 @@ def test_a_blocking_work_continues_from_a_file(db, tmp_path, jobs):
             turn.advance(turn.part.moved(None, is_done=line == 3, rows=1), 1, turn.part.name)
 
     async def plan():
-        return [Part(number, name=name) for number, name in enumerate("xyz")]
+        return [JobPart(number, name=name) for number, name in enumerate("xyz")]
 
     path, results = tmp_path / "state", []
     with pytest.raises(Stop):
@@ -228,7 +228,7 @@ def test_all_parts_of_a_reading_job_see_one_timestamp_that_a_collection_spares(n
         turn.advance(turn.part.moved(None, is_done=True, rows=sum(map(int, values)) + 1), 1)
 
     async def plan():
-        return [Part(number, name=name) for number, name in enumerate("xyz")]
+        return [JobPart(number, name=name) for number, name in enumerate("xyz")]
 
     def read(core, **options):
         return Job([core], FileLedger(tmp_path / "state", LABEL, ""), work, plan, reads_from=core, **options).run()

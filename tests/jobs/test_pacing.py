@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from pytikv.jobs import cutting
 from pytikv.jobs.cutting import Within, cut, parts_between, refine
-from pytikv.jobs.parts import Part, units_left
+from pytikv.jobs.parts import JobPart, units_left
 from pytikv.jobs.stored import limit_job, list_jobs
 from tests.jobs.counting import SPANS, call, fill, job_of
 from tests.support.two_clients import simulated
@@ -46,7 +46,7 @@ def test_too_many_regions_are_joined(monkeypatch):
 def test_refined_parts_cover_the_rest_and_know_their_sizes(db, monkeypatch, least):
     monkeypatch.setattr(cutting, "_FINE_PARTS", 16)
     keys = fill(db)
-    begun = Part(0, b"a", b"d", position=keys[9], counts={"rows": 10})
+    begun = JobPart(0, b"a", b"d", position=keys[9], counts={"rows": 10})
     parts = call(db, refine, SPANS, [begun], least)
     assert all(one.end == other.start for one, other in itertools.pairwise(parts))
     assert (parts[0].position, parts[-1].end, len(parts)) == (keys[9], b"d", {1: 13, 4: 13, 25: 2, 100: 1}[least])
@@ -58,7 +58,7 @@ def test_refined_parts_cover_the_rest_and_know_their_sizes(db, monkeypatch, leas
 def test_a_long_list_of_spans_is_refined_without_a_scan(db, monkeypatch, count):
     monkeypatch.setattr(cutting.ParallelReads, "scan", None)
     spans = [(b"k%04d" % at, b"k%04d\0" % at) for at in range(count)]
-    parts = call(db, refine, spans, [Part(0, b"k", b"l")], 256)
+    parts = call(db, refine, spans, [JobPart(0, b"k", b"l")], 256)
     assert 16 < len(parts) <= 32
     assert [span for part in parts for span in Within(spans, *part.rest)] == spans
 

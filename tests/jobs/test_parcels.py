@@ -12,7 +12,7 @@ import pytest
 import pytikv
 from pytikv.calls.current import current_context, current_deadline
 from pytikv.jobs import crews, turns, worker
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 from tests.jobs.counting import Increment, counters, fill, process_pool, run
 from tests.support.executors import Elsewhere
 
@@ -140,7 +140,7 @@ def test_a_worker_that_needs_the_parcel_with_each_turn_gets_it(served, monkeypat
 
 def test_a_worker_whose_orders_have_fewer_fields_can_unpickle_one(monkeypatch):
     """Dask ends the process of a worker that cannot unpickle a task."""
-    order = turns.Order(Part(0), None, None, None, 1.0, warned=frozenset("a"))
+    order = turns.Order(JobPart(0), None, None, None, 1.0, warned=frozenset("a"))
     pickled = pickle.dumps(order)
     assert (type(pickle.loads(pickled)), pickle.loads(pickled)) == (turns.Order, order)
     monkeypatch.setattr(turns, "Order", collections.namedtuple("Order", order._fields[:-1]))

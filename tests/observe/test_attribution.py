@@ -12,22 +12,24 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pytikv.observe.attribution import Call, Part, Slot, attribute, attribute_call, move_cpu
-from pytikv.observe.telemetry import CallRecord, Step, Telemetry
+from pytikv.observe.telemetry import CallRecord, CallStep, Telemetry
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 NUMBERS = itertools.count()
 TELEMETRY = Telemetry(lambda: 0.0, lambda: 0.0)
 
 
-def call(began: float, ended: float | None, *steps: Step, method: str = "raw_get", parent: Call | None = None) -> Call:
+def call(
+    began: float, ended: float | None, *steps: CallStep, method: str = "raw_get", parent: Call | None = None
+) -> Call:
     record = CallRecord(TELEMETRY, method, began, None, None)
     record.ended = ended
     record.steps = list(steps)
     return Call.of(record, next(NUMBERS), None if parent is None else parent.number)
 
 
-def rpc(began: float, ended: float, store: str = "s1", answer: bytes | None = None, name: str = "RawGet") -> Step:
-    return Step("rpc", name, began, ended, "ok", store, (b"", answer))
+def rpc(began: float, ended: float, store: str = "s1", answer: bytes | None = None, name: str = "RawGet") -> CallStep:
+    return CallStep("rpc", name, began, ended, "ok", store, (b"", answer))
 
 
 def by_part(shares: dict[Slot, float]) -> dict[Part, float]:
@@ -65,12 +67,12 @@ def test_concurrent_steps_share_the_time() -> None:
 
 @pytest.mark.parametrize(("outer", "part"), [("lock_wait", Part.LOCK_WAIT), ("region_load", Part.REGION_LOAD)])
 def test_a_wait_includes_its_requests_and_pauses(outer: str, part: Part) -> None:
-    record = call(0.0, 5.0, Step(outer, "read", 1.0, 4.0), rpc(1.0, 2.0), Step("backoff", "txnLock", 2.0, 3.5))
+    record = call(0.0, 5.0, CallStep(outer, "read", 1.0, 4.0), rpc(1.0, 2.0), CallStep("backoff", "txnLock", 2.0, 3.5))
     assert by_part(attribute_call(record)) == {Part.CLIENT: 2.0, part: 3.0}
 
 
 def test_connecting_does_not_count_as_network() -> None:
-    record = call(0.0, 3.0, Step("connect", "", 0.0, 1.0, store="s1"), rpc(0.0, 3.0))
+    record = call(0.0, 3.0, CallStep("connect", "", 0.0, 1.0, store="s1"), rpc(0.0, 3.0))
     assert by_part(attribute_call(record)) == {Part.CONNECT: 1.0, Part.NETWORK: 2.0}
 
 
@@ -107,7 +109,7 @@ def test_a_running_call_counts_until_the_end() -> None:
 
 
 def test_phases_and_hedges_have_no_share() -> None:
-    record = call(0.0, 2.0, Step("phase", "prewrite", 0.0, 1.0), Step("hedge", "won", 0.0, 2.0))
+    record = call(0.0, 2.0, CallStep("phase", "prewrite", 0.0, 1.0), CallStep("hedge", "won", 0.0, 2.0))
     assert by_part(attribute_call(record)) == {Part.CLIENT: 2.0}
 
 
@@ -115,7 +117,7 @@ times = st.integers(0, 40).map(lambda tick: tick / 8)
 spans = st.tuples(times, times).map(lambda pair: (min(pair), max(pair)))
 kinds = st.sampled_from(["rpc", "backoff", "tso", "turn", "lock_wait", "region_load", "queue", "connect", "phase"])
 steps = st.builds(
-    lambda kind, span, store: Step(kind, "n", *span, "ok", store), kinds, spans, st.sampled_from(["s1", "s2"])
+    lambda kind, span, store: CallStep(kind, "n", *span, "ok", store), kinds, spans, st.sampled_from(["s1", "s2"])
 )
 
 

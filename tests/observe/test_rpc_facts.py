@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from pytikv.client.connections import rpcs
 from pytikv.observe.rpc_facts import ServerTime, is_store_rpc, region_of_step, server_time, server_time_of_step
-from pytikv.observe.telemetry import Step
+from pytikv.observe.telemetry import CallStep
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import pdpb_pb2 as pdpb
 
@@ -17,8 +17,8 @@ WITH_DETAILS = [
 ]
 
 
-def rpc(name: str, request: bytes = b"", answer: bytes | None = None) -> Step:
-    return Step("rpc", name, 0.0, 1.0, "ok", "s1:20160", (request, answer))
+def rpc(name: str, request: bytes = b"", answer: bytes | None = None) -> CallStep:
+    return CallStep("rpc", name, 0.0, 1.0, "ok", "s1:20160", (request, answer))
 
 
 @given(st.integers(1, (1 << 64) - 1), st.binary(max_size=300))
@@ -81,6 +81,6 @@ def test_a_truncated_response_gives_no_or_the_same_facts(at: int) -> None:
 
 @pytest.mark.parametrize("detail", [None, "text", 5, (b"",), (None, None), (1, 2)])
 def test_a_step_without_bytes(detail: object) -> None:
-    step = Step("rpc", "KvGet", 0.0, 1.0, detail=detail)
+    step = CallStep("rpc", "KvGet", 0.0, 1.0, detail=detail)
     assert region_of_step(step) == 0
     assert server_time_of_step(step) is None

@@ -15,7 +15,7 @@ import pytikv
 from pytikv.calls.current import on_behalf
 from pytikv.errors import Overloaded
 from pytikv.observe import telemetry
-from pytikv.observe.telemetry import MAX_STEPS, CallRecord, Sink, Step, Telemetry, as_step, behind, current_record
+from pytikv.observe.telemetry import MAX_STEPS, CallRecord, CallStep, Sink, Telemetry, as_step, behind, current_record
 from tests.support.recording_sink import RecordingSink
 
 
@@ -57,8 +57,8 @@ def test_steps_and_their_times(recorder: RecordingSink, calls: Telemetry, clock:
     assert asyncio.run(calls.run("raw_get", call(), {"keys": 3})) == "done"
     (record,) = recorder.ended
     assert record.steps == [
-        Step("backoff", "tikvRPC", record.began + 1, record.began + 2, "ok", "", "busy"),
-        Step("rpc", "RawGet", record.began + 3, record.began + 4, "Overloaded", "s:1", None),
+        CallStep("backoff", "tikvRPC", record.began + 1, record.began + 2, "ok", "", "busy"),
+        CallStep("rpc", "RawGet", record.began + 3, record.began + 4, "Overloaded", "s:1", None),
     ]
     assert record.ended == record.began + 5
     assert record.attributes == {"keys": 3}

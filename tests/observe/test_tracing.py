@@ -417,19 +417,19 @@ def test_the_name_of_a_kubernetes_cluster_has_its_namespace() -> None:
 )
 def test_rpc_names_include_the_service(name: str, method: str) -> None:
     from pytikv.observe.semconv import step_name
-    from pytikv.observe.telemetry import Step
+    from pytikv.observe.telemetry import CallStep
 
-    assert step_name(Step("rpc", name, 0.0, 1.0)) == method
+    assert step_name(CallStep("rpc", name, 0.0, 1.0)) == method
 
 
 def test_every_store_rpc_has_a_service_name() -> None:
     from pytikv.client.connections import rpcs
     from pytikv.observe.semconv import step_name
-    from pytikv.observe.telemetry import Step
+    from pytikv.observe.telemetry import CallStep
 
     for one in vars(rpcs).values():
         if isinstance(one, rpcs.Rpc):
-            assert step_name(Step("rpc", one.name, 0.0, 1.0)) == one.path.decode().strip("/")
+            assert step_name(CallStep("rpc", one.name, 0.0, 1.0)) == one.path.decode().strip("/")
 
 
 def test_other_attribute_names_are_in_the_conventions(spans: Spans) -> None:

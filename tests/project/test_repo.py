@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import ast
+import importlib
+import inspect
 import re
 from collections.abc import Iterator
 
@@ -47,6 +49,15 @@ def test_each_breach_of_a_size_is_found() -> None:
         f"the module has {MODULE_LINES_MAX + 4} lines",
         f"f has {MODULE_LINES_MAX + 1} lines",
     ]
+
+
+@pytest.mark.parametrize("package", ["pytikv", "pytikv.model", "pytikv.model.patterns", "pytikv.testing"])
+def test_the_methods_of_public_classes_have_docstrings(package) -> None:
+    module = importlib.import_module(package)
+    classes = [one for name in module.__all__ if inspect.isclass(one := getattr(module, name))]
+    methods = [(cls, name) for cls in classes for name, _ in inspect.getmembers(cls, inspect.isfunction)]
+    assert methods
+    assert [(cls, name) for cls, name in methods if name[0] != "_" and not inspect.getdoc(getattr(cls, name))] == []
 
 
 def test_the_package_is_pure_python() -> None:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from pytikv.observe import telemetry
-from pytikv.observe.telemetry import CallRecord, Sink, Step
+from pytikv.observe.telemetry import CallRecord, CallStep, Sink
 
 
 class RecordingSink(Sink):
@@ -15,7 +15,7 @@ class RecordingSink(Sink):
 
     def __init__(self) -> None:
         self.begun: list[CallRecord] = []
-        self.steps: list[tuple[CallRecord, Step]] = []
+        self.steps: list[tuple[CallRecord, CallStep]] = []
         self.ended: list[CallRecord] = []
         self.errors: list[str] = []
         """The errors at the end of calls, as text. An exception object would keep the caller's objects alive."""
@@ -23,7 +23,7 @@ class RecordingSink(Sink):
     def on_begin(self, record: CallRecord) -> None:
         self.begun.append(record)
 
-    def on_step(self, record: CallRecord, step: Step) -> None:
+    def on_step(self, record: CallRecord, step: CallStep) -> None:
         self.steps.append((record, step))
 
     def on_end(self, record: CallRecord) -> None:

@@ -7,18 +7,18 @@ from __future__ import annotations
 
 import contextvars
 import dataclasses
-import itertools
 import logging
 import math
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Executor, ThreadPoolExecutor, wait
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv._pickles import loads_older_pickles
 from pytikv.backup.format.manifests import File
-from pytikv.backup.format.parts import Part
+from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.spans import Kind, Span
+from pytikv.backup.waves import waves
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.arguments import check_executor
@@ -132,7 +132,7 @@ def time_left(seconds: float, done: Amount, least: Amount, most: Amount) -> floa
     return None
 
 
-def _added(amount: Amount, parts: Sequence[Part]) -> Amount:
+def _added(amount: Amount, parts: Sequence[BackupPart]) -> Amount:
     return Amount(amount.pairs + sum(part.pairs for part in parts), amount.size + sum(part.payload for part in parts))
 
 
@@ -155,7 +155,7 @@ class Piece(NamedTuple):
     fetched: Fetched | None = None
 
 
-class Step(NamedTuple):
+class BlockOutcome(NamedTuple):
     """The outcome of a pass for one block.
 
     If `rest` is set, another process could continue the piece with that span. `result` is sent to the caller.
@@ -201,12 +201,12 @@ class Job:
         # A worker needs only the limits.
         return Job, (self.jobs, self.rate, None)
 
-    def describe(self, ts: int | None, files: Sequence[Part | File]) -> None:
+    def describe(self, ts: int | None, files: Sequence[BackupPart | File]) -> None:
         """Put the timestamp and the parts of a backup into the report."""
         self.report.ts = None if ts is None else Timestamp(ts)
         self.report.parts, self.report.stored_bytes = len(files), sum(file.size for file in files)
 
-    def expect(self, tasks: Iterable[tuple[Part, Span]]) -> None:
+    def expect(self, tasks: Iterable[tuple[BackupPart, Span]]) -> None:
         """Say which spans of which parts are about to be worked on, so that reports can tell the time left."""
         least = most = Amount()
         for wave in waves(tasks):
@@ -298,31 +298,3 @@ class Job:
         self._measure()
         self.report.seconds_left = 0.0
         return self.report
-
-
-# --- waves ------------------------------------------------------------------------------------------------------------
-# Takes the tasks of a large backup in *waves*, so that they need not all be in memory.
-
-WAVE_TASKS: Final = 100_000
-"""With a task for each part, a wave has about 400 GB. So workers rarely wait for the end of one."""
-
-
-def waves(tasks: Iterable[T]) -> Iterator[list[T]]:
-    """Divide tasks into waves."""
-    waiting = iter(tasks)
-    while wave := list(itertools.islice(waiting, WAVE_TASKS)):
-        yield wave
-
-
-class _Recomputed(Generic[T]):
-    def __init__(self, compute: Callable[[], Iterator[T]]) -> None:
-        self._compute = compute
-
-    def __iter__(self) -> Iterator[T]:
-        return self._compute()
-
-
-def reiterable(compute: Callable[[], Iterator[T]]) -> Iterable[T]:
-    """Return the tasks of `compute` as a list if they fit into a wave. Otherwise each iteration computes them again."""
-    first = list(itertools.islice(compute(), WAVE_TASKS + 1))
-    return first if len(first) <= WAVE_TASKS else _Recomputed(compute)

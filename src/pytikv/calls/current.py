@@ -72,19 +72,13 @@ class Timed(Protocol):
     """The options of a client that `end_of_call` uses."""
 
     @property
-    def timeout(self) -> float:
-        """See `ClientConfig`."""
-        ...
+    def timeout(self) -> float: ...
 
     @property
-    def service_class(self) -> str | None:
-        """See `ClientConfig`."""
-        ...
+    def service_class(self) -> str | None: ...
 
     @property
-    def sla(self) -> Sla:
-        """See `ClientConfig`."""
-        ...
+    def sla(self) -> Sla: ...
 
 
 _NOTHING = Ambient()

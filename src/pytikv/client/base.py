@@ -36,9 +36,7 @@ class OpenClient(Protocol):
     """A client of any class."""
 
     @property
-    def cluster_id(self) -> int:
-        """See `AsyncBase`."""
-        ...
+    def cluster_id(self) -> int: ...
 
 
 ConnectTarget = str | Sequence[str] | OpenClient
@@ -55,7 +53,6 @@ def client_config(target: str | Sequence[str], options: Mapping[str, Any]) -> tu
 
 def gathered_config(target: str | Sequence[str], options: Mapping[str, Any]) -> tuple[Target, GatheredConfig]:
     """Like `client_config`, but also return the source of each option."""
-    # The import is here because only a program that connects needs the parser.
     from pytikv.settings.url import parse_target
 
     place = parse_target(target)

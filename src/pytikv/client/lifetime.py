@@ -184,7 +184,6 @@ class Connection:
 
     def _hold_slow_log(self, is_held: bool) -> None:
         if self._slow_s is not None:
-            # The import is here because most programs never need the slow log.
             from pytikv.observe import slow_log
 
             (slow_log.hold if is_held else slow_log.release)(self)

@@ -33,11 +33,9 @@ class ObservedPages(NamedTuple):
 
     @property
     def is_done(self) -> bool:
-        """See `Pages`."""
         return self.pages.is_done
 
     def next_page(self) -> Coroutine[Any, Any, Sequence[Pair]]:
-        """See `Pages`."""
         return self.record()
 
 

@@ -83,11 +83,9 @@ class Scan:
 
     @property
     def is_done(self) -> bool:
-        """See `Pages`."""
         return self._span is None and self._page is None
 
     async def next_page(self) -> Sequence[Pair]:
-        """See `Pages`."""
         # The page stays in `_page` until it is returned, so that a cancellation does not lose the page.
         while self._page is None or not self._page.found.keys:
             if self._span is None:

@@ -41,7 +41,7 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 
 
 @dataclasses.dataclass(slots=True)
-class Description:
+class ClusterFile:
     """The contents of `cluster.json`."""
 
     name: str
@@ -176,14 +176,14 @@ class Home:
         """Unlock the directory. Idempotent."""
         self._unlock()
 
-    def read(self) -> Description | None:
+    def read(self) -> ClusterFile | None:
         """Return the cluster's description, or None for a new cluster. Raises ClusterError if it cannot be read."""
         path = self.path / "cluster.json"
         try:
             record: dict[str, Any] = json.loads(path.read_text())
             if record.pop("format") == _FORMAT:
                 members = [Member(**member) for member in record.pop("members")]
-                return self._as_own(Description(**record, members=members))
+                return self._as_own(ClusterFile(**record, members=members))
         except FileNotFoundError:
             return None
         except (ValueError, TypeError, KeyError, AttributeError):
@@ -191,7 +191,7 @@ class Home:
             pass
         raise ClusterError(f"cannot read {path}: it is damaged, or was written by a pytikv newer than {__version__}")
 
-    def _as_own(self, description: Description) -> Description:
+    def _as_own(self, description: ClusterFile) -> ClusterFile:
         """Adapt a description that may have been written in another folder. A copy is never deleted by itself."""
         if description.name != self.path.name:
             description.name, description.is_temporary = self.path.name, False
@@ -199,7 +199,7 @@ class Home:
             description.certificates = str(self.path / "tls")
         return description
 
-    def write(self, description: Description) -> None:
+    def write(self, description: ClusterFile) -> None:
         """Replace the cluster's description in one step. Raises ClusterError."""
         record: dict[str, Any] = {"format": _FORMAT, **dataclasses.asdict(description)}
         for member in record["members"]:
@@ -245,7 +245,7 @@ def choosing_ports() -> Iterator[None]:
         yield
 
 
-def clusters() -> list[tuple[Home, Description]]:
+def clusters() -> list[tuple[Home, ClusterFile]]:
     """Return all running clusters, and stopped clusters that have a name.
 
     Omits those with an unreadable description.
@@ -260,7 +260,7 @@ def clusters() -> list[tuple[Home, Description]]:
     return found
 
 
-def running_cluster(name: str | None) -> tuple[Home, Description]:
+def running_cluster(name: str | None) -> tuple[Home, ClusterFile]:
     """Return the running cluster `name`. None selects the only running cluster. Raises ClusterError."""
     running = {description.name: (home, description) for home, description in clusters() if home.is_running}
     if name is None and len(running) == 1:

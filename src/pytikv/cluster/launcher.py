@@ -17,7 +17,7 @@ from typing import Any, Final
 from pytikv.cluster.certificates import certificate_files, write_certificates
 from pytikv.cluster.errors import ClusterError
 from pytikv.cluster.faults import Faults
-from pytikv.cluster.home import Description, Home, choosing_ports
+from pytikv.cluster.home import ClusterFile, Home, choosing_ports
 from pytikv.cluster.members import Member, Programs, merged, pd_command, pd_settings, store_command, store_settings
 from pytikv.cluster.processes import Processes, choose_ports, is_free, reserved_ports
 from pytikv.cluster.readiness import (
@@ -47,7 +47,7 @@ class Launcher:
     def __init__(
         self,
         home: Home,
-        description: Description,
+        description: ClusterFile,
         programs: Programs,
         configs: Sequence[Mapping[str, Any]],
         timeout: float,

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pytikv
 from pytikv.cluster.binaries import find_binaries
 from pytikv.cluster.errors import ClusterError
-from pytikv.cluster.home import Description, Home, choosing_ports
+from pytikv.cluster.home import ClusterFile, Home, choosing_ports
 from pytikv.cluster.launcher import Launcher
 from pytikv.cluster.members import Member, Programs, find_name
 from pytikv.cluster.processes import place, reserved_ports
@@ -151,7 +151,7 @@ class LocalCluster:
             self.launcher.plan_proxy(member)
         self.launcher.spawn(member)
 
-    def _describe(self, home: Home) -> Description:
+    def _describe(self, home: Home) -> ClusterFile:
         """Return the description that a named cluster has, or a new description.
 
         Raises ClusterError for contradictions.
@@ -170,7 +170,7 @@ class LocalCluster:
                 raise ClusterError(f"cluster {known.name} has {option} {has}, not {wanted}; choose another name")
         return known
 
-    def _new(self, home: Home) -> Description:
+    def _new(self, home: Home) -> ClusterFile:
         pds, stores, address = self._pds or 1, self._stores or 3, self._address
         members = [
             Member("pd" if pds == 1 else f"pd-{n + 1}", address(_PD_PORT, 2 * n), address(_PD_PORT + 1, 2 * n))
@@ -178,7 +178,7 @@ class LocalCluster:
         ]
         members += [Member(f"store-{n + 1}", address(_STORE_PORT, n), address(_STATUS_PORT, n)) for n in range(stores)]
         certificates = str(home.path / "tls") if self._tls else ""
-        return Description(
+        return ClusterFile(
             home.path.name,
             self._name is None,
             self._api_version or "1",
@@ -191,7 +191,7 @@ class LocalCluster:
         """Return the preferred address of server `number` (from 0). Port 0 means any port."""
         return f"127.0.0.1:{0 if self._port_offset is None else first + number + self._port_offset}"
 
-    def _programs(self, description: Description) -> Programs:
+    def _programs(self, description: ClusterFile) -> Programs:
         """Return the programs to start. A named cluster keeps the kind of servers that created its data."""
         if self._binaries:
             description.binaries = "" if self._binaries is True else os.path.abspath(os.path.expanduser(self._binaries))

@@ -14,7 +14,7 @@ from typing import Any, Final
 from pytikv.client.regions.leader_probe import Channel, probe_leader
 from pytikv.cluster.certificates import certificate_files
 from pytikv.cluster.errors import ClusterError
-from pytikv.cluster.home import Description
+from pytikv.cluster.home import ClusterFile
 from pytikv.cluster.members import Member
 from pytikv.cluster.readiness import missing_replicas, store_of
 from pytikv.codec.address import split_address
@@ -49,7 +49,7 @@ class Report:
     problems: tuple[str, ...]
 
 
-def report(description: Description) -> Report:
+def report(description: ClusterFile) -> Report:
     """Return the state of a cluster. If PD is down, only the state of the processes is known."""
     pages, addresses = Pages(description.certificates), description.pd_addresses
     problems = [f"{one.name} is {one.state}" for one in description.members if one.state != "running"]
@@ -72,7 +72,7 @@ def report(description: Description) -> Report:
     return Report(description.name, description.url, servers, regions["count"], (*problems, *filter(None, [lacking])))
 
 
-def _servers(description: Description, stores: Mapping[str, Any]) -> tuple[ServerReport, ...]:
+def _servers(description: ClusterFile, stores: Mapping[str, Any]) -> tuple[ServerReport, ...]:
     return tuple(_server(member, stores) for member in description.members)
 
 
@@ -154,7 +154,7 @@ class Pages:
 _PROBE_S: Final = 2.0
 
 
-def add_leaders(regions: Sequence[dict[str, Any]], description: Description, ids: Mapping[str, int]) -> None:
+def add_leaders(regions: Sequence[dict[str, Any]], description: ClusterFile, ids: Mapping[str, int]) -> None:
     """Fill in the leaders that are missing in PD's `regions`, by asking the running stores.
 
     `ids`: store ids by name.
@@ -169,7 +169,6 @@ def add_leaders(regions: Sequence[dict[str, Any]], description: Description, ids
 
 
 async def _ask(regions: Sequence[dict[str, Any]], addresses: Mapping[int, str], files: Mapping[str, str]) -> None:
-    # The import is here because PD usually knows all leaders.
     from pytikv.client.connections.pool import ConnectionPool
 
     rt = AioRuntime()

@@ -4,8 +4,6 @@
 commands, in parts of limited size.
 """
 
-# ruff: noqa: D102 (see `RawBackend`)
-
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence

@@ -272,7 +272,6 @@ class EmbeddedView:
         return self._store.open_feed(self.rt, self._flushes, sync=self._is_durable)
 
     def watched_stores(self, *, any_version: bool) -> Stores:
-        """See `TxnBackend`."""
         from pytikv.client.watch.stores import OneStore
 
         return OneStore(self.open_feed)

@@ -19,7 +19,6 @@ Work on more than `INLINE_KEYS` keys and on ranges runs in another thread. After
 ClientClosed.
 """
 
-# ruff: noqa: D102 (see `TxnBackend`)
 from __future__ import annotations
 
 import contextlib

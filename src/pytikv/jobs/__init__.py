@@ -22,7 +22,7 @@ need no channel besides the executor.
 |---|---|
 | `arguments`, `errors` | what callers pass and catch |
 | `engine` | `Job`: opens the ledger, runs all parts, and finishes |
-| `parts`, `cutting` | `Part` and `Record`; key ranges as parts |
+| `parts`, `cutting` | `JobPart` and `Record`; key ranges as parts |
 | `ledgers` | the interface of ledgers; those in memory and in a file |
 | `stored`, `slots` | the ledger in the store, `list_jobs`, `limit_job` and `cancel_job`; what a step reads and writes |
 | `stored_kinds`, `status` | the ledgers of `once=True`, of a single call and for the list; what `list_jobs` returns |

@@ -29,7 +29,7 @@ from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.jobs import detached, fence, worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.gate import Gate
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 from pytikv.jobs.turns import Ended, Order, Turn, Work
 from pytikv.jobs.worker import OTHER_PYTIKV, UNKNOWN_VERSION
 from pytikv.rt.caller import CallerRuntime
@@ -38,7 +38,7 @@ from pytikv.rt.shared import SharedFuture
 
 T = TypeVar("T")
 
-Report = Callable[[Part, Sequence[Any]], bool]
+Report = Callable[[JobPart, Sequence[Any]], bool]
 
 logger: Final = logging.getLogger("pytikv")
 

@@ -17,7 +17,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.parallel_reads import ParallelReads
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 
 Spans = Sequence[tuple[bytes, bytes]]
 """Half-open ranges of keys in ascending order, which do not overlap. An empty end means no limit."""
@@ -52,15 +52,15 @@ class Within:
                 yield low, high
 
 
-def parts_between(borders: Sequence[bytes]) -> list[Part]:
+def parts_between(borders: Sequence[bytes]) -> list[JobPart]:
     """Return the parts between ascending borders. Neighbours are joined if there would be more than `MAX_PARTS`."""
     starts = borders[:-1]
     starts = starts[:: -(-len(starts) // MAX_PARTS) or 1]
     ends = [*starts[1:], *borders[-1:]]
-    return [Part(number, start, end) for number, (start, end) in enumerate(zip(starts, ends, strict=False))]
+    return [JobPart(number, start, end) for number, (start, end) in enumerate(zip(starts, ends, strict=False))]
 
 
-async def cut(db: AsyncTransactionClient, spans: Spans) -> list[Part]:
+async def cut(db: AsyncTransactionClient, spans: Spans) -> list[JobPart]:
     """Return parts that cover some spans, one for each region. `Within` gives the spans of a part."""
     if not spans:
         return []
@@ -80,13 +80,18 @@ async def cut(db: AsyncTransactionClient, spans: Spans) -> list[Part]:
 
 
 async def refine(
-    db: AsyncTransactionClient, spans: Spans, parts: Sequence[Part], least_keys: int, unit: str = "rows", stage: int = 0
-) -> list[Part]:
+    db: AsyncTransactionClient,
+    spans: Spans,
+    parts: Sequence[JobPart],
+    least_keys: int,
+    unit: str = "rows",
+    stage: int = 0,
+) -> list[JobPart]:
     """Return all parts, after splitting the unfinished parts of `stage` if they are too few for several workers.
 
     A new part has at least `least_keys` keys, unless it is the last one of its region, or was cut from a long list of
     spans. Existing parts keep their numbers and their progress, and new parts are appended. `unit` is the entry of
-    `Part.counts` that counts keys.
+    `JobPart.counts` that counts keys.
     """
     unfinished = [part for part in parts if not part.is_done and part.stage == stage]
     if not 0 < len(unfinished) < ENOUGH_PARTS:
@@ -101,12 +106,12 @@ async def refine(
         sizes = [*[stride] * len(borders), count - stride * len(borders)]
         refined[part.number] = part._replace(end=ends[0], size=part.counts.get(unit, 0) + sizes[0])
         for start, end, size in zip(borders, ends[1:], sizes[1:], strict=True):
-            refined.append(Part(len(refined), start, end, part.name, size, stage=stage))
+            refined.append(JobPart(len(refined), start, end, part.name, size, stage=stage))
     return refined
 
 
 async def _sample(
-    snapshot: AsyncSnapshot, spans: Spans, stride: int, most: int, part: Part
+    snapshot: AsyncSnapshot, spans: Spans, stride: int, most: int, part: JobPart
 ) -> tuple[list[bytes], int, int]:
     """Scan the rest of a part. Return fewer than `most` borders, the keys between two borders, and the key count.
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.jobs.crews import Crew
 from pytikv.jobs.ledgers import Ledger, State
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 from pytikv.jobs.turns import Order
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
@@ -69,19 +69,19 @@ class Tally:
     """
 
     def __init__(self) -> None:
-        self.parts: list[Part] = []
+        self.parts: list[JobPart] = []
         self.counts = Counter[str]()
-        self.latest = Part(0)
+        self.latest = JobPart(0)
         self._unfinished: list[tuple[bytes, int]] = []
         self._finished_up_to = b""
 
-    def begin(self, parts: list[Part], stage: int) -> None:
+    def begin(self, parts: list[JobPart], stage: int) -> None:
         """Start a stage with the parts from the ledger."""
         self.parts = list(parts)
         self._unfinished = sorted(((part.start, part.number) for part in parts if part.stage == stage), reverse=True)
         self._finished_up_to = b""
 
-    def update(self, part: Part) -> None:
+    def update(self, part: JobPart) -> None:
         """Record the new state of a part."""
         self.counts.update(part.counts)
         self.counts.subtract(self.parts[part.number].counts)
@@ -166,7 +166,7 @@ class Dispatch:
                 heapq.heappush(self._waiting, (part.start, part.number))
             self._wake()
 
-    def _report(self, part: Part, results: Sequence[Any]) -> bool:
+    def _report(self, part: JobPart, results: Sequence[Any]) -> bool:
         """Record the progress of a turn. Return whether the turn may go on."""
         self._tally.update(part)
         self._ledger.note(part)

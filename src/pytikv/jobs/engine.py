@@ -18,7 +18,7 @@ from pytikv.jobs.crews import Crew, hired
 from pytikv.jobs.dispatch import Dispatch, Tally
 from pytikv.jobs.errors import JobCancelled, JobFinished, WorkerFailed
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State, terms_of
-from pytikv.jobs.parts import Part, Record
+from pytikv.jobs.parts import JobPart, Record
 from pytikv.jobs.turns import Work
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
@@ -67,11 +67,11 @@ class Job:
     clients: Sequence[Any]
     ledger: Ledger
     work: Work
-    plan: Callable[[], Awaitable[list[Part]]]
+    plan: Callable[[], Awaitable[list[JobPart]]]
     _: dataclasses.KW_ONLY
-    extend: Callable[[list[Part]], list[Part]] | None = None
-    refine: Callable[[list[Part]], Awaitable[list[Part]]] | None = None
-    finish: Callable[[list[Part]], Awaitable[object]] | None = None
+    extend: Callable[[list[JobPart]], list[JobPart]] | None = None
+    refine: Callable[[list[JobPart]], Awaitable[list[JobPart]]] | None = None
+    finish: Callable[[list[JobPart]], Awaitable[object]] | None = None
     executor: Executor | None = None
     jobs: int = 1
     rate: float | None = None
@@ -94,7 +94,7 @@ class Job:
         check_rate(self.rate, self.ledger.label.unit)
         self.record = terms_of(self.ledger)._replace(ts=self.ts, notes=self.notes, barrier=new_owner(self.ts))
 
-    async def run(self) -> list[Part] | None:
+    async def run(self) -> list[JobPart] | None:
         """Do the job with the runtime of its first client. Return its parts, or None if another caller has finished it.
 
         After an error or a cancellation, the finished steps stay, and no turn is still running. Raises the first error
@@ -103,7 +103,7 @@ class Job:
         """
         return await self._run(runtime_of_client(self.clients[0]))
 
-    def run_blocking(self) -> list[Part] | None:
+    def run_blocking(self) -> list[JobPart] | None:
         """Like `run`, for a blocking work function on blocking clients.
 
         The job gets a runtime of its own. So the work function, the ledger, `plan`, `finish` and the callbacks may all
@@ -113,7 +113,7 @@ class Job:
         with contextlib.closing(CallerRuntime()) as rt:
             return rt.run(self._run(rt))
 
-    async def _run(self, rt: Runtime) -> list[Part] | None:
+    async def _run(self, rt: Runtime) -> list[JobPart] | None:
         try:
             return await self._run_and_close(rt)
         except JobFinished:
@@ -135,7 +135,7 @@ class Job:
         elif error.retryable:
             error.args = (f"{error}: call again to finish the job",)
 
-    async def _run_and_close(self, rt: Runtime) -> list[Part]:
+    async def _run_and_close(self, rt: Runtime) -> list[JobPart]:
         found = await self.ledger.load()
         if found is not None:
             self.record = found.record._replace(life=self.record.life, options=self.record.options)
@@ -175,7 +175,7 @@ class Job:
         self.record = state.record
         return state
 
-    async def _do_parts(self, rt: Runtime, crew: Crew, state: State) -> list[Part]:
+    async def _do_parts(self, rt: Runtime, crew: Crew, state: State) -> list[JobPart]:
         while True:
             await Dispatch(rt, crew, self.ledger, state, self.tally, self.turn_s, self._report, self.least_units).run()
             parts = await self.ledger.confirm(self.tally.parts)

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, Protocol
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.fence import NO_FENCE, Fence
-from pytikv.jobs.parts import Label, Part, Record
+from pytikv.jobs.parts import JobPart, Label, Record
 from pytikv.jobs.slots import Slot
 
 FORMAT: Final = 1
@@ -22,7 +22,7 @@ class State(NamedTuple):
     """A job as its ledger stores it. A part's index in `parts` is its number."""
 
     record: Record
-    parts: list[Part]
+    parts: list[JobPart]
 
 
 class Ledger(Protocol):
@@ -52,7 +52,7 @@ class Ledger(Protocol):
         """Return where the steps store a part, or None if `note` does that."""
         ...
 
-    def note(self, part: Part) -> None:
+    def note(self, part: JobPart) -> None:
         """Remember the progress of a part: after each step in the caller, and after each turn of a worker."""
         ...
 
@@ -60,7 +60,7 @@ class Ledger(Protocol):
         """Return the record, whose rate another program may have changed. Raises JobCancelled, JobFinished."""
         ...
 
-    async def confirm(self, parts: list[Part]) -> list[Part]:
+    async def confirm(self, parts: list[JobPart]) -> list[JobPart]:
         """Return the job's parts after this call has finished those it knew of. Another caller may have added some."""
         ...
 
@@ -90,26 +90,21 @@ class MemoryLedger:
         self.identity = identity
 
     async def load(self) -> State | None:
-        """See `Ledger.load`."""
         return None
 
     async def begin(self, state: State, found: State | None) -> State:
-        """See `Ledger.begin`."""
         return state
 
     def slot(self, number: int) -> Slot | None:
-        """See `Ledger.slot`."""
         return None
 
-    def note(self, part: Part) -> None:
+    def note(self, part: JobPart) -> None:
         """See `Ledger.note`."""
 
     async def poll(self, record: Record) -> Record:
-        """See `Ledger.poll`."""
         return record
 
-    async def confirm(self, parts: list[Part]) -> list[Part]:
-        """See `Ledger.confirm`."""
+    async def confirm(self, parts: list[JobPart]) -> list[JobPart]:
         return parts
 
     async def close(self) -> None:
@@ -147,7 +142,7 @@ class FileLedger(MemoryLedger):
         try:
             first = json.loads(lines[0])
             if first.get("format", FORMAT) == FORMAT:
-                parts = {part.number: part for part in map(Part.from_json, map(json.loads, lines[1:]))}
+                parts = {part.number: part for part in map(JobPart.from_json, map(json.loads, lines[1:]))}
                 return State(Record.from_json(first), [parts[number] for number in sorted(parts)])
         except (ValueError, TypeError, LookupError, AttributeError):
             raise InvalidArgument(f"{self._path} is not the file of a job: delete it, or choose another") from None
@@ -157,7 +152,6 @@ class FileLedger(MemoryLedger):
         )
 
     async def load(self) -> State | None:
-        """See `Ledger.load`."""
         state = self.read()
         if state is None:
             return None
@@ -169,7 +163,6 @@ class FileLedger(MemoryLedger):
         return reason_to_restart(record, terms_of(self), restart, what)
 
     async def begin(self, state: State, found: State | None) -> State:
-        """See `Ledger.begin`."""
         self.write(state)
         return state
 
@@ -183,13 +176,11 @@ class FileLedger(MemoryLedger):
             os.fsync(file.fileno())
         draft.replace(self._path)
 
-    def note(self, part: Part) -> None:
-        """See `Ledger.note`."""
+    def note(self, part: JobPart) -> None:
         with self._path.open("a", encoding="utf-8") as file:
             file.write(json.dumps(part.to_json()) + "\n")
 
     async def close(self) -> None:
-        """See `Ledger.close`."""
         self.remove()
 
     def remove(self) -> None:

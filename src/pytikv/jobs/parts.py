@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 
-class Part(NamedTuple):
+class JobPart(NamedTuple):
     """A piece of a job that one worker does at a time, with its progress.
 
     Attributes:
@@ -37,7 +37,7 @@ class Part(NamedTuple):
     updated_ts: int = 0
     stage: int = 0
 
-    def moved(self, position: bytes | None, *, is_done: bool = False, **counts: int) -> Part:
+    def moved(self, position: bytes | None, *, is_done: bool = False, **counts: int) -> JobPart:
         """Return the part after a step, with the step's `counts` added."""
         sums = {**self.counts, **{name: self.counts.get(name, 0) + count for name, count in counts.items()}}
         return self._replace(position=position, is_done=is_done, counts=sums)
@@ -53,13 +53,13 @@ class Part(NamedTuple):
         return {**self._asdict(), "start": self.start.hex(), "end": self.end.hex(), "position": position}
 
     @staticmethod
-    def from_json(held: Mapping[str, Any]) -> Part:
+    def from_json(held: Mapping[str, Any]) -> JobPart:
         """Undo `to_json`. Members of later versions are ignored."""
-        known = {name: held[name] for name in Part._fields if name in held}
+        known = {name: held[name] for name in JobPart._fields if name in held}
         for name in ("start", "end", "position"):
             if known.get(name) is not None:
                 known[name] = bytes.fromhex(known[name])
-        return Part(**known)
+        return JobPart(**known)
 
 
 class Label(NamedTuple):
@@ -69,7 +69,7 @@ class Label(NamedTuple):
         name: Identifies the job in its store, and is what users type, such as "build:user.age".
         kind: The operation, such as "build".
         subject: What it works on, in words.
-        unit: The entry of `Part.counts` that measures progress and rate.
+        unit: The entry of `JobPart.counts` that measures progress and rate.
         table: The name of its table, if it has one.
     """
 
@@ -148,7 +148,7 @@ class Record(NamedTuple):
         return Record(**known)
 
 
-def totals(parts: Iterable[Part]) -> Counter[str]:
+def totals(parts: Iterable[JobPart]) -> Counter[str]:
     """Return the sums of the parts' counts."""
     sums = Counter[str]()
     for part in parts:
@@ -156,7 +156,7 @@ def totals(parts: Iterable[Part]) -> Counter[str]:
     return sums
 
 
-def units_left(parts: Sequence[Part], unit: str) -> int | None:
+def units_left(parts: Sequence[JobPart], unit: str) -> int | None:
     """Estimate the units that remain, or return None if that is impossible.
 
     A part without a size is assumed to be as large as the average finished part of its stage.

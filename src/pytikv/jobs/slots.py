@@ -57,7 +57,7 @@ from pytikv.client.txn.reads.restores import RESERVED_PREFIX
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined, StorageError, format_key
 from pytikv.jobs.errors import JobCancelled, JobFinished
-from pytikv.jobs.parts import Part, Record
+from pytikv.jobs.parts import JobPart, Record
 
 T = TypeVar("T")
 
@@ -67,7 +67,7 @@ _NO_MARKER: Final[Mapping[str, Any]] = {"operation": "job", "source": "", "spans
 """Added to every stored value. A restore reads each reserved key as a marker, and one without spans blocks nothing."""
 
 
-def encode(one: Record | Part) -> bytes:
+def encode(one: Record | JobPart) -> bytes:
     """Return the value to store."""
     return value_of(one.to_json())
 
@@ -118,13 +118,13 @@ class Directory(NamedTuple):
         """Return the prefix of the keys of a job's attachments."""
         return self.head + b"attachment/%016x/" % run
 
-    def encode_part(self, part: Part) -> bytes:
+    def encode_part(self, part: JobPart) -> bytes:
         """Return the value to store."""
         return encode(_with_keys(part, lambda key: key[len(self.base) :]))
 
-    def decode_part(self, key: bytes, value: bytes) -> Part:
+    def decode_part(self, key: bytes, value: bytes) -> JobPart:
         """Undo `encode_part`."""
-        return _with_keys(decode(key, value, Part.from_json), lambda rest: self.base + rest)
+        return _with_keys(decode(key, value, JobPart.from_json), lambda rest: self.base + rest)
 
     def _decode_record(self, key: bytes, value: bytes) -> Record:
         record = decode(key, value, Record.from_json)
@@ -144,7 +144,7 @@ class Directory(NamedTuple):
         """Return all records, in the order of their names."""
         return [self._decode_record(key, value) async for key, value in txn.scan_prefix(self.record_key(""))]
 
-    async def read_parts(self, txn: Reader, run: int) -> list[Part]:
+    async def read_parts(self, txn: Reader, run: int) -> list[JobPart]:
         """Return the parts of a job, in the order of their numbers."""
         return [self.decode_part(key, value) async for key, value in txn.scan_prefix(self.parts_head(run))]
 
@@ -170,7 +170,7 @@ RESERVED: Final = Directory(RESERVED_PREFIX + b"running/")
 """The directory of all other jobs. Backups and copies leave it out."""
 
 
-def _with_keys(part: Part, convert: Callable[[bytes], bytes]) -> Part:
+def _with_keys(part: JobPart, convert: Callable[[bytes], bytes]) -> JobPart:
     position = None if part.position is None else convert(part.position)
     return part._replace(start=convert(part.start), end=convert(part.end), position=position)
 
@@ -197,7 +197,7 @@ class Slot(NamedTuple):
         """The key of the part."""
         return self.directory.parts_head(self.run) + b"%08x" % self.number
 
-    async def read(self, txn: AsyncTransaction) -> Part:
+    async def read(self, txn: AsyncTransaction) -> JobPart:
         """Return the part, which another worker may have advanced, finished or shortened. Raises JobCancelled."""
         value = await (txn.get_for_update(self.key) if txn.is_pessimistic else txn.get(self.key))
         if value is not None:
@@ -205,7 +205,7 @@ class Slot(NamedTuple):
         await self._read_record(snapshot_at(backend_of(txn), None))
         raise JobCancelled(f"job {self.name!r} has lost a part: cancel it with `pytikv jobs cancel`, and start again")
 
-    async def write(self, txn: AsyncTransaction, part: Part) -> None:
+    async def write(self, txn: AsyncTransaction, part: JobPart) -> None:
         """Write the part in a transaction, with the transaction's start as its `updated_ts`."""
         await write_all(txn, {self.key: self.directory.encode_part(part._replace(updated_ts=int(txn.start_ts)))})
 

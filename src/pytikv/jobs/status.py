@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pytikv.jobs.parts import Label, Part, Record, totals, units_left
+from pytikv.jobs.parts import JobPart, Label, Record, totals, units_left
 from pytikv.types import Timestamp
 
 
@@ -45,7 +45,7 @@ class JobStatus(NamedTuple):
         return self.units_left / min(self.speed, self.rate or self.speed)
 
 
-def status_of(record: Record, parts: list[Part], now_ts: int) -> JobStatus:
+def status_of(record: Record, parts: list[JobPart], now_ts: int) -> JobStatus:
     """Return the progress of a job at a timestamp."""
 
     def seconds(since: int, until: int) -> float:

@@ -23,7 +23,7 @@ from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.errors import RestoreUnfinished
 from pytikv.jobs.fence import NO_FENCE, Fence, noted_directories
 from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
-from pytikv.jobs.parts import Label, Part, Record, totals
+from pytikv.jobs.parts import JobPart, Label, Record, totals
 from pytikv.jobs.slots import LOST_COMMITS, RESERVED, Directory, Slot, change, encode
 from pytikv.jobs.status import JobStatus, status_of
 
@@ -80,7 +80,6 @@ class StoreLedger(MemoryLedger):
         """The job that this call cannot continue, and why."""
 
     async def load(self) -> State | None:
-        """See `Ledger.load`."""
         snapshot = snapshot_at(backend_of(self._db), None)
         record = await self._directory.read_record(snapshot, self.label.name)
         if record is None or not self._continues(record):
@@ -98,7 +97,6 @@ class StoreLedger(MemoryLedger):
         return not reason
 
     async def begin(self, state: State, found: State | None) -> State:
-        """See `Ledger.begin`."""
         # The job's own keys are no data, so they do not count for the outcome of an error.
         begun = await uncounted(change(self._db, functools.partial(self._enter, state, found)))
         self._run = begun.record.run
@@ -124,11 +122,13 @@ class StoreLedger(MemoryLedger):
         await txn.put(directory.record_key(name), encode(record))
         return State(record, parts)
 
-    async def _write_parts(self, txn: AsyncTransaction, run: int, parts: list[Part]) -> None:
+    async def _write_parts(self, txn: AsyncTransaction, run: int, parts: list[JobPart]) -> None:
         name, directory = self.label.name, self._directory
         await write_all(txn, {Slot(name, run, one.number, directory).key: directory.encode_part(one) for one in parts})
 
-    async def _recut(self, txn: AsyncTransaction, run: int, old: list[Part], new: list[Part]) -> list[Part] | None:
+    async def _recut(
+        self, txn: AsyncTransaction, run: int, old: list[JobPart], new: list[JobPart]
+    ) -> list[JobPart] | None:
         """Store parts that were cut smaller, and return them. Return None if a worker has advanced one meanwhile."""
         changed = [part for part in new if part.number >= len(old) or part != old[part.number]]
         slots = {part.number: Slot(self.label.name, run, part.number, self._directory) for part in changed}
@@ -139,16 +139,13 @@ class StoreLedger(MemoryLedger):
         return new
 
     def slot(self, number: int) -> Slot:
-        """See `Ledger.slot`."""
         return Slot(self.label.name, self._run, number, self._directory)
 
     async def poll(self, record: Record) -> Record:
-        """See `Ledger.poll`."""
         stored = await self._directory.read_record(snapshot_at(backend_of(self._db), None), self.label.name)
         return self._directory.still_running(stored, self.label.name, self._run)
 
-    async def confirm(self, parts: list[Part]) -> list[Part]:
-        """See `Ledger.confirm`."""
+    async def confirm(self, parts: list[JobPart]) -> list[JobPart]:
         snapshot = snapshot_at(backend_of(self._db), None)
         stored = await self._directory.read_record(snapshot, self.label.name)
         self._directory.still_running(stored, self.label.name, self._run)

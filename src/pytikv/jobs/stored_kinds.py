@@ -19,7 +19,7 @@ from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.detached import TIMEOUT_S, run_detached
 from pytikv.jobs.fence import Fence, note_directory
 from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
-from pytikv.jobs.parts import Label, Part, Record
+from pytikv.jobs.parts import JobPart, Label, Record
 from pytikv.jobs.slots import RESERVED, Directory, Slot, change, encode
 from pytikv.jobs.stored import MOVED, StoreLedger, end_job, forget_abandoned, forget_job
 
@@ -81,7 +81,6 @@ class OnceLedger(StoreLedger):
         await uncounted(change(self._db, move))
 
     async def close(self) -> None:
-        """See `Ledger.close`."""
 
         async def finish(txn: AsyncTransaction) -> None:
             record = await self._directory.lock_record(txn, self.label.name)
@@ -113,7 +112,6 @@ class CallLedger(StoreLedger):
         await self.abandon()
 
     async def abandon(self) -> None:
-        """See `Ledger.abandon`."""
         await run_detached(backend_of(self._db).rt, functools.partial(forget_job, self._db, self.label.name))
 
 
@@ -135,8 +133,8 @@ class Summary:
         self._units = units
         self._run: int | None = None
 
-    def _part(self) -> Part:
-        return Part(0, size=self._size, counts={self._label.unit: self._units()})
+    def _part(self) -> JobPart:
+        return JobPart(0, size=self._size, counts={self._label.unit: self._units()})
 
     async def begin(self, rate: float | None) -> None:
         """List the job."""
@@ -195,12 +193,10 @@ class SummaryLedger(MemoryLedger):
         self._summary = Summary(core_of(db), label, size, units)
 
     async def begin(self, state: State, found: State | None) -> State:
-        """See `Ledger.begin`."""
         self._rt.run(self._summary.begin(state.record.rate))
         return state
 
     async def poll(self, record: Record) -> Record:
-        """See `Ledger.poll`."""
         return self._rt.run(self._summary.poll(record))
 
     def withdraw(self) -> None:

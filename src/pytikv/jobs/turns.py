@@ -10,14 +10,14 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import core_of
 from pytikv.jobs.fence import NO_FENCE, Fence
 from pytikv.jobs.gate import Gate
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 from pytikv.jobs.slots import Slot
 
 
 class Order(NamedTuple):
     """What the caller asks of a turn. `Turn` describes the fields."""
 
-    part: Part
+    part: JobPart
     slot: Slot | None
     ts: int | None
     allowance: int | None
@@ -35,7 +35,7 @@ class Order(NamedTuple):
 class Ended(NamedTuple):
     """How a turn has ended. `worker` tells the workers of an executor apart."""
 
-    part: Part
+    part: JobPart
     units: int
     results: list[Any]
     error: BaseException | None = None
@@ -62,7 +62,7 @@ class Turn:
         order: Order,
         clients: Sequence[Any],
         now: Callable[[], float],
-        on_step: Callable[[Part, Sequence[Any]], bool] | None = None,
+        on_step: Callable[[JobPart, Sequence[Any]], bool] | None = None,
         gate: Gate | None = None,
     ) -> None:
         self.clients = clients
@@ -97,7 +97,7 @@ class Turn:
             return contextlib.nullcontext()
         return self._gate.alone(takes_locks=True) if takes_locks else self._gate.among_readers()
 
-    def advance(self, part: Part, units: int, *results: Any) -> None:
+    def advance(self, part: JobPart, units: int, *results: Any) -> None:
         """Report a step that is committed or written: the part after it, and the units that count for the rate.
 
         The caller's `on_result` gets each of `results`. They must be picklable, and no ledger keeps them.

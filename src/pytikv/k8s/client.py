@@ -28,7 +28,7 @@ from pytikv.k8s.kubeconfig import find_access
 from pytikv.k8s.operators import Generation, Operator, OperatorV1, OperatorV2
 from pytikv.k8s.plan import (
     DEFAULT_VERSION,
-    Plan,
+    ClusterPlan,
     checked_count,
     checked_overrides,
     image_tag,
@@ -190,7 +190,7 @@ class AsyncOperatorClient:
         check_name(name, "the cluster's name", chosen.name_limit)
         volume_bytes(pd_storage, "pd_storage")
         store_config(tikv_config, storage, api_version)  # checks these options before the overrides change them
-        plan = Plan(
+        plan = ClusterPlan(
             name=name,
             version=image_tag(version),
             pd=checked_count(pd, "pd"),

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, Literal, Protocol, TypeVar
 from pytikv.errors import InvalidArgument, Outcome, TikvError, UnsupportedByServer
 from pytikv.k8s.configs import setting
 from pytikv.k8s.errors import Forbidden, NotFound, NotInstalled
-from pytikv.k8s.plan import Plan, Settings, check_scale_in, overridden
+from pytikv.k8s.plan import ClusterPlan, Settings, check_scale_in, overridden
 from pytikv.k8s.resource import PersistentVolume, PersistentVolumeClaim, Pod, Resource
 from pytikv.k8s.resources import AsyncResources
 from pytikv.k8s.state import ClusterState, judge_groups, judge_tidb_cluster
@@ -51,7 +51,7 @@ class Operator(ABC):
         """Return a cluster. Raises NotFound."""
 
     @abstractmethod
-    async def create(self, plan: Plan) -> None:
+    async def create(self, plan: ClusterPlan) -> None:
         """Create a cluster. Raises AlreadyExists."""
 
     @abstractmethod
@@ -102,7 +102,7 @@ class OperatorV1(Operator):
     async def state(self, name: str) -> ClusterState:
         return judge_tidb_cluster(await self._resources(TidbCluster).get(name))
 
-    async def create(self, plan: Plan) -> None:
+    async def create(self, plan: ClusterPlan) -> None:
         pd = PdSpec(replicas=plan.pd, requests={"storage": plan.pd_storage}, config=plan.pd_config or "")
         tikv = TikvSpec(replicas=plan.tikv, requests={"storage": plan.storage}, config=plan.tikv_config or "")
         pd.storage_class_name = tikv.storage_class_name = plan.storage_class
@@ -225,7 +225,7 @@ class OperatorV2(Operator):
         cluster = await self._resources(Cluster).get(name)
         return judge_groups(cluster, await self._groups_of(name))
 
-    async def create(self, plan: Plan) -> None:
+    async def create(self, plan: ClusterPlan) -> None:
         cluster = Cluster.named(plan.name)
         cluster.raw["spec"] = {"tlsCluster": {"enabled": True}} if plan.tls else {}
         members = _new_group(PDGroup, plan, plan.pd, plan.pd_storage, plan.pd_config)
@@ -370,7 +370,7 @@ def _belongs(group: Group, cluster: Cluster) -> bool:
     return group.spec.cluster.name == cluster.name and group.namespace == cluster.namespace
 
 
-def _new_group(kind: type[Group], plan: Plan, replicas: int, storage: str, config: Settings) -> Group:
+def _new_group(kind: type[Group], plan: ClusterPlan, replicas: int, storage: str, config: Settings) -> Group:
     """Return a group with the cluster's name, so that PD's service is NAME-pd as with operator v1."""
     group = kind.named(plan.name)
     group.spec.cluster.name = plan.name

@@ -27,7 +27,7 @@ Settings = str | Mapping[str, Any] | None
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class ClusterPlan:
     """The options of a new cluster."""
 
     name: str
@@ -61,7 +61,7 @@ def _as_dict(value: object) -> dict[Any, Any]:
     return dict(value)
 
 
-def overridden(resource: R, patch: object, plan: Plan) -> R:
+def overridden(resource: R, patch: object, plan: ClusterPlan) -> R:
     """Return a new object after a merge patch, which also merges configurations. Raises InvalidArgument."""
     if not isinstance(patch, Mapping):
         raise InvalidArgument(f"overrides for {resource.kind} must be a mapping, not {type(patch).__name__}")
@@ -78,7 +78,7 @@ def overridden(resource: R, patch: object, plan: Plan) -> R:
     return type(resource)(raw)
 
 
-def _complete_stores(stores: dict[str, Any], plan: Plan) -> None:
+def _complete_stores(stores: dict[str, Any], plan: ClusterPlan) -> None:
     """Add what `store_config` finds missing. This comes last, so that no patch can drop it or make it wrong."""
     config = store_config(stores.get("config"), _data_size(stores) or plan.storage, plan.api_version)
     if config:

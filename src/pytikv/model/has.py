@@ -55,11 +55,9 @@ class Has(Relation):
         return in_query([outer._queries.types.of(field) for field in own], source, may_only_ask=True)
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         self._refuse()
 
     def subjects(self) -> Iterable[Subject]:
-        """See `Condition`."""
         self._refuse()
 
     def _refuse(self) -> NoReturn:

@@ -26,7 +26,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
 from pytikv.model.queries.language.arguments import checked_fields, checked_function
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.storage.dispatch import in_client, iterate_async, iterate_blocking
 from pytikv.model.storage.layout import Span
@@ -140,7 +140,7 @@ def part_pages(
     return RowPages(db.snapshot(part.ts), table.rows, part_plan(table, part), Query(where=checked_function(where)))
 
 
-def part_plan(table: Table[Any], part: TablePart) -> Plan:
+def part_plan(table: Table[Any], part: TablePart) -> QueryPlan:
     """Return the plan that reads a part. Raises InvalidArgument."""
     if (part.table, part.fingerprint) != (table.name, table.schema.fingerprint):
         raise InvalidArgument(

@@ -80,14 +80,14 @@ from pytikv.model.storage.dispatch import (
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.stored_rows import StoredRows
-from pytikv.model.storage.table_schema import FieldSpec, Index, KeySpec, TableSchema, table_schema, warn_of_tuple
+from pytikv.model.storage.table_schema import DeclaredTable, FieldSpec, Index, KeySpec, table_schema, warn_of_tuple
 from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.whole_table import TableUpkeep
 
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection
-    from pytikv.model.schemas.schema import Schema
+    from pytikv.model.schemas.schema import StoredSchema
 
 __all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 
@@ -189,7 +189,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         indexes = {"unique": declared_indexes(records, unique), "index": declared_indexes(records, index)}
         place: dict[str, Any] = {"name": name, "key": key, "shards": shards, "keys": keys, "prefix": prefix}
         shape = {**place, **indexes, "groups": groups, "expires": expires, "checks": declared_checks(records, checks)}
-        self.schema: TableSchema = table_schema(records=records, **shape)
+        self.schema: DeclaredTable = table_schema(records=records, **shape)
         self.cls, self.version = cls, version
         chosen, is_text = records.default_codec if codec is None else codec, self.schema.is_text
         row_codec = RowCodec(records, chosen, version=version, renamed=renamed, compress=compress, plain=is_text)
@@ -502,7 +502,7 @@ def _reduced(relations: Relations, arguments: dict[str, Any]) -> tuple[Any, ...]
     return _rows_of, (family, own[0] if own else arguments)
 
 
-def _bound(relations: Relations, arguments: dict[str, Any], schema: Schema) -> Rows[Any]:
+def _bound(relations: Relations, arguments: dict[str, Any], schema: StoredSchema) -> Rows[Any]:
     """Return a table's rows under a stored schema. Raises SchemaError."""
     from pytikv.model.managed.binding import bound
 

@@ -8,7 +8,6 @@ in their repositories, so the names and type parameters here must stay.
 # These classes refuse arguments that their bases accept, and have no code.
 # mypy: disable-error-code="override, no-overload-impl, empty-body, assignment"
 # pyright: reportIncompatibleMethodOverride=false, reportNoOverloadImplementation=false
-# ruff: noqa: D102 (editors show the docstrings of the bases)
 
 from __future__ import annotations
 

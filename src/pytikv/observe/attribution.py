@@ -30,7 +30,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.observe.rpc_facts import server_time_of_step
-from pytikv.observe.telemetry import CallRecord, Step
+from pytikv.observe.telemetry import CallRecord, CallStep
 
 
 class Part(enum.Enum):
@@ -76,7 +76,7 @@ class Call(NamedTuple):
     method: str
     began: float
     ended: float | None
-    steps: Sequence[Step] = ()
+    steps: Sequence[CallStep] = ()
 
     @classmethod
     def of(cls, record: CallRecord, number: int = 0, parent: int | None = None) -> Call:
@@ -216,7 +216,9 @@ def _divide(call: Call, span: Span, at: Reading, found: defaultdict[Slot, float]
         found[Slot(call.method, Part.CLIENT)] += own
 
 
-def _divide_among(method: str, steps: Sequence[Step], span: Span, at: Reading, found: defaultdict[Slot, float]) -> None:
+def _divide_among(
+    method: str, steps: Sequence[CallStep], span: Span, at: Reading, found: defaultdict[Slot, float]
+) -> None:
     begin, end = span
     slots = [(_RANKS[step.kind][0], step, _slots(method, step)) for step in steps]
     edges = {begin, end}
@@ -236,7 +238,7 @@ def _divide_among(method: str, steps: Sequence[Step], span: Span, at: Reading, f
                 found[slot] += seconds / len(first) * weight
 
 
-def _slots(method: str, step: Step) -> list[tuple[Slot, float]]:
+def _slots(method: str, step: CallStep) -> list[tuple[Slot, float]]:
     """Return what a step's time was spent on, with weights that add up to 1."""
     part = _RANKS[step.kind][1]
     slot = Slot(method, part, step.name, step.store)

@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 
 from pytikv.calls.interceptors import region_of
 from pytikv.codec import envelope
-from pytikv.observe.telemetry import Step
+from pytikv.observe.telemetry import CallStep
 from pytikv.proto import keyspacepb_pb2 as keyspacepb
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import pdpb_pb2 as pdpb
@@ -67,17 +67,17 @@ def service_of(rpc: str) -> str:
     return next((service for service, messages in _SERVICES if f"{rpc}Request" in messages), _STORES)
 
 
-def is_store_rpc(step: Step) -> bool:
+def is_store_rpc(step: CallStep) -> bool:
     """Return whether a step is an RPC to a store, not to PD."""
     return step.kind == "rpc" and service_of(step.name) == _STORES
 
 
-def region_of_step(step: Step) -> int:
+def region_of_step(step: CallStep) -> int:
     """Return the id of the region that an ``rpc`` step went to, or 0."""
     return region_of(_part(step, 0)) if service_of(step.name) == _STORES else 0
 
 
-def server_time_of_step(step: Step) -> ServerTime | None:
+def server_time_of_step(step: CallStep) -> ServerTime | None:
     """Return the times that the store reported in the response of an ``rpc`` step, or None.
 
     To save memory, callers may replace the step's bytes by this result, which later calls then return.
@@ -113,7 +113,7 @@ def _times(details: kvrpcpb.ExecDetailsV2) -> ServerTime | None:
     )
 
 
-def _part(step: Step, index: int) -> bytes:
+def _part(step: CallStep, index: int) -> bytes:
     """Return the request (0) or response (1) of a step, or empty bytes if the step does not have them."""
     pair: Any = step.detail
     part = pair[index] if step.kind == "rpc" and isinstance(pair, tuple) and len(pair) == 2 else None

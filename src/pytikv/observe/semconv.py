@@ -29,7 +29,7 @@ from pytikv.codec.address import split_address
 from pytikv.observe.redaction import without_keys
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step, server_time_of_step, service_of
 from pytikv.observe.tables import table_of
-from pytikv.observe.telemetry import CallRecord, Step
+from pytikv.observe.telemetry import CallRecord, CallStep
 
 MAX_LISTED: Final = 16
 MAX_TEXT: Final = 256
@@ -101,7 +101,7 @@ def call_attributes(record: CallRecord) -> dict[str, Value]:
     return found | _of_steps(record.steps, noted.get("region"))
 
 
-def _of_steps(steps: Sequence[Step], region: Any) -> dict[str, Value]:
+def _of_steps(steps: Sequence[CallStep], region: Any) -> dict[str, Value]:
     regions: dict[int, None] = {region: None} if isinstance(region, int) else {}
     stores: dict[str, None] = {}
     backoff_s, retries = 0.0, 0
@@ -131,7 +131,7 @@ def _one_or_many(name: str, values: list[Any]) -> dict[str, Value]:
     return {name: values[0]} if values else {}
 
 
-def step_name(step: Step) -> str:
+def step_name(step: CallStep) -> str:
     """Return the name of a step's span or event. There are few different names."""
     if step.kind == "rpc":
         return f"{service_of(step.name)}/{step.name}"
@@ -141,7 +141,7 @@ def step_name(step: Step) -> str:
     return f"{step.kind} {step.name}" if step.name and step.name != step.kind else step.kind
 
 
-def step_attributes(step: Step) -> dict[str, Value]:
+def step_attributes(step: CallStep) -> dict[str, Value]:
     """Return the attributes of a step's span or event."""
     if step.kind == "rpc":
         return _rpc_attributes(step)
@@ -162,7 +162,7 @@ def step_attributes(step: Step) -> dict[str, Value]:
     return found
 
 
-def _rpc_attributes(step: Step) -> dict[str, Value]:
+def _rpc_attributes(step: CallStep) -> dict[str, Value]:
     found: dict[str, Value] = {"rpc.system.name": "grpc", "rpc.method": step_name(step)}
     found["rpc.response.status_code"] = "OK" if step.status == "ok" else step.status
     if step.status != "ok":

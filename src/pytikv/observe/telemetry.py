@@ -41,7 +41,7 @@ MAX_STEPS: Final = 256
 logger: Final = logging.getLogger("pytikv")
 
 
-class Step(NamedTuple):
+class CallStep(NamedTuple):
     """One timed part of a call.
 
     `kind` is one of: ``rpc`` (name: the RPC, such as RawGet), ``backoff`` (name: the kind in the back-off table),
@@ -82,7 +82,7 @@ class Sink:
     def on_begin(self, record: CallRecord) -> None:
         """A call starts. The sink may store data in `record.extra`."""
 
-    def on_step(self, record: CallRecord, step: Step) -> None:
+    def on_step(self, record: CallRecord, step: CallStep) -> None:
         """A step has ended."""
 
     def on_end(self, record: CallRecord) -> None:
@@ -101,7 +101,7 @@ current_record = _current.get
 
 _sinks: tuple[Sink, ...] = ()
 _on_begin: tuple[Callable[[CallRecord], None], ...] = ()
-_on_step: tuple[Callable[[CallRecord, Step], None], ...] = ()
+_on_step: tuple[Callable[[CallRecord, CallStep], None], ...] = ()
 _on_end: tuple[Callable[[CallRecord], None], ...] = ()
 _on_frame: tuple[Callable[[int], None], ...] = ()
 _is_idle: Callable[[], bool] | None = None
@@ -131,7 +131,7 @@ class CallRecord:
     """The exception, until all sinks have seen the end. Then it is removed, to release the caller's frames."""
     attributes: dict[str, Any] | None = None
     """Facts about the call, such as start_ts, keys (their number) and mode, or None."""
-    steps: Sequence[Step] = ()
+    steps: Sequence[CallStep] = ()
     """The steps so far, ordered by their end."""
     steps_dropped: int = 0
     extra: dict[str, Any] | None = None
@@ -151,7 +151,7 @@ class CallRecord:
     ) -> None:
         """Add a finished step and pass it to the sinks."""
         # This takes half the time of Step(...).
-        step = _new_tuple(Step, (kind, name, began, ended, status, store, detail))
+        step = _new_tuple(CallStep, (kind, name, began, ended, status, store, detail))
         steps = self.steps
         if not steps:
             self.steps = [step]

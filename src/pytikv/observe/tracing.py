@@ -36,7 +36,7 @@ from pytikv.errors import ConfigError, WrongType
 from pytikv.observe import telemetry
 from pytikv.observe.log_lines import error_text
 from pytikv.observe.semconv import MAX_TEXT, call_attributes, span_name, step_attributes, step_name, target_attributes
-from pytikv.observe.telemetry import MAX_STEPS, CallRecord, Sink, Step
+from pytikv.observe.telemetry import MAX_STEPS, CallRecord, CallStep, Sink
 from pytikv.rt.locks import mutex
 
 try:
@@ -156,7 +156,7 @@ class Tracing(Sink):
         if span.is_recording():
             extra[_STATE] = _Open(span, ids, offset_s)
 
-    def on_step(self, record: CallRecord, step: Step) -> None:
+    def on_step(self, record: CallRecord, step: CallStep) -> None:
         """Add a child span or an event."""
         open_span = _state(record)
         if open_span is None:

@@ -165,7 +165,6 @@ class AioRuntime(WithoutLeases):
         return self._own_loop
 
     def check_loop(self) -> None:
-        """See `Runtime.check_loop`."""
         if asyncio.get_running_loop() is not self._loop:
             raise _wrong_loop(self._loop)
 
@@ -232,7 +231,6 @@ class AioRuntime(WithoutLeases):
         raise TimeoutError
 
     async def sleep(self, seconds: float) -> None:
-        """See `Runtime.sleep`."""
         if seconds <= 0:
             await asyncio.sleep(0)
             return
@@ -245,7 +243,6 @@ class AioRuntime(WithoutLeases):
             timer.cancel()
 
     async def gather(self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
-        """See `Runtime.gather`."""
         loop = self._loop
         tasks = [loop.create_task(coroutine) for coroutine in coroutines]
         ended: list[asyncio.Task[T]] = []  # in the order in which they ended
@@ -286,7 +283,6 @@ class AioRuntime(WithoutLeases):
         return outer
 
     async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
-        """See `Runtime.with_deadline`."""
         limit = _Limit(self, deadline, extend)
         try:
             return await coroutine
@@ -300,7 +296,6 @@ class AioRuntime(WithoutLeases):
         raise TimeoutError
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> asyncio.Task[Any]:
-        """See `Runtime.spawn`."""
         self.check_loop()
         task = self._loop.create_task(coroutine, name=name)
         self._spawned.add(task)
@@ -313,11 +308,9 @@ class AioRuntime(WithoutLeases):
             logger.error("background task %s failed", task.get_name(), exc_info=error)
 
     def call_at(self, when: float, callback: Callable[[], None]) -> AioTimer:
-        """See `Runtime.call_at`."""
         return AioTimer(self._loop, self.alarms, max(0.0, when - self.now()), callback)
 
     async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
-        """See `Runtime.run_blocking`."""
         work: Callable[[], Any] = partial(contextvars.copy_context().run, function, *args)
         started: asyncio.Future[T] | None = self._submit(work)
         if started is not None:
@@ -339,7 +332,6 @@ class AioRuntime(WithoutLeases):
             raise
 
     async def import_module(self, name: str) -> None:
-        """See `Runtime.import_module`."""
         if is_imported(name):
             return
         running = self._imports.get(name)
@@ -370,7 +362,6 @@ class AioRuntime(WithoutLeases):
     async def connect(
         self, host: str, port: int, protocol: StreamProtocol, *, deadline: float, tls: TlsContext | None = None
     ) -> AioTransport:
-        """See `Runtime.connect`."""
         self.check_loop()
         adaptor = await open_connection(self, host, port, protocol, deadline, tls)
         self._connected.add(adaptor)
@@ -467,40 +458,33 @@ class AioTransport(asyncio.BaseProtocol):
         self._protocol.writable()
 
     def write(self, data: bytes) -> bool:
-        """See `Transport.write`."""
         if not self.is_lost:
             self._write(data)
         return not self._full
 
     def close(self) -> None:
-        """See `Transport.close`."""
         self._transport.close()
 
     def abort(self) -> None:
-        """See `Transport.abort`."""
         # RuntimeError means that the loop is closed, which has closed the socket too.
         with contextlib.suppress(RuntimeError):
             self._transport.abort()
 
     def discard(self) -> None:
-        """See `Transport.discard`."""
         if not self.is_lost:
             reset_on_close(self._transport.get_extra_info("socket"))
         self.abort()
 
     def pause_reading(self) -> None:
-        """See `Transport.pause_reading`."""
         if not self.is_lost and self._transport.is_reading():
             self._transport.pause_reading()
 
     def resume_reading(self) -> None:
-        """See `Transport.resume_reading`."""
         if not self._transport.is_closing():
             self._transport.resume_reading()
 
     @property
     def peer_name(self) -> str:
-        """See `Transport.peer_name`."""
         name = self._transport.get_extra_info("peername")
         if isinstance(name, tuple) and len(name) >= 2:
             return join_address(str(name[0]), name[1])
@@ -508,7 +492,6 @@ class AioTransport(asyncio.BaseProtocol):
 
     @property
     def alpn(self) -> str | None:
-        """See `Transport.alpn`."""
         tls = self._transport.get_extra_info("ssl_object")
         return None if tls is None else cast("str | None", tls.selected_alpn_protocol())
 
@@ -522,7 +505,6 @@ class AioListener:
     _task: asyncio.Task[None] | None
 
     async def close(self) -> None:
-        """See `Listener.close`."""
         if self._server is not None:
             self._server.close()
         if self._task is not None:

@@ -104,11 +104,9 @@ class CallLoop(SocketLoop):
         """The other tasks of the call, until they end."""
 
     def task_made(self, task: LoopTask[Any]) -> None:
-        """See `Loop`."""
         self._children[task] = None
 
     def task_ended(self, task: LoopTask[Any]) -> None:
-        """See `Loop`."""
         self._children.pop(task, None)
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -343,7 +341,6 @@ class CallerRuntime:
         return loop
 
     async def wait(self, awaitable: Future[T] | SharedFutureLike[T], deadline: float | None, source: Any = None) -> T:
-        """See `Runtime.wait`."""
         if isinstance(awaitable, LoopFuture):
             awaitable.deadline = deadline
             if source is not None and deadline is not None:
@@ -356,7 +353,6 @@ class CallerRuntime:
         return await self._loop().wait_outside(cast("SharedFutureLike[T]", awaitable), deadline)
 
     def receive(self, transport: Any, deadline: float) -> bytes:
-        """See `Runtime.receive`."""
         loop = self._thread.loop
         scope = loop.scope
         if scope is not None and scope.must_pause:
@@ -365,7 +361,6 @@ class CallerRuntime:
         return data
 
     async def sleep(self, seconds: float) -> None:
-        """See `Runtime.sleep`."""
         over: LoopFuture[None] = LoopFuture()
         loop = self._loop()
         timer = loop.call_at(monotonic() + seconds, lambda: over.set_result(None))
@@ -375,11 +370,9 @@ class CallerRuntime:
             timer.cancel()
 
     async def gather(self, *coroutines: Coroutine[Any, Any, T]) -> list[T]:
-        """See `Runtime.gather`."""
         return await gather(self._loop(), coroutines)
 
     async def with_deadline(self, coroutine: Coroutine[Any, Any, T], deadline: float, extend: Extend = None) -> T:
-        """See `Runtime.with_deadline`."""
         return await with_deadline(self._loop(), coroutine, deadline, extend)
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> BackgroundTask:
@@ -389,18 +382,15 @@ class CallerRuntime:
         return self._housekeeper.spawn(coroutine, name)
 
     def call_soon(self, callback: Callable[[], None]) -> None:
-        """See `Runtime.call_soon`."""
         self._loop().ready.append(callback)
 
     def is_alone(self) -> bool:
-        """See `Runtime.is_alone`."""
         return not (self._thread.loop or self._loop()).ready
 
     def check_loop(self) -> None:
         """See `Runtime.check_loop`: nothing to check here."""
 
     def call_at(self, when: float, callback: Callable[[], None]) -> LoopTimer:
-        """See `Runtime.call_at`."""
         return self._loop().call_at(when, callback)
 
     async def run_blocking(self, function: Callable[..., T], *args: Any) -> T:
@@ -459,7 +449,6 @@ class CallerRuntime:
             loop.give_back(transport)
 
     def read_soon(self, transport: Any, is_expected: Callable[[], bool]) -> None:
-        """See `Runtime.read_soon`."""
         self._housekeeper.read_soon(transport, is_expected)
 
     def call_scope(self) -> dict[Any, Any] | None:

@@ -112,7 +112,6 @@ class HousekeeperLoop(SocketLoop):
         return None if self.current is None else self.current.scope
 
     def give_back(self, transport: SocketTransport) -> None:
-        """See `SocketLoop.give_back`."""
         super().give_back(transport)
         if self.scope is not None:
             self.scope.transports.pop(transport, None)
@@ -184,7 +183,6 @@ class Housekeeper:
             self.loop.post(self._park_idle)
 
     def read_soon(self, transport: SocketTransport, is_expected: Callable[[], bool]) -> None:
-        """See `Runtime.read_soon`."""
         self._expecting[transport] = is_expected
         if not self._is_reading_soon:
             self._is_reading_soon = True

@@ -311,7 +311,6 @@ class WithoutLeases:
         return b""
 
     def is_alone(self) -> bool:
-        """See `Runtime.is_alone`."""
         return False
 
     def attach(self, transport: object) -> None:

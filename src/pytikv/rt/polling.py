@@ -207,7 +207,6 @@ class SocketLoop(Loop):
             keeper.watch(transport)
 
     def interest_changed(self, transport: Pollable) -> None:
-        """See `TransportOwner`."""
         self._stale = True
         if transport.closed:
             self.drop(transport)

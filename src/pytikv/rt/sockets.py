@@ -92,7 +92,6 @@ class SocketTransport:
     # --- for users of the transport ---
 
     def write(self, data: bytes) -> bool:
-        """See `Transport.write`."""
         if self._queue or self.closed:
             return self._enqueue(data)
         try:
@@ -106,7 +105,6 @@ class SocketTransport:
         return True if sent == len(data) else self._enqueue(memoryview(data)[sent:])
 
     def close(self) -> None:
-        """See `Transport.close`."""
         if self._closing or self.closed:
             return
         self._closing = True
@@ -114,22 +112,18 @@ class SocketTransport:
             self.abort()
 
     def abort(self) -> None:
-        """See `Transport.abort`."""
         if not self.closed:
             self._end_soon(lambda: self._lose(None))
 
     def discard(self) -> None:
-        """See `Transport.discard`."""
         reset_on_close(self.socket)
         self.abort()
 
     def pause_reading(self) -> None:
-        """See `Transport.pause_reading`."""
         self._paused = True
         self._interest_changed()
 
     def resume_reading(self) -> None:
-        """See `Transport.resume_reading`."""
         self._paused = False
         self._interest_changed()
 

@@ -47,14 +47,12 @@ class TlsSocketTransport(SocketTransport):
         self.handshake.set_result(None)
 
     def write(self, data: bytes) -> bool:
-        """See `Transport.write`."""
         if self.closed or self._closing:
             return True
         self._tls.write(data)
         return super().write(self._out.read())
 
     def close(self) -> None:
-        """See `Transport.close`."""
         if self._established and not self.closed and not self._closing:
             try:
                 self._tls.unwrap()
@@ -65,7 +63,6 @@ class TlsSocketTransport(SocketTransport):
         super().close()
 
     def take(self, timeout: float) -> bytes:
-        """See `SocketTransport.take`."""
         data = super().take(timeout)
         return self._plain(data) if data else data
 

@@ -40,7 +40,6 @@ def _normal(name: str, address: str) -> str:
 
 
 def _split(address: str, default_port: int) -> tuple[str, int]:
-    # The import is here because only a program that connects needs the parser.
     from pytikv.settings.url import split_endpoint
 
     return split_endpoint(address, default_port)

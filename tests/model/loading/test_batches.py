@@ -345,7 +345,7 @@ def requests() -> Iterator[list[str]]:
     sent: list[str] = []
 
     class Noting(telemetry.Sink):
-        def on_step(self, record: Any, step: telemetry.Step) -> None:
+        def on_step(self, record: Any, step: telemetry.CallStep) -> None:
             if step.kind == "rpc" or (step.kind, step.name) == ("tso", "request"):
                 sent.append(step.name)
 

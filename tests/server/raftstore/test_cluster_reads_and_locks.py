@@ -17,7 +17,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.coordinator import Coordinator
-from pytikv.server.pd.scheduling.orders import Order, Step
+from pytikv.server.pd.scheduling.orders import Order, OrderKind
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.server.raft.messages import NO_ID
 from pytikv.server.raftstore import on_loop
@@ -177,7 +177,7 @@ def test_stores_execute_changes_that_pd_orders_together(tmp_path: Path, monkeypa
     def in_new_form(order: Order, region: RegionInfo, cluster_id: int) -> pdpb.RegionHeartbeatResponse:
         answer = message(order, region, cluster_id)
         if answer.HasField("change_peer"):
-            if order.step is Step.ADD_LEARNER:
+            if order.step is OrderKind.ADD_LEARNER:
                 voter = metapb.Peer(id=answer.change_peer.peer.id, store_id=answer.change_peer.peer.store_id)
                 answer.change_peer_v2.changes.add().CopyFrom(answer.change_peer)
                 answer.change_peer_v2.changes.add(peer=voter, change_type=eraftpb.AddNode)

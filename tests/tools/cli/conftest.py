@@ -13,4 +13,4 @@ __all__ = ["run", "url"]
 @pytest.fixture
 def few_questions(monkeypatch):
     """The demo still runs each kind of query, but does not repeat it hundreds of times to measure it."""
-    monkeypatch.setattr(demo_run, "Plan", functools.partial(demo_run.Plan, questions=20))
+    monkeypatch.setattr(demo_run, "DemoPlan", functools.partial(demo_run.DemoPlan, questions=20))

@@ -280,7 +280,7 @@ def test_demo_finds_damage_in_the_store(
     db: pytikv.TransactionClient, monkeypatch: pytest.MonkeyPatch, fault: Callable[[pytikv.TransactionClient], None]
 ) -> None:
     """A row or entry that was lost, changed or added during the demonstration is found by the final comparison."""
-    demo = demo_run.Demo(db, demo_run.Plan(rows=50, questions=0, buyers=0), _Quiet())
+    demo = demo_run.Demo(db, demo_run.DemoPlan(rows=50, questions=0, buyers=0), _Quiet())
     real = demo._load
 
     def load(data: dataset.DataSet[Any]) -> list[Any]:

@@ -17,14 +17,14 @@ from pytikv.client.base import client_config
 from pytikv.client.txn.admin.followers import NOTE_PREFIX
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.jobs.ledgers import State
-from pytikv.jobs.parts import Label, Part, Record
+from pytikv.jobs.parts import JobPart, Label, Record
 from pytikv.jobs.stored import StoreLedger
 from pytikv.model import Table
 from pytikv.rt.aio import AioRuntime
 from pytikv.tools.cli.duty_flags import DutyFlags
 from pytikv.tools.doctor import duties, examine
 from pytikv.tools.maintain.endpoints import Collector
-from pytikv.tools.maintain.maintainer import Plan, Turn, maintain_once
+from pytikv.tools.maintain.maintainer import MaintenancePlan, Turn, maintain_once
 from pytikv.tools.maintain.status import Status
 from pytikv.types import Timestamp
 
@@ -96,7 +96,9 @@ class Store:
         async def look():
             rt = AioRuntime()
             try:
-                await maintain_once(rt, Plan(*client_config(self.server.url, {}), self.flags.scope()), status)
+                await maintain_once(
+                    rt, MaintenancePlan(*client_config(self.server.url, {}), self.flags.scope()), status
+                )
             finally:
                 await rt.close()
 
@@ -182,7 +184,7 @@ def unchecked_reference(store):
 
 def stalled_job(store, label=BACKFILL):
     ledger = StoreLedger(core_of(store.db), label, "")
-    runtime_of(store.db).run(ledger.begin(State(Record(label), [Part(0)]), None))
+    runtime_of(store.db).run(ledger.begin(State(Record(label), [JobPart(0)]), None))
     store.monkeypatch.setattr(duties, "_STALLED_S", -1.0)
 
 

@@ -9,7 +9,7 @@ from pytikv.client.base import client_config
 from pytikv.client.txn.gc import pd_gc
 from pytikv.testing.sim import World
 from pytikv.tools.doctor.scope import Scope
-from pytikv.tools.maintain.maintainer import RENEW_S, TTL_S, Pauses, Plan, maintain, maintain_once
+from pytikv.tools.maintain.maintainer import RENEW_S, TTL_S, MaintenancePlan, Pauses, maintain, maintain_once
 from pytikv.tools.maintain.status import Status
 from pytikv.types import Timestamp
 from tests.support.gc_cluster import PD, Cluster
@@ -24,7 +24,7 @@ class Copy:
         self.name, self.rt, self.events = name, cluster.world.process(name), []
         self.status = Status(name, self.events.append)
         scope = Scope(tables={table.name: table for table in tables})
-        self.plan = Plan(*client_config(f"tikv://{PD}/{keyspace}", {}), scope, Pauses(20, 20))
+        self.plan = MaintenancePlan(*client_config(f"tikv://{PD}/{keyspace}", {}), scope, Pauses(20, 20))
 
     def start(self, how=maintain):
         self.task = self.rt.spawn(how(self.rt, self.plan, self.status), name="maintain")

@@ -17,7 +17,7 @@ from pytikv.backup.folder.log_reader import Log
 from pytikv.backup.folder.volumes import FileSizes, files_in_volumes
 from pytikv.backup.format import manifests
 from pytikv.backup.format.logs import has_log
-from pytikv.backup.format.manifests import MANIFEST, PLAN, Label, Outline, Plan
+from pytikv.backup.format.manifests import MANIFEST, PLAN, BackupPlan, Label, Outline
 from pytikv.backup.format.parts import VOLUME_NAME
 from pytikv.backup.listing import BackupInfo, State
 from pytikv.backup.plan import retention
@@ -135,7 +135,7 @@ def _examine(folder: Folder, entries: dict[str, Entry]) -> _Found:
         info = dataclasses.replace(info, stored_bytes=info.stored_bytes + in_volumes)
         if MANIFEST not in entries:
             plan = read_plan(folder)
-            label = manifests.label(plan, []) if isinstance(plan, Plan) else plan
+            label = manifests.label(plan, []) if isinstance(plan, BackupPlan) else plan
             info = _with_problem(info, lost_manifest(folder, sizes))
             found = _Found(_labelled(info, label), folder, entries, label)
         else:

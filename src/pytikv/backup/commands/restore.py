@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 from pytikv.backup.errors import BackupDamaged, PartsLost
 from pytikv.backup.folder.archives import Source
 from pytikv.backup.folder.folders import Folder
-from pytikv.backup.job import Job, OnProgress, Piece, Report, Step, warn, waves
+from pytikv.backup.job import BlockOutcome, Job, OnProgress, Piece, Report, warn
 from pytikv.backup.moments import Moment
 from pytikv.backup.plan import restore_plan
 from pytikv.backup.plan.requests import JOBS, Location, RestoreRequest, Scope
@@ -36,6 +36,7 @@ from pytikv.backup.store.reviews import Reviews
 from pytikv.backup.store.stores import LARGE_AT_ONCE, Store, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
 from pytikv.backup.store.writer import FOR_DAMAGE, Writer
+from pytikv.backup.waves import waves
 from pytikv.client.base import ConnectTarget
 from pytikv.model.upkeep.footprint import Footprint, Place
 
@@ -227,7 +228,7 @@ def _check_steps(source: Source, stores: Sequence[Store], piece: Piece) -> Steps
     task: Task = piece.detail
     # A part is checked as a whole before its first block.
     next(source.read_task(task), None)
-    yield Step(task.span.kind, task.part.pairs, 0, result=_skipped(source, task))
+    yield BlockOutcome(task.span.kind, task.part.pairs, 0, result=_skipped(source, task))
 
 
 def _skipped(source: Source, task: Task) -> dict[Task, str] | None:
@@ -279,7 +280,7 @@ def _write_steps(source: Source, blocks: BlockWriter, stores: Sequence[Store], p
     task: Task = piece.detail._replace(span=piece.span)
     yield from blocks.steps(stores[0], piece, source.read_task(task, piece.fetched))
     if (skipped := _skipped(source, task)) is not None:
-        yield Step(task.span.kind, 0, 0, result=skipped)
+        yield BlockOutcome(task.span.kind, 0, 0, result=skipped)
 
 
 def _skipped_writes(plan: RestorePlan, source: Source) -> list[Task]:

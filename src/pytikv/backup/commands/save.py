@@ -32,8 +32,8 @@ from pytikv.backup.follow.following import Follower
 from pytikv.backup.follow.log_writer import LogWriter
 from pytikv.backup.follow_options import Follow, follow_options
 from pytikv.backup.format import logs, manifests
-from pytikv.backup.format.manifests import MANIFEST, PLAN, File, Plan
-from pytikv.backup.format.parts import Part
+from pytikv.backup.format.manifests import MANIFEST, PLAN, BackupPlan, File
+from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.job import Job, OnProgress, Piece, Report, logger, warn
 from pytikv.backup.moments import Moment, to_timestamp
 from pytikv.backup.plan.backup_plan import fitting_regions, log_start, plan_to_continue
@@ -234,7 +234,7 @@ class _Run:
             ledger.remove()
         self.job.describe(plan.ts, parts)
 
-    def _complete(self, plan: Plan, ledger: FolderLedger) -> tuple[bytes, Sequence[Part | File]]:
+    def _complete(self, plan: BackupPlan, ledger: FolderLedger) -> tuple[bytes, Sequence[BackupPart | File]]:
         """Write what the folder does not hold yet. Return the manifest's file, and all parts in order."""
         if self.job.report.continued:
             ledger.take_over()
@@ -245,7 +245,7 @@ class _Run:
             ledger.close_volume(volume)
         return manifest.finish(self._complete_volume(plan, ledger, last), _now("microseconds"))
 
-    def _complete_volume(self, plan: Plan, ledger: FolderLedger, volume: Volume) -> list[Part]:
+    def _complete_volume(self, plan: BackupPlan, ledger: FolderLedger, volume: Volume) -> list[BackupPart]:
         entries = {}
         if volume.number:
             volume.within(self.folder).create()
@@ -259,8 +259,8 @@ class _Run:
         self.catalogs += [key for part in parts for key in part.catalogs]
         return parts
 
-    def _write_chains(self, plan: Plan, ledger: FolderLedger, volume: Volume, found: Mapping[int, Found]) -> None:
-        def count(part: Part) -> None:
+    def _write_chains(self, plan: BackupPlan, ledger: FolderLedger, volume: Volume, found: Mapping[int, Found]) -> None:
+        def count(part: BackupPart) -> None:
             job.report.add(part.span.kind, part.pairs, part.payload)
 
         def add(link: Link) -> None:
@@ -280,7 +280,7 @@ class _Run:
         steps = partial(_save_steps, Chains(self.folder, plan.id, encrypt, ahead, volume.prefix), plan.ts, job)
         run_pass(job, [self.source], steps, pieces, add, opened=[self.folder], ledger=ledger)
 
-    def _to_continue(self, at: Timestamp | None) -> Plan | None:
+    def _to_continue(self, at: Timestamp | None) -> BackupPlan | None:
         """Return the plan of the unfinished backup, or None if it must begin again. Raises BackupError."""
         earlier, is_encrypted = self._claim.earlier_plan(), self.recipients is not None
         origin, folder = self.source.origin, str(self.folder)
@@ -289,9 +289,9 @@ class _Run:
             logger.warning("the encrypted backup in %s was interrupted, and begins again", folder)
         return plan
 
-    def _begin(self, ts: int | None, owner: str) -> Plan:
+    def _begin(self, ts: int | None, owner: str) -> BackupPlan:
         origin, regions = self.source.origin, fitting_regions(self.source.regions(self.spans))
-        plan = Plan(uuid.uuid4().hex, __version__, _now("seconds"), origin, ts and int(ts), self.spans, regions)
+        plan = BackupPlan(uuid.uuid4().hex, __version__, _now("seconds"), origin, ts and int(ts), self.spans, regions)
         plan = replace(plan, barrier=owner or UNSET)
         if self.follower is not None:
             if self._claim.is_used:
@@ -303,7 +303,7 @@ class _Run:
             self.follower.note.hold(ts or 0)
         return plan
 
-    def _resume(self, plan: Plan) -> None:
+    def _resume(self, plan: BackupPlan) -> None:
         if self.follower is not None and not self.follower.note.register(plan.id, plan.ts or 0, is_new=False):
             raise BackupError(
                 f"the unfinished backup in {self.folder} began without --follow, or a range delete has come since: "

@@ -16,7 +16,7 @@ from pytikv.backup.folder.log_reader import Log, OnSegment
 from pytikv.backup.format.logs import has_log
 from pytikv.backup.format.manifests import File, Outline, is_encrypted
 from pytikv.backup.format.parts import Block
-from pytikv.backup.job import Job, OnProgress, Report, reiterable, warn
+from pytikv.backup.job import Job, OnProgress, Report, warn
 from pytikv.backup.moments import LogMoment, Moment, check_log_moment
 from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.restore_plan import moment_in, selected
@@ -25,6 +25,7 @@ from pytikv.backup.store.comparing import both_sides, compare
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.reader import Reader, reading
 from pytikv.backup.store.stores import open_store
+from pytikv.backup.waves import reiterable
 from pytikv.client.base import ConnectTarget
 from pytikv.errors import InvalidArgument, format_key
 from pytikv.types import EVERYTHING, KeyRange, Timestamp

@@ -27,6 +27,7 @@ from pytikv.backup.format.logs import Extent, Write
 from pytikv.backup.format.manifests import (
     MANIFEST,
     PLAN,
+    BackupPlan,
     Label,
     Manifest,
     NewerFormat,
@@ -34,10 +35,18 @@ from pytikv.backup.format.manifests import (
     Outline,
     Page,
     PageList,
-    Plan,
     is_encrypted,
 )
-from pytikv.backup.format.parts import CATALOG_START, MAX_PART_BYTES, PART_NAME, Block, Cipher, Part, as_damage, unpack
+from pytikv.backup.format.parts import (
+    CATALOG_START,
+    MAX_PART_BYTES,
+    PART_NAME,
+    BackupPart,
+    Block,
+    Cipher,
+    as_damage,
+    unpack,
+)
 from pytikv.backup.job import Fetched, Job, logger
 from pytikv.backup.moments import show
 from pytikv.backup.plan.requests import JOBS, Location
@@ -74,10 +83,10 @@ class Archive:
         self.unknown: list[str] = []
         self._job = job
         self._sizes = folder.files()
-        self._lost: dict[Part, str] = {}
+        self._lost: dict[BackupPart, str] = {}
         self._decrypt: Cipher | None = None
         self._part_sizes = FileSizes(folder, self._sizes)
-        self._paged: Paged[Part] | None = None
+        self._paged: Paged[BackupPart] | None = None
         try:
             self.manifest = self._read_manifest(secret)
             self.catalogs = [] if is_checked else _catalogs_in(self.manifest)
@@ -187,7 +196,7 @@ class Archive:
         for gap in self.manifest.gaps():
             raise BackupDamaged(f"{self.folder.path(MANIFEST)} is damaged: {gap}")
 
-    def damage(self, part: Part) -> str | None:
+    def damage(self, part: BackupPart) -> str | None:
         """Return what the listing shows to be wrong with a part. The part is not read."""
         return self._lost.get(part) or size_problem(self.folder, self._part_sizes, part)
 
@@ -200,19 +209,19 @@ class Archive:
         except BackupDamaged:
             return True
 
-    def read(self, part: Part, span: Span, fetched: Fetched | None = None) -> Iterator[Block]:
+    def read(self, part: BackupPart, span: Span, fetched: Fetched | None = None) -> Iterator[Block]:
         """Check a whole part, then iterate over its blocks, cut to `span`. Raises BackupDamaged."""
         saved = self._read_saved(part, span, fetched)
         return saved if self.overlay is None else self.overlay.blocks(span, saved)
 
-    def _fetch(self, part: Part, fetched: Fetched | None) -> bytes:
+    def _fetch(self, part: BackupPart, fetched: Fetched | None) -> bytes:
         if fetched is None:
             return self.folder.read(part.file, part.size)
         if part.file not in fetched:
             fetched[part.file] = self.folder.read(part.file, part.size)
         return fetched[part.file]
 
-    def _read_saved(self, part: Part, span: Span, fetched: Fetched | None = None) -> Iterator[Block]:
+    def _read_saved(self, part: BackupPart, span: Span, fetched: Fetched | None = None) -> Iterator[Block]:
         """Like `read`, without the changes of the log."""
         if part in self._lost:
             raise BackupDamaged(self._lost[part])
@@ -265,7 +274,7 @@ class Source(Archive):
         self._identity = identity
         self.skipped: dict[Task, str] = {}
         self._index = PartIndex(self.parts)
-        self._last: tuple[Part, list[Block] | str] | None = None
+        self._last: tuple[BackupPart, list[Block] | str] | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         moment = None if self.overlay is None else self.ts
@@ -323,7 +332,7 @@ class Source(Archive):
             raise BackupError(f"{error}, so not all tables are known: give the table's prefix with --prefix") from None
         yield from saved if self.overlay is None else self.overlay.catalogs(saved)
 
-    def _blocks(self, part: Part) -> list[Block]:
+    def _blocks(self, part: BackupPart) -> list[Block]:
         # Several look-ups in a row usually concern the same part.
         if self._last is None or self._last[0] != part:
             try:
@@ -448,20 +457,20 @@ class Overlay:
 
 # --- salvage ----------------------------------------------------------------------------------------------------------
 
-_Owners = dict[Part, str]
+_Owners = dict[BackupPart, str]
 """Parts, each with the id of its backup."""
 
 
 def salvage(
-    folder: Folder, names: Iterable[str], decrypt: Cipher | None, job: Job, known: Iterable[Part] = ()
-) -> tuple[Manifest, dict[Part, str], list[str]]:
+    folder: Folder, names: Iterable[str], decrypt: Cipher | None, job: Job, known: Iterable[BackupPart] = ()
+) -> tuple[Manifest, dict[BackupPart, str], list[str]]:
     """Read all parts of a folder. Raises BackupDamaged if none is sound, and BackupError for a newer format.
 
     The `known` parts, from the sound pages of the manifest, are not read.
     Return a rebuilt manifest, its placeholders for ranges without a sound file, and its doubts.
     """
     try:
-        plan: Plan | Label | None = read_plan(folder)
+        plan: BackupPlan | Label | None = read_plan(folder)
     except BackupDamaged:
         plan = None
     trusted: _Owners = dict.fromkeys(known, plan.id) if plan else {}
@@ -500,10 +509,10 @@ def _read_parts(folder: Folder, names: list[str], decrypt: Cipher | None, job: J
 
 
 def _complete_plan(
-    known: Plan | Label | None, backup_id: str, own: Sequence[Part], folder: Folder
-) -> tuple[Plan, list[str]]:
+    known: BackupPlan | Label | None, backup_id: str, own: Sequence[BackupPart], folder: Folder
+) -> tuple[BackupPlan, list[str]]:
     """Return the plan, and what is uncertain about it. If it is lost or encrypted, the parts supply its range."""
-    if isinstance(known, Plan):
+    if isinstance(known, BackupPlan):
         return known, []
     # The kinds of a backup have the same range.
     start = min((part.span.start for part in own), default=b"")
@@ -512,29 +521,31 @@ def _complete_plan(
     if known is None:
         spans = [Span(kind, start, end) for kind in KINDS if any(part.span.kind == kind for part in own)]
         doubt = f"{folder.path(PLAN)} is lost too, so the backup's moment is unknown, and whether it had further ranges"
-        return Plan(backup_id, "", "", Origin("", 0, None, 0), None, spans, spans), [doubt]
+        return BackupPlan(backup_id, "", "", Origin("", 0, None, 0), None, spans, spans), [doubt]
     if not known.bounds:
         start = end = b""
     spans = [Span(kind, start, end) for kind in known.kinds]
-    plan = Plan(known.id, known.pytikv, known.started, known.origin, known.ts, spans, spans)
+    plan = BackupPlan(known.id, known.pytikv, known.started, known.origin, known.ts, spans, spans)
     if manifests.bounds_of(spans[0], known.origin) == known.bounds:
         return plan, []
     return plan, [f"the backup had a wider range than {spans[0]}, but its bounds are unknown"]
 
 
-def _cover(spans: Sequence[Span], own: Sequence[Part], problems: Sequence[str]) -> tuple[list[Part], dict[Part, str]]:
+def _cover(
+    spans: Sequence[Span], own: Sequence[BackupPart], problems: Sequence[str]
+) -> tuple[list[BackupPart], dict[BackupPart, str]]:
     """Cover `spans` exactly once with parts, using placeholders for gaps. Return all parts, and the placeholders."""
-    listed: list[Part] = []
-    lost: dict[Part, str] = {}
+    listed: list[BackupPart] = []
+    lost: dict[BackupPart, str] = {}
     for span in spans:
-        chosen: list[Part] = []
+        chosen: list[BackupPart] = []
         for part in own:
             # A run that was continued may have left two parts that begin at the same key.
             is_inside = span.overlap(part.span) == part.span
             if is_inside and not (chosen and chosen[-1].span.overlaps(part.span)):
                 chosen.append(part)
         for gap in span.without(part.span for part in chosen):
-            chosen.append(Part("", gap, 0, "", 1, 0, 0))
+            chosen.append(BackupPart("", gap, 0, "", 1, 0, 0))
             lost[chosen[-1]] = "; ".join([f"no sound part holds {gap}", *problems[:3]])
         listed += sorted(chosen, key=lambda part: part.span)
     return listed, lost

@@ -15,8 +15,17 @@ from typing import Any, Final, NamedTuple
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.format.manifests import PLAN
-from pytikv.backup.format.parts import MAX_PART_BYTES, PART_NAME, Block, Cipher, Part, PartBuilder, stem_of, unpack
-from pytikv.backup.job import Piece, Step
+from pytikv.backup.format.parts import (
+    MAX_PART_BYTES,
+    PART_NAME,
+    BackupPart,
+    Block,
+    Cipher,
+    PartBuilder,
+    stem_of,
+    unpack,
+)
+from pytikv.backup.job import BlockOutcome, Piece
 from pytikv.backup.spans import Kind, Span
 
 ReadSpan = Callable[[Span], Iterator[Block]]
@@ -39,7 +48,7 @@ class Link(NamedTuple):
     """The result of a step: the next part of a region. `is_new` is false if an earlier run has written it."""
 
     region: int
-    part: Part
+    part: BackupPart
     is_new: bool
 
 
@@ -71,38 +80,38 @@ class Chains(NamedTuple):
     def __reduce__(self) -> tuple[Any, ...]:
         return _in_worker, tuple(self)
 
-    def steps(self, piece: Piece, read: ReadSpan) -> Generator[Step, None, None]:
+    def steps(self, piece: Piece, read: ReadSpan) -> Generator[BlockOutcome, None, None]:
         """Complete the chain of a region. `piece.detail` is its `Rest`."""
         rest: Span | None = piece.span
         region, first, found = piece.detail
         number = first + piece.steps
         while rest is not None and (part := self._adopt(found, _stem(rest.kind, region, number), rest)) is not None:
             rest, number = rest.after(part.span.end), number + 1
-            yield Step(piece.span.kind, 0, 0, rest, Link(region, part, is_new=False))
+            yield BlockOutcome(piece.span.kind, 0, 0, rest, Link(region, part, is_new=False))
         if rest is not None:
             yield from self._extend(region, number, rest, read)
 
-    def _adopt(self, found: Found, stem: str, rest: Span) -> Part | None:
+    def _adopt(self, found: Found, stem: str, rest: Span) -> BackupPart | None:
         """Return a sound part of an earlier run that begins where `rest` does."""
         sound = filter(None, map(self._examine, found.get(stem, ())))
         return next((part for part in sound if part.span.start == rest.start), None)
 
-    def _examine(self, name: str) -> Part | None:
+    def _examine(self, name: str) -> BackupPart | None:
         try:
             return unpack(name, self.folder.read(name, MAX_PART_BYTES), self.backup_id)[0]
         except (ValueError, BackupDamaged):
             return None
 
-    def _extend(self, region: int, number: int, rest: Span, read: ReadSpan) -> Iterator[Step]:
-        def stored(part: Part) -> Step:
-            return Step(rest.kind, 0, 0, rest.after(part.span.end), Link(region, part, is_new=True))
+    def _extend(self, region: int, number: int, rest: Span, read: ReadSpan) -> Iterator[BlockOutcome]:
+        def stored(part: BackupPart) -> BlockOutcome:
+            return BlockOutcome(rest.kind, 0, 0, rest.after(part.span.end), Link(region, part, is_new=True))
 
-        pending: deque[Future[Part]] = deque()
+        pending: deque[Future[BackupPart]] = deque()
         builder = PartBuilder(self.backup_id, rest)
         with ThreadPoolExecutor(max(self.ahead, 1), "pytikv-backup") as pool:
             for block in read(rest):
                 builder.add(block)
-                step = Step(rest.kind, len(block.keys), block.size)
+                step = BlockOutcome(rest.kind, len(block.keys), block.size)
                 if builder.is_full or block.end == rest.end:
                     stem = _stem(rest.kind, region, number)
                     if not self.ahead:
@@ -116,7 +125,7 @@ class Chains(NamedTuple):
         for future in pending:
             yield stored(future.result())
 
-    def _store(self, stem: str, builder: PartBuilder) -> Part:
+    def _store(self, stem: str, builder: PartBuilder) -> BackupPart:
         part, data = builder.finish(self.prefix + stem, self.encrypt)
         self.folder.write(part.file, data)
         return part

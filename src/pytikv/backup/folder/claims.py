@@ -26,11 +26,11 @@ from pytikv.backup.format.manifests import (
     PAGE_NAME,
     PLAN,
     VOLUME_LEDGER,
+    BackupPlan,
     File,
     Label,
-    Plan,
 )
-from pytikv.backup.format.parts import PART_NAME, VOLUME_NAME, Part, stem_of
+from pytikv.backup.format.parts import PART_NAME, VOLUME_NAME, BackupPart, stem_of
 
 VOLUME_FILES = frozenset({"lost+found"})
 
@@ -76,7 +76,7 @@ class Claim:
         self.is_used = PLAN in names
         self.parts = names - {PLAN}
 
-    def earlier_plan(self) -> Plan | Label:
+    def earlier_plan(self) -> BackupPlan | Label:
         """Return the plan of the unfinished backup. An encrypted backup has only a label."""
         try:
             self._plan = self._folder.read(PLAN, MAX_MANIFEST_BYTES)
@@ -84,12 +84,12 @@ class Claim:
         except BackupDamaged as error:
             raise BackupDamaged(f"{error}; discard the unfinished backup with --start-over") from None
 
-    def resume(self, plan: Plan) -> None:
+    def resume(self, plan: BackupPlan) -> None:
         """Continue with the plan that `earlier_plan` has returned."""
         self._id = plan.id
         self._remove(self._temporary)
 
-    def begin(self, plan: Plan | Label) -> None:
+    def begin(self, plan: BackupPlan | Label) -> None:
         """Write a new plan, and delete what earlier runs have left."""
         self._plan, self._id = manifests.encode(plan), plan.id
         self._folder.create()
@@ -103,14 +103,14 @@ class Claim:
         remove_volumes(self._folder, self._volumes)
         self.parts = set()
 
-    def remove_drafts(self, volume: Volume, parts: Sequence[Part]) -> None:
+    def remove_drafts(self, volume: Volume, parts: Sequence[BackupPart]) -> None:
         """Delete the temporary files that killed workers or runs have left of these parts."""
         stems, folder = {stem_of(part.file) for part in parts}, volume.within(self._folder)
         for name in filter(TEMPORARY.fullmatch, folder.files()):
             if volume.prefix + stem_of(final_name(name)) in stems:
                 folder.remove(name)
 
-    def finish(self, manifest: bytes, parts: Sequence[Part | File]) -> None:
+    def finish(self, manifest: bytes, parts: Sequence[BackupPart | File]) -> None:
         """Write the manifest. Return only if a restore would find it, and all of `parts`."""
         if refusal := self._examine(parts, None):
             raise refusal
@@ -122,7 +122,7 @@ class Claim:
                     self._folder.remove(MANIFEST)
             raise refusal
 
-    def _examine(self, parts: Sequence[Part | File], manifest: bytes | None) -> BackupError | None:
+    def _examine(self, parts: Sequence[BackupPart | File], manifest: bytes | None) -> BackupError | None:
         """Return the reason why this run cannot succeed, if there is one."""
         sizes = self._folder.files()
         if PLAN in sizes and not self._holds(PLAN, self._plan):
@@ -145,7 +145,7 @@ class Claim:
             return BackupError(f"{error}: {advice}")
         return None
 
-    def _withdraw(self, parts: Sequence[Part | File], *, has_manifest: bool) -> None:
+    def _withdraw(self, parts: Sequence[BackupPart | File], *, has_manifest: bool) -> None:
         """Take this run's parts out of another run's folder, unless a complete backup needs them."""
         with contextlib.suppress(BackupError):
             if not has_manifest or read_outline(self._folder).label.id != self._id:

@@ -22,19 +22,19 @@ from pytikv.backup.format.manifests import (
     MANIFEST,
     MAX_MANIFEST_BYTES,
     PLAN,
+    BackupPlan,
     File,
     Label,
     Manifest,
     Outline,
     Page,
     PageList,
-    Plan,
     TooLarge,
 )
-from pytikv.backup.format.parts import Part
+from pytikv.backup.format.parts import BackupPart
 
 
-def read_plan(folder: Folder) -> Plan | Label:
+def read_plan(folder: Folder) -> BackupPlan | Label:
     """Read the plan. Raises BackupDamaged, and BackupError for a newer format."""
     return manifests.decode_plan(folder.read(PLAN, MAX_MANIFEST_BYTES), folder.path(PLAN))
 
@@ -66,7 +66,7 @@ def lost_manifest(folder: Folder, names: Collection[str]) -> str | None:
     return f"{folder.path(MANIFEST)} is missing, although a log shows that the backup was complete"
 
 
-def size_problem(folder: Folder, sizes: FileSizes, part: Part | File) -> str | None:
+def size_problem(folder: Folder, sizes: FileSizes, part: BackupPart | File) -> str | None:
     """Return what the listing `sizes` shows to be wrong with a part, if anything."""
     size = sizes.get(part.file)
     if size == part.size:
@@ -90,18 +90,18 @@ _CACHED_PAGES: Final = 16
 class ManifestWriter:
     """Gets the parts of a backup in order, volume by volume, and makes its manifest."""
 
-    def __init__(self, folder: Folder, plan: Plan, recipients: Recipients | None) -> None:
+    def __init__(self, folder: Folder, plan: BackupPlan, recipients: Recipients | None) -> None:
         self._folder = folder
         self._plan = plan
         self._recipients = recipients
         self._pages: list[Page] = []
 
-    def add(self, parts: Sequence[Part]) -> None:
+    def add(self, parts: Sequence[BackupPart]) -> None:
         """Write the pages for a volume that is not the last."""
         for at in range(0, len(parts), PAGE_PARTS):
             self._write_page(parts[at : at + PAGE_PARTS])
 
-    def finish(self, parts: Sequence[Part], finished: str) -> tuple[bytes, Sequence[Part | File]]:
+    def finish(self, parts: Sequence[BackupPart], finished: str) -> tuple[bytes, Sequence[BackupPart | File]]:
         """Take the last volume. Return the contents of the file `MANIFEST`, and all parts that it stands for."""
         if not self._pages:
             with contextlib.suppress(TooLarge):
@@ -111,7 +111,7 @@ class ManifestWriter:
         pages = PageList(label, self._pages, finished)
         return manifests.wrap(pages, manifests.PAGED_FORMAT), outline_of(self._folder, pages).files
 
-    def _write_page(self, parts: Sequence[Part]) -> None:
+    def _write_page(self, parts: Sequence[BackupPart]) -> None:
         try:
             data = self._encode(Manifest(replace(self._plan, regions=[]), parts))
         except TooLarge:

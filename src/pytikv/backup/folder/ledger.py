@@ -32,13 +32,13 @@ from pytikv.backup.folder.chains import Link
 from pytikv.backup.folder.folders import Entry, Folder
 from pytikv.backup.folder.volumes import Volume
 from pytikv.backup.format import manifests
-from pytikv.backup.format.manifests import LEDGER, MANIFEST, MAX_MANIFEST_BYTES, ORDERS, Plan
-from pytikv.backup.format.parts import Part as File
+from pytikv.backup.format.manifests import LEDGER, MANIFEST, MAX_MANIFEST_BYTES, ORDERS, BackupPlan
+from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.spans import Span
 from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.ledgers import MemoryLedger, State
-from pytikv.jobs.parts import Label, Part, Record
+from pytikv.jobs.parts import JobPart, Label, Record
 from pytikv.jobs.status import JobStatus, status_of
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
@@ -69,7 +69,7 @@ def _read(folder: Folder, name: str) -> State | None:
     """Return the job in a file, or None if the file is missing or cannot be read."""
     with contextlib.suppress(BackupError, ValueError, TypeError, LookupError):
         stored = manifests.decode_head(_Stored, folder.read(name, MAX_MANIFEST_BYTES), folder.path(name))
-        return State(Record.from_json(stored.record), list(map(Part.from_json, stored.parts)))
+        return State(Record.from_json(stored.record), list(map(JobPart.from_json, stored.parts)))
     return None
 
 
@@ -87,9 +87,9 @@ class FolderLedger(MemoryLedger):
     With `is_secret`, as for an encrypted backup, only counts are stored.
     """
 
-    def __init__(self, folder: Folder, plan: Plan, *, is_secret: bool) -> None:
+    def __init__(self, folder: Folder, plan: BackupPlan, *, is_secret: bool) -> None:
         super().__init__(Label("backup", "backup", f"of {plan.origin.url}", "bytes"), plan.id)
-        self.chains: dict[int, list[File]] = {}
+        self.chains: dict[int, list[BackupPart]] = {}
         self._folder = folder
         self._regions = plan.regions
         self._is_secret = is_secret
@@ -99,14 +99,14 @@ class FolderLedger(MemoryLedger):
         self._earlier_bytes = 0
         self._copies: list[str] = []
         self._entries: Mapping[str, Entry] = {}
-        self._inherited: list[Part] = []
+        self._inherited: list[JobPart] = []
 
     def take_over(self) -> None:
         """Read the ledger of an earlier run, before this run replaces it."""
         self._entries = self._folder.entries()
         self._inherited = self._parts_in(LEDGER)
 
-    def _parts_in(self, name: str) -> list[Part]:
+    def _parts_in(self, name: str) -> list[JobPart]:
         state = _read(self._folder, name) if name in self._entries else None
         if state is None or state.record.identity != self.identity:
             return []
@@ -121,7 +121,7 @@ class FolderLedger(MemoryLedger):
         for name, parts in ((copy, self._parts_in(copy)), (LEDGER, self._inherited)):
             for part in parts:
                 if part.number in self.chains:
-                    files = msgspec.convert(part.notes.get("files", []), list[File])
+                    files = msgspec.convert(part.notes.get("files", []), list[BackupPart])
                     sound = list(itertools.takewhile(functools.partial(_is_unchanged, entries, name), files))
                     self.chains[part.number] = max(self.chains[part.number], sound, key=len)
         self._files = sum(map(len, self.chains.values()))
@@ -150,7 +150,6 @@ class FolderLedger(MemoryLedger):
             self._save()
 
     async def begin(self, state: State, found: State | None) -> State:
-        """See `Ledger.begin`."""
         if self._record.resumed_ts:
             # An order for this call also applies to its later volumes.
             return State(await self.poll(state.record), state.parts)
@@ -159,7 +158,6 @@ class FolderLedger(MemoryLedger):
         return state
 
     async def poll(self, record: Record) -> Record:
-        """See `Ledger.poll`."""
         self._record = _with_orders(self._folder, self._record)
         if self._record.is_cancelled:
             raise JobCancelled(f"the backup into {self._folder} was cancelled: run it again to continue")
@@ -176,9 +174,9 @@ class FolderLedger(MemoryLedger):
             _write(self._folder, name, State(self._record._replace(notes=notes), parts))
         self._unlisted, self._saved_at = 0, monotonic()
 
-    def _part(self, region: int) -> Part:
+    def _part(self, region: int) -> JobPart:
         span, chain, rest = self._regions[region], self.chains[region], self.rest(region)
-        part = Part(region, name=span.kind, is_done=rest is None, counts={"bytes": _payload(chain)})
+        part = JobPart(region, name=span.kind, is_done=rest is None, counts={"bytes": _payload(chain)})
         if self._is_secret:
             return part
         position = chain[-1].span.end if chain else None
@@ -192,7 +190,7 @@ class FolderLedger(MemoryLedger):
                 self._folder.remove(name)
 
 
-def _payload(chain: Sequence[File]) -> int:
+def _payload(chain: Sequence[BackupPart]) -> int:
     return sum(file.payload for file in chain)
 
 
@@ -200,17 +198,17 @@ def _copy_name(volume: Volume) -> str:
     return f"backup-job-{volume.number:06}.json"
 
 
-def _of_all_volumes(state: State) -> list[Part]:
+def _of_all_volumes(state: State) -> list[JobPart]:
     """Return the parts of a ledger, with stand-ins for the regions of the earlier and the later volumes."""
     notes, parts = state.record.notes, state.parts
     if parts and (earlier := parts[0].number):
         each, rest = divmod(notes.get("earlier_bytes", 0), earlier)
-        done = Part(0, is_done=True, counts={"bytes": each})
+        done = JobPart(0, is_done=True, counts={"bytes": each})
         parts = [done._replace(counts={"bytes": each + rest}), *[done] * (earlier - 1), *parts]
-    return parts + [Part(0)] * (int(notes.get("regions", 0)) - len(parts))
+    return parts + [JobPart(0)] * (int(notes.get("regions", 0)) - len(parts))
 
 
-def _is_unchanged(entries: Mapping[str, Entry], ledger: str, file: File) -> bool:
+def _is_unchanged(entries: Mapping[str, Entry], ledger: str, file: BackupPart) -> bool:
     """Return whether a file has its size, and is older than the ledger by the folder's own clock."""
     entry, listed_at = entries.get(file.file), entries[ledger].changed
     if entry is None or entry.changed is None or listed_at is None:

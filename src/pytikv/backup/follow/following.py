@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from typing import Final, Protocol
 
 from pytikv.backup.errors import BackupError, ChangesLost, Paused, TakenOver
-from pytikv.backup.follow.steps import Step, steps_of
+from pytikv.backup.follow.steps import FollowStep, steps_of
 from pytikv.backup.follow_options import Follow
 from pytikv.backup.job import Job, logger
 from pytikv.backup.moments import show
@@ -63,7 +63,7 @@ class Target(Protocol):
     def resume(self) -> None:
         """Forget what is not stored, and read the position."""
 
-    def write(self, step: Step) -> None:
+    def write(self, step: FollowStep) -> None:
         """Take the next changes. They may be stored later."""
 
     def flush(self) -> None:
@@ -201,7 +201,7 @@ class Follower:
         self._give_up_at = min(self._give_up_at, now + PATIENCE_S)
         return now >= min(self._give_up_at, current_deadline() or math.inf)
 
-    def _steps(self, watch: Watch[Change], target: Target) -> Iterator[Step]:
+    def _steps(self, watch: Watch[Change], target: Target) -> Iterator[FollowStep]:
         """Iterate over the steps up to the moment of `stop`, and report in between."""
         markers = Markers(self._source, [self.span])
         known = markers.restored(watch.start_ts)

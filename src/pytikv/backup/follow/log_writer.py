@@ -13,7 +13,7 @@ from pytikv.backup.errors import BackupDamaged, BackupError, ChangesLost
 from pytikv.backup.folder.documents import read_outline
 from pytikv.backup.folder.folders import Folder, Unreadable, final_name
 from pytikv.backup.folder.log_reader import Log
-from pytikv.backup.follow.steps import Step
+from pytikv.backup.follow.steps import FollowStep
 from pytikv.backup.format import logs, parts
 from pytikv.backup.format.logs import HEAD_NAME, Extent, Head, Packed, Write
 from pytikv.backup.format.manifests import MANIFEST
@@ -62,12 +62,10 @@ class LogWriter:
 
     @property
     def position(self) -> int:
-        """See `Target`."""
         return self._head.position
 
     @property
     def last_commit(self) -> int:
-        """See `Target`."""
         return self._head.last_commit
 
     def _open(self, sizes: Mapping[str, int]) -> Log | None:
@@ -108,14 +106,12 @@ class LogWriter:
             self._merger.begin(log, self._run)
 
     def resume(self) -> None:
-        """See `Target`."""
         if not self._is_fresh:
             self._load(self._folder.files())
         self._is_fresh = False
         self._write_head(is_stopped=False)
 
-    def write(self, step: Step) -> None:
-        """See `Target`."""
+    def write(self, step: FollowStep) -> None:
         if step.source_holds:
             self._before_restore = self._before_restore or int(self._reached)
         for change in step.changes:
@@ -134,7 +130,6 @@ class LogWriter:
             self._before_restore = 0
 
     def flush(self) -> None:
-        """See `Target`."""
         if self._pending or self._reached > self.position:
             self._write_segment()
             self._write_head(is_stopped=False)
@@ -161,7 +156,6 @@ class LogWriter:
         return log
 
     def save(self, ended: str = "") -> None:
-        """See `Target`."""
         self._write_segment()
         self._write_head(is_stopped=True, ended=ended)
         if not ended:

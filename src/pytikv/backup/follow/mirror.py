@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from pytikv.backup.follow.steps import Step
+from pytikv.backup.follow.steps import FollowStep
 from pytikv.backup.job import Job, logger
 from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished
 from pytikv.backup.moments import show
@@ -52,12 +52,10 @@ class Mirror:
 
     @property
     def position(self) -> int:
-        """See `Target`."""
         return self.marker.position or 0
 
     @property
     def last_commit(self) -> int:
-        """See `Target`."""
         return self.marker.last_commit or 0
 
     def resume(self) -> None:
@@ -66,8 +64,7 @@ class Mirror:
         self.marker = self._markers.take(self.marker, self.marker.run)
         self._others.begin(self.marker)
 
-    def write(self, step: Step) -> None:
-        """See `Target`."""
+    def write(self, step: FollowStep) -> None:
         writes = {key: value for _, key, value in step.changes}
         # A watch of the target must find the record with the first restored change.
         writes.update(passed_on_record(span, self._store.txn.current_timestamp()) for span in step.restored)
@@ -88,7 +85,7 @@ class Mirror:
         self._markers.advance(txn, self.marker, marker)
         write_all(txn, writes)
 
-    def _after(self, step: Step) -> Unfinished:
+    def _after(self, step: FollowStep) -> Unfinished:
         """Return the marker that fits the store after a step."""
         return replace(
             self.marker,
@@ -121,7 +118,6 @@ class Mirror:
         """See `Target`. Nothing is left for later."""
 
     def save(self, ended: str = "") -> None:
-        """See `Target`."""
         self._roll_back()
         self._markers.check(self.marker)
         if ended:

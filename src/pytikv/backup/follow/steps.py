@@ -30,7 +30,7 @@ IDLE_EVERY_S: Final = 1.0
 _commit_ts: Final = itemgetter(0)
 
 
-class Step(NamedTuple):
+class FollowStep(NamedTuple):
     """The next changes in commit order. With them, the target has all changes up to `position`.
 
     If the step is not whole, it has a portion of the next commit after `position`.
@@ -55,7 +55,7 @@ def size_of(changes: list[Write]) -> int:
     return sum(step_size.CHANGE_BYTES + len(key) + len(value or b"") for _, key, value in changes)
 
 
-def _whole_steps(changes: list[Write], position: int, replaced: Counter[int]) -> Iterator[Step]:
+def _whole_steps(changes: list[Write], position: int, replaced: Counter[int]) -> Iterator[FollowStep]:
     """Join whole commits into steps. This removes them from `replaced`, which has the bytes of their old values."""
     joined: list[Write] = []
     joined_size = 0
@@ -63,14 +63,14 @@ def _whole_steps(changes: list[Write], position: int, replaced: Counter[int]) ->
         commit = list(group)
         size = size_of(commit) + replaced.pop(commit_ts, 0)
         if joined and joined_size + size > JOINED_BYTES:
-            yield Step(joined, commit_ts - 1)
+            yield FollowStep(joined, commit_ts - 1)
             joined, joined_size = [], 0
         joined += commit
         joined_size += size
-    yield Step(joined, position)
+    yield FollowStep(joined, position)
 
 
-def steps_of(watch: Watch[Change]) -> Iterator[Step | None]:
+def steps_of(watch: Watch[Change]) -> Iterator[FollowStep | None]:
     """Iterate without end. None comes after each wait that has led to no step."""
     pending: list[Write] = []
     replaced: Counter[int] = Counter()
@@ -99,6 +99,6 @@ def steps_of(watch: Watch[Change]) -> Iterator[Step | None]:
             # The last change stays behind, so that the commit ends with a step that has changes.
             portion, pending = pending[:-1], pending[-1:]
             size = size_of(pending)
-            yield Step(portion, position, is_whole=False)
+            yield FollowStep(portion, position, is_whole=False)
         elif not taken:
             yield None

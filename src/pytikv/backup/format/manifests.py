@@ -14,7 +14,7 @@ from typing import Annotated, Final, TypeVar
 import msgspec
 
 from pytikv.backup.errors import BackupError
-from pytikv.backup.format.parts import Count, Part, PartName, PartSize, as_damage
+from pytikv.backup.format.parts import BackupPart, Count, PartName, PartSize, as_damage
 from pytikv.backup.spans import Kind, Span
 
 FORMAT: Final = 1
@@ -74,7 +74,7 @@ class Heading(msgspec.Struct, frozen=True):
     ts: Ts | None
 
 
-class Plan(Heading, frozen=True):
+class BackupPlan(Heading, frozen=True):
     """What a backup holds. `spans` has one entry for each kind, and `regions` divides them as the store did."""
 
     spans: Annotated[list[Span], msgspec.Meta(min_length=1, max_length=2)]
@@ -86,8 +86,8 @@ class Plan(Heading, frozen=True):
 class Manifest(msgspec.Struct, frozen=True):
     """A complete backup. The parts are in key order within each kind. No two runs have the same `finished`."""
 
-    plan: Plan
-    parts: Sequence[Part]
+    plan: BackupPlan
+    parts: Sequence[BackupPart]
     finished: str = ""
 
     def gaps(self) -> list[str]:
@@ -154,7 +154,7 @@ def is_encrypted(found: Manifest | Outline | PageList) -> bool:
     return bool(found.label.recipients) if isinstance(found, PageList) else isinstance(found, Outline)
 
 
-def label(plan: Plan, recipients: list[str]) -> Label:
+def label(plan: BackupPlan, recipients: list[str]) -> Label:
     """Return the label of a plan."""
     kinds: list[Kind] = [span.kind for span in plan.spans]
     bounds = bounds_of(plan.spans[0], plan.origin)
@@ -191,7 +191,7 @@ class _Envelope(_Version):
     content: msgspec.Raw
 
 
-def encode(document: Plan | Manifest | Label | Outline) -> bytes:
+def encode(document: BackupPlan | Manifest | Label | Outline) -> bytes:
     """Return the contents of the file."""
     return wrap(document, ENCRYPTED_FORMAT if isinstance(document, (Label, Outline)) else FORMAT)
 
@@ -219,9 +219,9 @@ def decode_manifest_or_pages(data: bytes, where: str) -> Manifest | Outline | Pa
     return _decode(data, PageList, PageList, where, PAGED_FORMAT)
 
 
-def decode_plan(data: bytes, where: str) -> Plan | Label:
+def decode_plan(data: bytes, where: str) -> BackupPlan | Label:
     """Read the contents of the file `where`. Raises BackupDamaged, and BackupError for a newer format."""
-    return _decode(data, Plan, Label, where)
+    return _decode(data, BackupPlan, Label, where)
 
 
 PlainT = TypeVar("PlainT")

@@ -121,7 +121,7 @@ def _as_one(blocks: list[Block], size: int) -> Block:
     return whole
 
 
-class Part(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+class BackupPart(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """A part as the manifest describes it. `size` and `sha256` are those of the file, `payload` counts the pairs.
 
     `catalogs` has the keys of the first catalog rows, so that their tables can be named even if the file is lost.
@@ -181,7 +181,7 @@ class PartBuilder:
         if CATALOG_START in record:
             self._catalogs += block.catalogs()
 
-    def finish(self, stem: str, encrypt: Cipher | None = None) -> tuple[Part, bytes]:
+    def finish(self, stem: str, encrypt: Cipher | None = None) -> tuple[BackupPart, bytes]:
         """Return the description and the contents of the file, whose name begins with `stem`."""
         head = msgspec.msgpack.encode(_Head(self._backup_id, self._span))
         data = compress([len(head).to_bytes(4), head, *self._records])
@@ -191,7 +191,7 @@ class PartBuilder:
         sha256 = hashlib.sha256(data).hexdigest()
         name = _name(stem, sha256, is_encrypted=encrypt is not None)
         counts = (self._pairs, self._payload, self._expiring)
-        return Part(name, self._span, len(data), sha256, *counts, _listed(self._span, self._catalogs)), data
+        return BackupPart(name, self._span, len(data), sha256, *counts, _listed(self._span, self._catalogs)), data
 
 
 def _listed(span: Span, catalogs: list[bytes]) -> tuple[bytes, ...]:
@@ -236,7 +236,7 @@ def as_damage(where: str) -> Iterator[None]:
 
 def unpack(
     name: str, data: bytes, backup_id: str, decrypt: Cipher | None = None, *, lists_catalogs: bool = True
-) -> tuple[Part, Iterator[Block]]:
+) -> tuple[BackupPart, Iterator[Block]]:
     """Check a whole file. Return its description and its blocks. Raises ValueError with the reason.
 
     The search for catalog rows takes as long as the hash, so leave it out if the manifest lists them.
@@ -267,7 +267,7 @@ def unpack(
             kept.append(block)
     if rest is not None:
         raise ValueError("its blocks do not cover its range")
-    part = Part(name, head.span, len(data), sha256, pairs, payload, expiring, _listed(head.span, catalogs))
+    part = BackupPart(name, head.span, len(data), sha256, pairs, payload, expiring, _listed(head.span, catalogs))
     return part, iter(kept) if pairs <= _KEPT_PAIRS else _blocks(plain)
 
 

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from pytikv.backup.errors import BackupError
-from pytikv.backup.format.manifests import Label, Origin, Plan, bounds_of
+from pytikv.backup.format.manifests import BackupPlan, Label, Origin, bounds_of
 from pytikv.backup.spans import Span
 
 _OR_DISCARD: Final = "use a new folder, or discard it with --start-over"
@@ -29,8 +29,8 @@ def _as_one(neighbours: list[Span]) -> list[Span]:
 
 
 def plan_to_continue(
-    folder: str, plan: Plan | Label, origin: Origin, spans: list[Span], at: int | None, *, is_encrypted: bool
-) -> Plan | None:
+    folder: str, plan: BackupPlan | Label, origin: Origin, spans: list[Span], at: int | None, *, is_encrypted: bool
+) -> BackupPlan | None:
     """Return the plan of an unfinished backup, or None if it must begin again. Raises BackupError."""
     if isinstance(plan, Label) != is_encrypted:
         how = "an encrypted" if isinstance(plan, Label) else "an unencrypted"

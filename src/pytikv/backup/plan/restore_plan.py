@@ -11,15 +11,15 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.format.manifests import Manifest, Plan
-from pytikv.backup.format.parts import BLOCK_BYTES, Part
-from pytikv.backup.job import reiterable
+from pytikv.backup.format.manifests import BackupPlan, Manifest
+from pytikv.backup.format.parts import BLOCK_BYTES, BackupPart
 from pytikv.backup.markers import RESERVED, Unfinished
 from pytikv.backup.moments import LogMoment, show, to_timestamp
 from pytikv.backup.plan.entry import Entry, TargetFacts, plan_entry
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.tables import Move, PartIndex, Route, Task, extras_of, plan_moves, table_clears
 from pytikv.backup.spans import Span
+from pytikv.backup.waves import reiterable
 from pytikv.client.arguments import prefix_end
 from pytikv.model.upkeep.footprint import Footprint, Place
 from pytikv.types import KeyRange, Timestamp
@@ -38,7 +38,7 @@ class BackupFacts(NamedTuple):
     manifest: Manifest
     log: LogFacts | None
     moment: Choice
-    damage: Mapping[Part, str]
+    damage: Mapping[BackupPart, str]
     tables: Sequence[Footprint]
 
 
@@ -78,7 +78,7 @@ class RestorePlan(NamedTuple):
     has_large_values: bool
 
 
-def selected(folder: str, plan: Plan, scope: Scope) -> list[Span]:
+def selected(folder: str, plan: BackupPlan, scope: Scope) -> list[Span]:
     """Return the spans of a backup that a scope selects. Raises BackupError if there are none."""
     spans = [part for span in plan.spans if scope.kind in (None, span.kind) and (part := span.within(*scope.keys))]
     if not spans:
@@ -102,7 +102,7 @@ def select(request: RestoreRequest, backup: BackupFacts) -> Selection:
     return selection
 
 
-def may_cut_tables(request: RestoreRequest, plan: Plan, selection: Selection) -> bool:
+def may_cut_tables(request: RestoreRequest, plan: BackupPlan, selection: Selection) -> bool:
     """Return whether the selection must be searched for tables of which it has only a part."""
     whole = [span for span in plan.spans if request.scope.kind in (None, span.kind)]
     return not request.allow_partial and not selection.moves and selection.spans != whole

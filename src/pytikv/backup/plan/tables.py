@@ -8,7 +8,7 @@ from itertools import combinations
 from typing import Final, NamedTuple
 
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.format.parts import Block, Part
+from pytikv.backup.format.parts import BackupPart, Block
 from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.table_search import Scan, all_tables, essentials, label, point, spans_of, table_at
 from pytikv.backup.spans import Span, joined, meet
@@ -180,7 +180,7 @@ class Route(NamedTuple):
 class Task(NamedTuple):
     """What one part contributes to the store's `span`."""
 
-    part: Part
+    part: BackupPart
     route: Route
     span: Span
 
@@ -193,7 +193,7 @@ class Task(NamedTuple):
 class PartIndex:
     """Finds the parts of a manifest by their ranges."""
 
-    def __init__(self, parts: Sequence[Part]) -> None:
+    def __init__(self, parts: Sequence[BackupPart]) -> None:
         # A manifest in one file may mix the kinds. One in pages has a kind after the other, and is not read here.
         self._parts = sorted(parts, key=lambda part: part.span.kind) if isinstance(parts, list) else parts
 
@@ -203,7 +203,7 @@ class PartIndex:
             for part, inside in self.parts_in(route.source):
                 yield Task(part, route, route.forward(inside))
 
-    def parts_in(self, span: Span) -> Iterator[tuple[Part, Span]]:
+    def parts_in(self, span: Span) -> Iterator[tuple[BackupPart, Span]]:
         """Iterate over the parts that overlap `span`, each with the overlap."""
         parts = self._parts
         if not parts:

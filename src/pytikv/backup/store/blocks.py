@@ -9,7 +9,7 @@ from functools import partial
 from typing import NamedTuple
 
 from pytikv.backup.format.parts import Block, joined_blocks
-from pytikv.backup.job import Piece, Step
+from pytikv.backup.job import BlockOutcome, Piece
 from pytikv.backup.spans import Span
 from pytikv.backup.store import occupancy
 from pytikv.backup.store.marking import Fence
@@ -50,7 +50,7 @@ class BlockWriter(NamedTuple):
                     written = self._write_txn(store, piece.number, summary(own, block), block, owed)
             if block.keys:
                 owed = [written] if written.commit_ts else []
-            yield Step(span.kind, written.pairs, written.size, span.after(block.end), written)
+            yield BlockOutcome(span.kind, written.pairs, written.size, span.after(block.end), written)
         if pairs := self._receipts_of(owed):
             self.fence.transact(store, piece.number, lambda txn: put_all(txn, pairs))
 

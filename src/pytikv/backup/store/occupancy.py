@@ -11,7 +11,7 @@ from typing import Final
 from pytikv.backup.errors import RangeChanged
 from pytikv.backup.format import parts
 from pytikv.backup.format.parts import BLOCK_PAIRS, Block
-from pytikv.backup.job import Job, Piece, Step
+from pytikv.backup.job import BlockOutcome, Job, Piece
 from pytikv.backup.markers import RESERVED, Unfinished
 from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.table_search import spans_of, text_tables
@@ -86,7 +86,7 @@ def _delete_steps(fence: Fence, stores: Sequence[Store], piece: Piece) -> Steps:
     rest: Span | None = piece.span
     while rest is not None and (keys := delete_some(rest.start)):
         rest = rest.after(keys[-1] + b"\0")
-        yield Step(kind, len(keys), 0, rest)
+        yield BlockOutcome(kind, len(keys), 0, rest)
 
 
 def own_keys(view: Transaction | Snapshot | RawClient, span: Span, block: Block) -> set[bytes]:
@@ -148,7 +148,7 @@ def _count_steps(job: Job, receipts: Receipts, is_spot_check: bool, stores: Sequ
     def read(gap: Span) -> Steps:
         # Each gap gets its own reader with a new timestamp, so that garbage collection does not overtake a long check.
         for block in Reader(store, [gap], None, job).read(gap, with_expiry=False, most=parts.STEP_PAIRS):
-            yield Step(span.kind, len(block.keys), 0, span.after(block.end), (span.kind, digest(block)))
+            yield BlockOutcome(span.kind, len(block.keys), 0, span.after(block.end), (span.kind, digest(block)))
 
     store, span = stores[0], piece.span
     rest: Span | None = span
@@ -156,7 +156,7 @@ def _count_steps(job: Job, receipts: Receipts, is_spot_check: bool, stores: Sequ
         if rest is not None and rest.start < written.span.start:
             yield from read(Span(span.kind, rest.start, written.span.start))
         rest = span.after(written.span.end)
-        yield Step(span.kind, written.pairs, 0, rest, (span.kind, written.digest))
+        yield BlockOutcome(span.kind, written.pairs, 0, rest, (span.kind, written.digest))
     if rest is not None:
         yield from read(rest)
 

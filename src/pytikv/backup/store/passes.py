@@ -1,8 +1,8 @@
 """Runs a *pass* over some spans as a job of `pytikv.jobs`: in the caller's threads, or on the run's executor.
 
 A pass saves, writes, deletes or checks. It is a picklable generator function, which gets the stores and a `Piece`, and
-yields a `Step` after each block. Only the caller takes the results of the steps, so only it changes the marker, the
-manifest and the report.
+yields a `BlockOutcome` after each block. Only the caller takes the results of the steps, so only it changes the
+marker, the manifest and the report.
 """
 
 from __future__ import annotations
@@ -14,17 +14,18 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Final, Protocol, Self
 
 from pytikv.backup.format.parts import PART_BYTES
-from pytikv.backup.job import Fetched, Job, Piece, Step, waves
+from pytikv.backup.job import BlockOutcome, Fetched, Job, Piece
 from pytikv.backup.spans import Span
 from pytikv.backup.store.stores import Store
+from pytikv.backup.waves import waves
 from pytikv.jobs import engine
 from pytikv.jobs.crews import check_workers_blocking, shares_memory
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
-from pytikv.jobs.parts import Label, Part, Record
+from pytikv.jobs.parts import JobPart, Label, Record
 from pytikv.jobs.turns import Turn
 from pytikv.rt.clock import monotonic
 
-Steps = Generator[Step, None, None]
+Steps = Generator[BlockOutcome, None, None]
 Pass = Callable[[Sequence[Store], Piece], Steps]
 
 _THREAD_TURN_S: Final = 0.25
@@ -168,15 +169,15 @@ def _run_wave(
     writes: bool,
     turn_s: float,
 ) -> None:
-    async def plan() -> list[Part]:
+    async def plan() -> list[JobPart]:
         return parts
 
-    def take(step: Step) -> None:
+    def take(step: BlockOutcome) -> None:
         if on_result is not None and step.result is not None:
             on_result(step.result)
         job.count(step.kind, step.pairs, step.size)
 
-    parts = [Part(number, notes={"span": span, "detail": detail}) for number, (span, detail) in enumerate(pieces)]
+    parts = [JobPart(number, notes={"span": span, "detail": detail}) for number, (span, detail) in enumerate(pieces)]
     try:
         engine.Job(
             [store.first for store in stores],

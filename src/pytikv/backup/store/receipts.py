@@ -26,7 +26,7 @@ from pytikv.client.handover import are_unchanged
 from pytikv.client.txn.for_tables.range_deletes import delete_first
 from pytikv.client.txn.reads.unchanged import Seen
 from pytikv.jobs import slots
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 
 DIGEST_RANGE: Final = 1 << 63
 
@@ -99,7 +99,7 @@ class Receipts(NamedTuple):
         """Return the key and the value of a step's receipt."""
         span, counts = written.span, {"pairs": written.pairs, "bytes": written.size}
         notes = {"digest": written.digest, "commit_ts": written.commit_ts}
-        part = Part(0, span.start, span.end, is_done=True, counts=counts, notes=notes)
+        part = JobPart(0, span.start, span.end, is_done=True, counts=counts, notes=notes)
         return self._key(span.start), slots.encode(part)
 
     def _key(self, start: bytes) -> bytes:
@@ -122,13 +122,13 @@ class Receipts(NamedTuple):
         while True:
             page = patiently(read_page)
             for key, value in page:
-                yield _written(slots.decode(key, value, Part.from_json))
+                yield _written(slots.decode(key, value, JobPart.from_json))
             if len(page) < _PAGE:
                 return
             start = page[-1][0] + b"\0"
 
 
-def _written(part: Part) -> Written:
+def _written(part: JobPart) -> Written:
     span, counts, notes = Span("txn", part.start, part.end), part.counts, part.notes
     return Written(span, counts["pairs"], counts["bytes"], notes["digest"], commit_ts=notes["commit_ts"])
 

@@ -367,7 +367,6 @@ class MiddlewarePool:
         return channel
 
     async def side_channel(self, address: str, deadline: float) -> MiddlewareChannel:
-        """See `ConnectionPool.side_channel`."""
         return MiddlewareSideChannel(self.plain, address, self._guard(address), self._interceptors)
 
     async def open_dedicated(self, address: str, deadline: float, owner: Owner) -> DedicatedChannel:

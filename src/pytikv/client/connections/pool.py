@@ -55,7 +55,6 @@ class LastTokenPool:
         self.uses_tls = uses_tls
 
     async def channel(self, address: str, deadline: float) -> ClientChannel:
-        """See `ConnectionPool.channel`."""
         channel = await self._get_channel(address, deadline)
         channel.authorize(self._tokens.metadata)
         return channel

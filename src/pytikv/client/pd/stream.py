@@ -48,9 +48,7 @@ class PdSource(Protocol):
     def check_cluster(self, address: str, header: pdpb.ResponseHeader) -> None:
         """See `PdClient`."""
 
-    async def way(self, deadline: float) -> Way:
-        """See `PdClient`."""
-        ...
+    async def way(self, deadline: float) -> Way: ...
 
     async def leave_other_cluster(self, error: OtherCluster, backoffer: Backoffer) -> None:
         """See `PdClient`."""

@@ -83,14 +83,12 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         if telemetry is None:
             self._backend = self._unobserved
         else:
-            # The import is here because most programs never record their calls.
             from pytikv.client.raw.observed import ObservedRaw
 
             self._backend = cast("RawBackend", ObservedRaw(self._backend, telemetry))
 
     def _begin_work(self, backend: RawBackend) -> None:
         if backend.config.gc_interval is not None and backend.config.api_version == 2:
-            # The import is here because most raw programs never collect garbage.
             from pytikv.client.txn.admin.gc import start_collections
 
             self._connection.collector = start_collections(backend.txn_backend, backend.config.gc_interval)

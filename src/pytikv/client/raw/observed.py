@@ -1,7 +1,5 @@
 """A raw backend that records its calls, used while calls are observed (`client.observed`)."""
 
-# ruff: noqa: D102 (see `RawBackend`)
-
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence

@@ -10,7 +10,6 @@ this key too.
 The column families of transactions are read-only: see `arguments.refused_family`.
 """
 
-# ruff: noqa: D102 (see `Batch`)
 from __future__ import annotations
 
 import contextlib
@@ -71,7 +70,6 @@ class RemoteRaw(RemoteView):
 
     @cached_property
     def _txn_backend(self) -> TxnBackend:
-        # The import is here because most raw programs never need transactions.
         from pytikv.client.txn.backend.shared_state import new_shared
         from pytikv.client.txn.remote.backend import RemoteTxn
 
@@ -136,7 +134,6 @@ class RemoteRaw(RemoteView):
         return None if answer.not_found else int(answer.ttl)
 
     async def _require_ttl(self, store_id: int, deadline: float) -> bytes:
-        """See `Call.prepare`."""
         await self._cluster.store_configs.require_ttl(store_id, self.config.ttl, deadline)
         return b""
 

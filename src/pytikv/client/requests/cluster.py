@@ -204,7 +204,6 @@ def _guards(rt: Runtime, config: ClientConfig) -> Guards | None:
 def _stores(rt: Runtime, config: ClientConfig, pd: PdClient, pool: ConnectionPool, guards: Guards | None) -> StoreCache:
     if not config.forwarding:
         return StoreCache(rt, pd, pool)
-    # The import is here because the option is off by default.
     from pytikv.client.regions.forwarding import ForwardingStores
 
     return ForwardingStores(rt, pd, pool, guards)
@@ -265,7 +264,6 @@ async def open_cluster(rt: Runtime, target: Target, config: ClientConfig) -> Clu
             # All addresses lead to another cluster, as after the restart of a development server, so the URL decides.
             target = dataclasses.replace(target, members=(), cluster_id=0)
         return await _open(rt, target, tls, config, deadline)
-    # The import is here because few programs connect through Kubernetes.
     from pytikv.client.kubernetes import find_route
 
     route = await find_route(rt, target, config, deadline)
@@ -314,7 +312,6 @@ async def _open(rt: Runtime, target: Target, tls: TlsContext | None, config: Cli
     interceptors = config.interceptors
     control = None
     if config.resource_control:
-        # The import is here because the option is rare.
         from pytikv.client.resource_control.controller import ResourceControl
 
         control = ResourceControl(rt, pool, pd, regions.replicas_of)

@@ -67,29 +67,23 @@ class RemoteView:
         cluster.follow(self)
 
     def use_pool(self, pool: AnyPool) -> None:
-        """See `PoolUser`."""
         self._channel = pool.channel
         self._sender.use_pool(pool)
 
     def observe(self, is_observed: bool) -> None:
-        """See `client.lifetime.Backend`."""
         self._cluster.observe(is_observed)
 
     def stats(self, target: str) -> ClusterStats:
-        """See `client.lifetime.Backend`."""
         return self._cluster.stats(target)
 
     @property
     def cluster_id(self) -> int:
-        """See `client.lifetime.Backend`."""
         return self._cluster.cluster_id
 
     def pd_members(self) -> list[str]:
-        """See `client.lifetime.Backend`."""
         return self._cluster.pd.endpoints
 
     async def confirm_version(self) -> None:
-        """See `client.lifetime.Backend`."""
         backoffer = self._call().backoffer
         while (assumed := self._cluster.assumed) is not None:
             # The stores may return at other addresses.
@@ -100,16 +94,13 @@ class RemoteView:
                 await backoffer.backoff(TIKV_RPC, error)
 
     async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:
-        """See `client.lifetime.Backend`."""
         pieces = await self._map.pieces(*self.codec.encode_range(start, end), self._call())
         return [self.codec.decode_key(piece.start_key) for piece in pieces[1:]]
 
     async def close(self) -> None:
-        """See `client.lifetime.Backend`."""
         await self._cluster.close()
 
     def abandon(self, *, forked: bool) -> None:
-        """See `client.lifetime.Backend`."""
         self._cluster.abandon(forked=forked)
 
     def _call(self, began: float | None = None, handed_over: FailedAttempt | None = None) -> Call:

@@ -73,7 +73,6 @@ class RequestSender(FailureHandler):
         self._times = ReadTimes(cluster.rt, cluster.connections, contexts)
 
     def use_pool(self, pool: AnyPool) -> None:
-        """See `PoolUser`."""
         self._pool = pool
 
     def call(self, deadline: float) -> Call:

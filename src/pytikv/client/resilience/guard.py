@@ -472,12 +472,10 @@ class Guards:
         return guard
 
     def is_refusing(self, address: str, now: float) -> bool:
-        """See `Guard.is_refusing`."""
         guard = self._guards.get(address)
         return guard is not None and guard.is_refusing(now)
 
     def is_probing(self, address: str) -> bool:
-        """See `Guard.is_probing`."""
         guard = self._guards.get(address)
         return guard is not None and guard.is_probing
 

@@ -76,7 +76,6 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         if telemetry is None:
             self._factories = PLAIN
         else:
-            # The import is here because most programs never record their calls.
             from pytikv.client.txn.observed import OBSERVED
 
             self._backend.shared[Telemetry] = telemetry
@@ -268,7 +267,6 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
 
         Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point.
         """
-        # The import is here because most programs never watch.
         from pytikv.client.txn.watching import new_watch
 
         return new_watch(

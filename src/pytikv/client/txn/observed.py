@@ -11,8 +11,6 @@ applied, undetermined), also after a cancellation, and `commit_ts`. The calls wi
 `retries_conflicts`.
 """
 
-# ruff: noqa: D102 (see the base classes)
-
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Sequence

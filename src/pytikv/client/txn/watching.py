@@ -18,7 +18,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.writes.cleanup import record_rollbacks
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.feed import start_feed
-from pytikv.client.watch.options import Plan, check_flag, watched_range
+from pytikv.client.watch.options import WatchPlan, check_flag, watched_range
 from pytikv.client.watch.stores import Holder
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -39,10 +39,10 @@ def new_watch(
     any_version: bool = False,
     **options: Any,
 ) -> AsyncWatch[Change]:
-    """Return a watch that has not begun. `options` are fields of `Plan`."""
+    """Return a watch that has not begun. `options` are fields of `WatchPlan`."""
     check_flag("any_version", any_version)
     start_key, end_key = watched_range(backend.codec, prefix, start, end, api_v1=api_v1)
-    plan = Plan(start_key, end_key, len(backend.codec.prefix), backend.config.timeout, **options)
+    plan = WatchPlan(start_key, end_key, len(backend.codec.prefix), backend.config.timeout, **options)
     stores, running = backend.watched_stores(any_version=any_version), backend.shared.setdefault(WATCHES, {})
     return AsyncWatch(connection, plan, partial(start_feed, backend.rt, plan, stores, _History(backend), running))
 

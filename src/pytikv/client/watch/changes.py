@@ -34,24 +34,16 @@ class Committed(Protocol):
     """What all kinds of changes have: those of keys, and those of the records of a table."""
 
     @property
-    def commit_ts(self) -> Timestamp:
-        """See `Change`."""
-        ...
+    def commit_ts(self) -> Timestamp: ...
 
     @property
-    def resume_ts(self) -> Timestamp:
-        """See `Change`."""
-        ...
+    def resume_ts(self) -> Timestamp: ...
 
     @property
-    def start_ts(self) -> Timestamp:
-        """See `Change`."""
-        ...
+    def start_ts(self) -> Timestamp: ...
 
     @property
-    def source(self) -> int:
-        """See `Change`."""
-        ...
+    def source(self) -> int: ...
 
 
 C = TypeVar("C", bound=Committed)

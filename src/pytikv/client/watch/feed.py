@@ -22,9 +22,9 @@ from pytikv.client.arguments import refuse_unix_time
 from pytikv.client.requests.by_region import run_bounded
 from pytikv.client.watch import decisions
 from pytikv.client.watch.changes import Lag, LagReason
-from pytikv.client.watch.frontier import Frontier, Part
+from pytikv.client.watch.frontier import Frontier, WatchedSpan
 from pytikv.client.watch.inbox import Inbox
-from pytikv.client.watch.options import Plan
+from pytikv.client.watch.options import WatchPlan
 from pytikv.client.watch.spill import Spill
 from pytikv.client.watch.stores import History, Holder, Stores
 from pytikv.client.watch.subscriptions import Subscription, Subscriptions
@@ -50,7 +50,7 @@ class _Stopped(Exception):
     """Ends the feed's task."""
 
 
-async def start_feed(rt: Runtime, plan: Plan, stores: Stores, history: History, running: dict[Feed, None]) -> Feed:
+async def start_feed(rt: Runtime, plan: WatchPlan, stores: Stores, history: History, running: dict[Feed, None]) -> Feed:
     """Check a plan against the cluster and start its feed. The feed is in `running` until it has ended."""
     await stores.check(effective(rt.now(), plan.timeout_s))
     attempts = 0
@@ -71,7 +71,7 @@ async def start_feed(rt: Runtime, plan: Plan, stores: Stores, history: History, 
     return Feed(rt, plan, stores, history, start_ts, now, running)
 
 
-async def _refuse_restore(plan: Plan, history: History, start_ts: int, *, is_open: bool = False) -> None:
+async def _refuse_restore(plan: WatchPlan, history: History, start_ts: int, *, is_open: bool = False) -> None:
     keys = plan.start_key, plan.end_key
     restored = await history.last_restore(*keys)
     # The start of an open watch may have been collected by now, so only a new one reads there.
@@ -82,7 +82,7 @@ async def _refuse_restore(plan: Plan, history: History, start_ts: int, *, is_ope
         )
 
 
-async def _secure_start(plan: Plan, history: History, start_ts: int) -> None:
+async def _secure_start(plan: WatchPlan, history: History, start_ts: int) -> None:
     if plan.start_ts is not None and not plan.is_log:
         await _refuse_restore(plan, history, start_ts)
     if plan.keep is not None:
@@ -112,7 +112,7 @@ class Feed:
     def __init__(
         self,
         rt: Runtime,
-        plan: Plan,
+        plan: WatchPlan,
         stores: Stores,
         history: History,
         start_ts: int,
@@ -245,7 +245,7 @@ class Feed:
                 with ignore_timeout():
                     await self._rt.wait(self._woken, min([*later, now + 2 * TICK_S]))
 
-    async def _subscribe(self, part: Part) -> None:
+    async def _subscribe(self, part: WatchedSpan) -> None:
         """Subscribe the region at the start of a part."""
         plan = self._plan
         try:
@@ -292,7 +292,7 @@ class Feed:
             return Lag(max(unread_s, behind_s), *self._hold_up(part))
         return Lag(behind_s, *self._hold_up(part))
 
-    def _hold_up(self, part: Part) -> tuple[LagReason, str]:
+    def _hold_up(self, part: WatchedSpan) -> tuple[LagReason, str]:
         subscription = self._subscriptions.of.get(part)
         if part.is_crowded:
             return "lock", "the uncommitted writes of running transactions fill the buffer"
@@ -399,7 +399,7 @@ class Stalls:
         self._history = history
         self._frontier = frontier
         self._subscriptions = subscriptions
-        self._next_look: dict[Part, float] = {}
+        self._next_look: dict[WatchedSpan, float] = {}
 
     async def look(self) -> None:
         """Look once at each part that is due."""
@@ -408,13 +408,13 @@ class Stalls:
         due = [part for part in self._frontier.parts if part not in self._next_look and self._is_stalled(part, now)]
         await run_bounded(self._rt, [partial(self._look_at, part) for part in due], _CONCURRENCY)
 
-    def _is_stalled(self, part: Part, now: float) -> bool:
+    def _is_stalled(self, part: WatchedSpan, now: float) -> bool:
         subscription = self._subscriptions.of.get(part)
         if subscription is None:
             return part.is_crowded
         return part.is_verified and now - subscription.advanced_at > STALL_S
 
-    async def _look_at(self, part: Part) -> None:
+    async def _look_at(self, part: WatchedSpan) -> None:
         self._next_look[part] = self._rt.now() + STALL_S
         subscription = self._subscriptions.of.get(part)
         try:

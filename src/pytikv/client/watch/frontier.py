@@ -39,7 +39,7 @@ _resolved: Final = attrgetter("resolved")
 
 
 @dataclasses.dataclass(eq=False, slots=True)
-class Part:
+class WatchedSpan:
     """The wire keys `[start_key, end_key)` of the watched range."""
 
     start_key: bytes
@@ -91,7 +91,7 @@ class Frontier:
     ) -> None:
         self.ts = start_ts
         """All versions at or below this timestamp were returned by `release`."""
-        self.parts = [Part(start_key, end_key, start_ts)]
+        self.parts = [WatchedSpan(start_key, end_key, start_ts)]
         """In key order, without gaps."""
         self.held = 0
         """The bytes of all rows that wait in the parts."""
@@ -109,7 +109,7 @@ class Frontier:
 
     # --- subscriptions ------------------------------------------------------------------------------------------------
 
-    def idle(self, unread: int) -> list[Part]:
+    def idle(self, unread: int) -> list[WatchedSpan]:
         """Return the parts that need a subscription, each at its `due_at`. `unread`: the bytes that the reader has."""
         blocking = [part for part in self._idle if part.is_parked and part.resolved <= self.ts]
         if blocking and not unread:
@@ -118,11 +118,11 @@ class Frontier:
                 part.is_parked = False
         return [part for part in self._idle if not part.is_parked]
 
-    def is_idle(self, part: Part) -> bool:
+    def is_idle(self, part: WatchedSpan) -> bool:
         """Return whether a part still exists and has no subscription."""
         return part in self._idle
 
-    def overlapping(self, start_key: bytes, end_key: bytes) -> list[Part]:
+    def overlapping(self, start_key: bytes, end_key: bytes) -> list[WatchedSpan]:
         """Return the parts that have keys of a range inside the watched range."""
         return self.parts[self._span(start_key, end_key)]
 
@@ -130,12 +130,12 @@ class Frontier:
         low = bisect_right(self.parts, start_key, key=_start_key) - 1
         return slice(low, bisect_left(self.parts, end_key, key=_start_key) if end_key else len(self.parts))
 
-    def begin(self, start_key: bytes, end_key: bytes) -> Part:
+    def begin(self, start_key: bytes, end_key: bytes) -> WatchedSpan:
         """Make a range one part with a new subscription. The parts that it overlaps must be idle."""
         span = self._span(start_key, end_key)
         old = self.parts[span]
         slowest = min(old, key=_resolved)
-        part = Part(start_key, end_key, slowest.resolved)
+        part = WatchedSpan(start_key, end_key, slowest.resolved)
         part.failures, part.silences, part.trouble = slowest.failures, slowest.silences, slowest.trouble
         part.lost_ts, part.searched_ts = slowest.lost_ts, slowest.searched_ts
         part.clear_ts = min(one.clear_ts for one in old)
@@ -155,7 +155,7 @@ class Frontier:
         self.parts[span] = new
         return part
 
-    def end(self, part: Part) -> None:
+    def end(self, part: WatchedSpan) -> None:
         """End a part's subscription, and drop what the next subscription will send again."""
         assert part.matcher is not None
         part.is_parked = part.is_spent
@@ -164,7 +164,7 @@ class Frontier:
         self._drop_above(part, part.resolved)
         self._idle[part] = None
 
-    def take(self, part: Part, rows: Iterable[cdcpb.Event.Row]) -> None:
+    def take(self, part: WatchedSpan, rows: Iterable[cdcpb.Event.Row]) -> None:
         """Add rows of a part's subscription. Raises like `Matcher.take`; then end the subscription."""
         matcher = part.matcher
         assert matcher is not None
@@ -177,7 +177,7 @@ class Frontier:
             part.versions += versions
             self.held += size_of(versions)
 
-    def report(self, part: Part, ts: int) -> None:
+    def report(self, part: WatchedSpan, ts: int) -> None:
         """Note a resolved timestamp of a part's subscription. A new subscription may report a lower one."""
         matcher = part.matcher
         if matcher is not None and matcher.is_initialized:
@@ -187,7 +187,7 @@ class Frontier:
             if part.is_verified:
                 part.resolved = max(part.resolved, min(max(matcher.reported, matcher.clear_ts), matcher.ceiling))
 
-    def verify(self, part: Part) -> None:
+    def verify(self, part: WatchedSpan) -> None:
         """Note that the safe point was not above the part's checkpoint after its scan."""
         part.is_verified = True
         self.report(part, 0)
@@ -233,7 +233,7 @@ class Frontier:
         new = {one[2]: one for one in versions if one >= start and one[0] > self._delivered.get(one[2], 0)}
         return sorted(new.values())
 
-    def release_early(self, part: Part) -> list[Version]:
+    def release_early(self, part: WatchedSpan) -> list[Version]:
         """Return the versions of a part that an unordered watch delivers before the frontier has passed them."""
         if self.is_ordered or self._delivered is None or not part.versions or not part.is_verified:
             return []
@@ -259,7 +259,7 @@ class Frontier:
 
     # --- making room --------------------------------------------------------------------------------------------------
 
-    def shed(self, unread: int) -> list[Part]:
+    def shed(self, unread: int) -> list[WatchedSpan]:
         """Spill or drop rows if the buffer is too full, and return the parts that lost some. Raises WatchBroken.
 
         End the subscriptions of those that are now spent.
@@ -331,7 +331,7 @@ class Frontier:
         if ts == self.ts + 1 and size_of(versions.values()) > self._limit:
             raise self.spill.too_large(ts)
 
-    def _rows(self, part: Part) -> Iterator[tuple[int, int]]:
+    def _rows(self, part: WatchedSpan) -> Iterator[tuple[int, int]]:
         """Yield the earliest possible commit timestamp and the size of each row that waits in a part."""
         for version in part.versions:
             yield version[0], version[6]
@@ -349,6 +349,6 @@ class Frontier:
         self.held -= size_of(removed)
         return removed
 
-    def _drop_above(self, part: Part, ts: int) -> None:
+    def _drop_above(self, part: WatchedSpan, ts: int) -> None:
         self.held -= size_of(version for version in part.versions if version[0] > ts)
         part.versions = [version for version in part.versions if version[0] <= ts]

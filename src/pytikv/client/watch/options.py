@@ -49,7 +49,7 @@ def watched_range(
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Plan:
+class WatchPlan:
     """What to watch, and how. Keys are in wire form; see `AsyncTransactionClient.watch` for the other fields."""
 
     start_key: bytes

@@ -10,8 +10,6 @@ trickle lasts, the longer the stream rests.
 Source: TiKV components/cdc/src/service.rs.
 """
 
-# ruff: noqa: D102 (see `Stores` and `Link`)
-
 from __future__ import annotations
 
 from typing import Final

@@ -15,7 +15,7 @@ from typing import Final
 from pytikv._interrupts import ignore_timeout
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.watch import decisions
-from pytikv.client.watch.frontier import Frontier, Part
+from pytikv.client.watch.frontier import Frontier, WatchedSpan
 from pytikv.client.watch.inbox import Inbox
 from pytikv.client.watch.matcher import LateRow, Matcher, Rescan
 from pytikv.client.watch.stores import Holder, Link, Place, Stores
@@ -59,7 +59,7 @@ class Subscriptions:
         self._timeout_s = timeout_s
         self._wake = wake
         self._fail = fail
-        self.of: dict[Part, Subscription] = {}
+        self.of: dict[WatchedSpan, Subscription] = {}
         self.scanning: dict[Subscription, None] = {}
         """The subscriptions that are not verified yet."""
         self._streams: dict[int, Stream] = {}
@@ -96,7 +96,7 @@ class Subscriptions:
         part.due_at = self._rt.now() + pause_s
         self._wake()
 
-    def note_failure(self, part: Part, text: str, min_pause_s: float = 0.0) -> None:
+    def note_failure(self, part: WatchedSpan, text: str, min_pause_s: float = 0.0) -> None:
         """Note why an idle part has no subscription, and make it wait."""
         part.due_at = self._rt.now() + max(min_pause_s, decisions.pause_s(part.failures, self._rt.rng.random()))
         part.failures += 1
@@ -242,7 +242,7 @@ class Subscriptions:
             self._inbox.add(versions, self._frontier.ts)
         return len(rows)
 
-    def _park(self, parts: Iterable[Part]) -> None:
+    def _park(self, parts: Iterable[WatchedSpan]) -> None:
         for part in parts:
             if part.is_spent:
                 self.end(self.of[part], CROWDED_PAUSE_S if part.is_crowded else 0.0)
@@ -274,7 +274,7 @@ class Subscriptions:
             parts.append(subscription.part)
         self._deliver(parts)
 
-    def _deliver(self, advanced: list[Part]) -> None:
+    def _deliver(self, advanced: list[WatchedSpan]) -> None:
         self._park(advanced)
         self.release()
         if len(self.of) < len(self._frontier.parts):
@@ -298,7 +298,7 @@ class Subscriptions:
 class Subscription:
     """A part's subscription to a region. Times are values of `rt.now()`."""
 
-    part: Part
+    part: WatchedSpan
     matcher: Matcher
     place: Place
     stream: Stream
@@ -343,7 +343,7 @@ class Stream:
         for subscription in self.subscriptions.values():
             self._register(subscription)
 
-    def subscribe(self, part: Part, place: Place, now: float) -> Subscription:
+    def subscribe(self, part: WatchedSpan, place: Place, now: float) -> Subscription:
         """Subscribe a part that has begun."""
         assert part.matcher is not None
         request_id = self._request_ids[place.region_id] = self._request_ids.get(place.region_id, 0) + 1

@@ -15,7 +15,7 @@ from pytikv.client.lifetime import Connection
 from pytikv.client.watch.changes import C, Change, ChangeSet, Lag
 from pytikv.client.watch.feed import Feed
 from pytikv.client.watch.inbox import Batch, changes_of
-from pytikv.client.watch.options import Plan
+from pytikv.client.watch.options import WatchPlan
 from pytikv.errors import ClientClosed, DeadlineExceeded, InvalidArgument, WatchBroken, WrongType
 from pytikv.rt.forks import FORKED, notice_fork
 from pytikv.types import Timestamp
@@ -40,7 +40,7 @@ class AsyncWatch(Generic[C]):
     The watch mends everything else itself, and `lag` shows what it waits for.
     """
 
-    def __init__(self, connection: Connection, plan: Plan, start: Callable[[], Coroutine[Any, Any, Feed]]) -> None:
+    def __init__(self, connection: Connection, plan: WatchPlan, start: Callable[[], Coroutine[Any, Any, Feed]]) -> None:
         """For internal use: call `watch` instead."""
         self._connection = connection
         self._rt = connection.rt

@@ -9,7 +9,7 @@ from pytikv.codec.columns import values_of
 from pytikv.model.arrow.columns import Columns
 from pytikv.model.arrow.json_pages import json_pages
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.observing import page_source
 from pytikv.model.rows.by_key import Reader, Rows
@@ -40,7 +40,7 @@ class BatchPages:
         self,
         txn: Reader,
         format: BatchFormat,
-        plan: Plan,
+        plan: QueryPlan,
         query: Query,
         check: Callable[[Sequence[Any], Any], None] | None = None,
     ) -> None:

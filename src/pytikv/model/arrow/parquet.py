@@ -19,7 +19,7 @@ from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.typed_cells import typed_reader
 from pytikv.model.files.written import Written
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.rows.by_key import Reader, Rows
 
 _GROUP_BYTES: Final = 16 << 20
@@ -37,7 +37,7 @@ class ParquetFiles:
         self._read_back = ReadBack(rows.records, rows.schema.key_fields, "parquet")
         self.identity = f"parquet {hashlib.sha256(repr(list(self._schema)).encode()).hexdigest()[:16]}"
 
-    async def write(self, txn: Reader, plan: Plan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
+    async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
         """Write some rows as a file of their own."""
         pages = BatchPages(txn, self._format, plan, Query(), self._check)
         with self._writing(out) as add:

@@ -17,7 +17,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, TikvError, WrongType
 from pytikv.model.files.arrow_input import require_pyarrow
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import reader_of
 from pytikv.rt.clock import monotonic
@@ -116,7 +116,7 @@ class AsyncArrowRows(_Source):
 
 
 def arrow_rows(
-    snapshot: object, rows: Rows[R], plan: Plan, query: Query, types: Mapping[str, object] | None
+    snapshot: object, rows: Rows[R], plan: QueryPlan, query: Query, types: Mapping[str, object] | None
 ) -> ArrowRows | AsyncArrowRows:
     """Return the stream of a planned query."""
     if isinstance(snapshot, (TransactionClient, AsyncTransactionClient)):

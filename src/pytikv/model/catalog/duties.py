@@ -15,7 +15,15 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from pytikv.model.catalog import groups
-from pytikv.model.catalog.index_forms import Form, described_index, difference, index_form, names_of, row_form, widened
+from pytikv.model.catalog.index_forms import (
+    IndexForm,
+    described_index,
+    difference,
+    index_form,
+    names_of,
+    row_form,
+    widened,
+)
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version, version_mark
 from pytikv.model.errors import SchemaError
@@ -140,7 +148,7 @@ class Declaration:
         self.groups = {group: {one for field in held for one in names[field]} for group, held in schema.groups.items()}
         self._names = names
         self.all_names = {one for of_field in names.values() for one in of_field}
-        self.forms: dict[str, Form] = {
+        self.forms: dict[str, IndexForm] = {
             name: index_form(schema, one, records, codec.renamed) for name, one in schema.indexes.items()
         }
         self.stored_names = {records.wire_names.get(name, name) for name in records.fields}
@@ -160,7 +168,7 @@ class Declaration:
         fields = {self.records.wire_names.get(name, name): name for name in self.records.fields}
         return {old: fields[new] for old, new in to_fields(row.renamed | self.renamed, fields).items()}
 
-    def _difference(self, row: CatalogRow, stored: Form, declared: Form) -> str:
+    def _difference(self, row: CatalogRow, stored: IndexForm, declared: IndexForm) -> str:
         # The class may keep the old name of a field as a property.
         def has_field(name: str) -> bool:
             return self.records.part(name) is not None and name not in self.renames(row)

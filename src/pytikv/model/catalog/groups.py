@@ -11,13 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Set
 
-from pytikv.model.catalog.index_forms import Form
+from pytikv.model.catalog.index_forms import IndexForm
 
 Groups = Mapping[str, Set[str]]
 """For each group, all names of its fields."""
 
 
-def lacking_group(rows: Form, declared: Groups, names: Set[str]) -> str:
+def lacking_group(rows: IndexForm, declared: Groups, names: Set[str]) -> str:
     """Describe a stored group that a declaration lacks, though one of the `names` of its fields is in it."""
     for group, held in rows.get("groups", {}).items():
         if group not in declared and (common := sorted(names & set(held))):
@@ -25,7 +25,7 @@ def lacking_group(rows: Form, declared: Groups, names: Set[str]) -> str:
     return ""
 
 
-def unsettled(rows: Form, declared: Groups) -> frozenset[str]:
+def unsettled(rows: IndexForm, declared: Groups) -> frozenset[str]:
     """Return the declared groups that some program may not know yet with all their fields."""
     held, waiting = rows.get("groups", {}), rows.get("new_groups", ())
     return frozenset(
@@ -33,14 +33,14 @@ def unsettled(rows: Form, declared: Groups) -> frozenset[str]:
     )
 
 
-def announced(rows: Form, declared: Groups) -> Form:
+def announced(rows: IndexForm, declared: Groups) -> IndexForm:
     """Return the form with the declared groups. Nobody may write the new ones until they are `settled`."""
     held = rows.get("groups", {})
     groups = held | {group: sorted({*names, *held.get(group, ())}) for group, names in declared.items()}
     return {**rows, "groups": groups, "new_groups": sorted(unsettled(rows, declared).union(rows.get("new_groups", ())))}
 
 
-def settled(rows: Form, groups: Collection[str]) -> Form:
+def settled(rows: IndexForm, groups: Collection[str]) -> IndexForm:
     """Return the form after all programs have seen some groups."""
     form = dict(rows)
     if waiting := [group for group in form.pop("new_groups", ()) if group not in groups]:

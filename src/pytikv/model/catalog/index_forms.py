@@ -28,23 +28,25 @@ from pytikv.model.records.hints import arms_but_none, class_of
 from pytikv.model.records.renames import names_for
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.records.terms import Term, as_field
-from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
 from pytikv.model.storage.text_layout import check_text
 
-Form = Mapping[str, Any]
+IndexForm = Mapping[str, Any]
 """JSON values by name. Those of the default are left out: false, 0 and empty lists."""
 
 _TYPES: Final = {scalar.cls: scalar.key_name for scalar in SCALARS} | {tuple: "tuple"}
 """The types of a tuple's parts. A class comes before its base class."""
 
 
-def row_form(schema: TableSchema, records: Records[Any], renamed: Mapping[str, str]) -> Form:
+def row_form(schema: DeclaredTable, records: Records[Any], renamed: Mapping[str, str]) -> IndexForm:
     """Return the form of a table's rows. Writers add their groups to it (`groups`)."""
     names = [names_of(field, records, renamed) for field in schema.key_fields]
     return without_empty({**_parts(schema, schema.key, records), "shards": schema.shards, "names": names})
 
 
-def index_form(schema: TableSchema, index: IndexSchema, records: Records[Any], renamed: Mapping[str, str]) -> Form:
+def index_form(
+    schema: DeclaredTable, index: IndexSchema, records: Records[Any], renamed: Mapping[str, str]
+) -> IndexForm:
     """Return the form of an index."""
     is_computed = not records.fields.keys() >= set(index.fields)
     covers = sorted(index.covering)
@@ -76,7 +78,7 @@ def _names_of_parts(index: IndexSchema, records: Records[Any], renamed: Mapping[
     return found
 
 
-def _expression_members(index: IndexSchema, records: Records[Any], renamed: Mapping[str, str]) -> Form:
+def _expression_members(index: IndexSchema, records: Records[Any], renamed: Mapping[str, str]) -> IndexForm:
     if not index.has_expressions:
         return {}
     inputs = {Term(term.field, term.members) for term in index.terms if term.field in records.fields}
@@ -100,7 +102,7 @@ def names_of(field: str, records: Records[Any], renamed: Mapping[str, str]) -> l
     return sorted(names)
 
 
-def _element_classes(schema: TableSchema, each: str | None, records: Records[Any]) -> list[type]:
+def _element_classes(schema: DeclaredTable, each: str | None, records: Records[Any]) -> list[type]:
     """Return the classes of the elements of a list. `object` stands for an unknown one."""
     field = None if each is None or schema.is_text else records.part(each)
     if field is None:
@@ -116,7 +118,7 @@ def _element_classes(schema: TableSchema, each: str | None, records: Records[Any
 
 
 def described_index(
-    name: str, form: Form | None, schema: TableSchema, records: Records[Any], renamed: Mapping[str, str]
+    name: str, form: IndexForm | None, schema: DeclaredTable, records: Records[Any], renamed: Mapping[str, str]
 ) -> IndexSchema | str:
     """Return the index that a stored form describes, or the reason why a class cannot compute its entries."""
     if not form:
@@ -150,7 +152,7 @@ def described_index(
 
 
 def _definition(
-    form: Form, records: Records[Any], renamed: Mapping[str, str]
+    form: IndexForm, records: Records[Any], renamed: Mapping[str, str]
 ) -> tuple[tuple[Part, ...], Expression | None] | str:
     """Return the parts and the condition of a form with the names of a class, or why the class cannot compute them."""
     if "expressions" not in form:
@@ -181,7 +183,7 @@ def _elements_fit(stored: str, classes: Sequence[type]) -> bool:
     return not set(stored.split("|")).isdisjoint(key_types(classes))
 
 
-def _parts(schema: TableSchema, parts: Sequence[Part], records: Records[Any]) -> dict[str, Any]:
+def _parts(schema: DeclaredTable, parts: Sequence[Part], records: Records[Any]) -> dict[str, Any]:
     fields = part_texts(parts)
     if schema.is_text:
         return {"fields": fields}  # in text keys, values of all types are text
@@ -201,7 +203,9 @@ def key_types(classes: Iterable[type] | None) -> list[str]:
     return [] if "" in found else sorted(found)
 
 
-def difference(stored: Form, declared: Form, has_field: Callable[[str], bool], renamed: Mapping[str, str]) -> str:
+def difference(
+    stored: IndexForm, declared: IndexForm, has_field: Callable[[str], bool], renamed: Mapping[str, str]
+) -> str:
     """Describe how a declaration differs from a stored form. Empty: not at all.
 
     `has_field` tells whether the class has a field or property of some name. `renamed` has the renames that any release
@@ -226,11 +230,11 @@ def difference(stored: Form, declared: Form, has_field: Callable[[str], bool], r
     return ""
 
 
-def _changed(name: str, stored: Form, declared: Form) -> str:
+def _changed(name: str, stored: IndexForm, declared: IndexForm) -> str:
     return f"{name.replace('_', ' ')}: {_shown(stored.get(name))}, now {_shown(declared.get(name))}"
 
 
-def _covers_the_same(stored: Form, declared: Form, renamed: Mapping[str, str]) -> bool:
+def _covers_the_same(stored: IndexForm, declared: IndexForm, renamed: Mapping[str, str]) -> bool:
     """Tell whether the stored entries hold each field that a declaration covers, under one of its names."""
     wanted = declared.get("cover_names", ())
     if "cover_names" not in stored and any(name.startswith("#") for names in wanted for name in names):
@@ -241,11 +245,11 @@ def _covers_the_same(stored: Form, declared: Form, renamed: Mapping[str, str]) -
     return not any(map(held.isdisjoint, wanted))
 
 
-def _cover_names(stored: Form) -> list[list[str]]:
+def _cover_names(stored: IndexForm) -> list[list[str]]:
     return stored.get("cover_names") or [[field] for field in stored.get("covers", ())]
 
 
-def widened(stored: Form, declared: Form) -> Form:
+def widened(stored: IndexForm, declared: IndexForm) -> IndexForm:
     """Return a stored form with the types of a declaration that fits it, and the members that older releases omit."""
     form = {**stored, **{name: declared[name] for name in ("elements", "computed") if name in declared}}
     if "names" in declared:

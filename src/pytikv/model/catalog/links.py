@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.model.catalog.index_forms import Form, has_rows_with_values
+from pytikv.model.catalog.index_forms import IndexForm, has_rows_with_values
 from pytikv.model.storage.layout import shard_part
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import Desc, encode
@@ -89,7 +89,7 @@ class Link(NamedTuple):
         """Tell whether rows that were written for this link also satisfy a later form of it."""
         return self.is_like(later) and self.target == later.target and self.known >= later.known
 
-    def is_served_by(self, form: Form) -> bool:
+    def is_served_by(self, form: IndexForm) -> bool:
         """Tell whether the key or index with this form has all rows with a parent, sorted by the link's fields."""
         names = form.get("names") or [[field.lstrip("-")] for field in form.get("fields", ())]
         return not form.get("each") and self._begins(names) and has_rows_with_values(form, len(self.names))

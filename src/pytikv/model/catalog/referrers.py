@@ -16,7 +16,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.index_forms import Form
+from pytikv.model.catalog.index_forms import IndexForm
 from pytikv.model.catalog.leases import LeasedCondition, Leases, View, due_among, is_alone, lease, renew
 from pytikv.model.catalog.links import UNDATED, Link, encode_parts
 from pytikv.model.catalog.row import CatalogRow
@@ -44,7 +44,7 @@ class Referrer:
     """Whether the child has a stored schema. A delete then needs no class for it."""
 
     @staticmethod
-    def of(link: Link, index: str | None, form: Form, rows: Form, *, is_declared: bool) -> Referrer:
+    def of(link: Link, index: str | None, form: IndexForm, rows: IndexForm, *, is_declared: bool) -> Referrer:
         """Make one from the forms of the index and of the rows."""
         descending = tuple(field.startswith("-") for field in form["fields"])
         return Referrer(link, is_declared, index, descending, rows.get("shards", 0))

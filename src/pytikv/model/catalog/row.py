@@ -20,7 +20,7 @@ import json
 from collections.abc import Callable
 from typing import Any, Final
 
-from pytikv.model.catalog.index_forms import Form
+from pytikv.model.catalog.index_forms import IndexForm
 from pytikv.model.catalog.links import Link, place_in, place_text
 from pytikv.model.description.stored_form import without_empty
 from pytikv.model.storage.place import Place
@@ -85,8 +85,8 @@ class CatalogRow:
     indexes: dict[str, str]
     work: dict[str, bytes]
     since: dict[str, int] = dataclasses.field(default_factory=dict)
-    rows: Form = dataclasses.field(default_factory=dict)
-    forms: dict[str, Form] = dataclasses.field(default_factory=dict)
+    rows: IndexForm = dataclasses.field(default_factory=dict)
+    forms: dict[str, IndexForm] = dataclasses.field(default_factory=dict)
     began: dict[str, int] = dataclasses.field(default_factory=dict)
     outdated: dict[str, str] = dataclasses.field(default_factory=dict)
     upgraded: dict[str, int] = dataclasses.field(default_factory=dict)
@@ -227,7 +227,7 @@ class CatalogRow:
                 paths[name] = self.since.get(name, 0)
         return paths
 
-    def form_of(self, index: str | None) -> Form:
+    def form_of(self, index: str | None) -> IndexForm:
         """Return the form of an index, or of the rows (None)."""
         return self.rows if index is None else self.forms[index]
 

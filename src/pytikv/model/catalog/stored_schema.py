@@ -12,24 +12,24 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.leases import View, lease, share
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.errors import SchemaError
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.stored_form import decode, digest_of, encode
 from pytikv.model.storage.place import Place
 
 
-async def read_schema(reader: Reader, place: Place) -> Schema | None:
+async def read_schema(reader: Reader, place: Place) -> StoredSchema | None:
     """Return the stored schema of a table, or None. Raises SchemaError if it cannot be decoded."""
     value = await reader.get(place.schema_key)
     return None if value is None else decode(value, place)
 
 
-async def write_schema(txn: AsyncTransaction, row: CatalogRow, schema: Schema) -> None:
+async def write_schema(txn: AsyncTransaction, row: CatalogRow, schema: StoredSchema) -> None:
     """Store a schema, and name it in a catalog row. The caller writes the row, and then waits for the leases."""
     await txn.put(schema.place.schema_key, encode(schema))
     row.schema = digest_of(schema)
 
 
-async def schema_in(backend: TxnBackend, place: Place, view: View) -> Schema:
+async def schema_in(backend: TxnBackend, place: Place, view: View) -> StoredSchema:
     """Return the schema that a view of a managed table's row names. Concurrent callers share one read."""
     snapshot, digest = snapshot_at(backend, view.until - lease()), view.row.schema
     schema = await share(backend, (place.schema_key, digest), lambda: read_schema(snapshot, place))

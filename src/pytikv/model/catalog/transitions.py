@@ -21,7 +21,7 @@ from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, is_catalog, marked_version
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import overlap
 from pytikv.model.storage.tuples import prefix_range
 
@@ -330,7 +330,7 @@ def _without_index(row: CatalogRow, link: Link, index: str) -> Link:
 # A table cannot add or build such an index. Tables that share one already stay in use, since their rows are right.
 
 
-async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str]) -> dict[str, str]:
+async def sharers(reader: Reader, schema: DeclaredTable, indexes: Collection[str]) -> dict[str, str]:
     """Return those `indexes` whose keys overlap with an index of another stored table, each with that table's name."""
     found: dict[str, str] = {}
     if not schema.is_text or not indexes:
@@ -344,7 +344,7 @@ async def sharers(reader: Reader, schema: TableSchema, indexes: Collection[str])
     return found
 
 
-async def claim(txn: AsyncTransaction, schema: TableSchema, indexes: Collection[str]) -> None:
+async def claim(txn: AsyncTransaction, schema: DeclaredTable, indexes: Collection[str]) -> None:
     """Raise SchemaError if another table has the keys of one of these indexes. Text keys have no version marks."""
     if not schema.is_text or not indexes:
         return

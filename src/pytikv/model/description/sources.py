@@ -12,7 +12,7 @@ from typing import Any
 from pytikv.introspection.code_texts import keep_sources_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import class_of, reachable
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.upgrades import Upgrade, UpgradeFunction
 
 
@@ -26,7 +26,7 @@ def function_of(upgrade: UpgradeFunction) -> UpgradeFunction:
     return upgrade.function if isinstance(upgrade, Upgrade) else upgrade
 
 
-def keep_code(schema: TableSchema, records: Records[Any], upgrades: Mapping[int, UpgradeFunction]) -> None:
+def keep_code(schema: DeclaredTable, records: Records[Any], upgrades: Mapping[int, UpgradeFunction]) -> None:
     """Keep the source of a declaration's class and functions, if it has any code."""
     indexes = schema.indexes.values()
     functions = [*(index.where for index in indexes if callable(index.where)), *map(function_of, upgrades.values())]

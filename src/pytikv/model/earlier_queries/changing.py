@@ -32,11 +32,11 @@ from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.fence import Fence
 from pytikv.jobs.ledgers import MemoryLedger
-from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.turns import Turn
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.aggregate_planner import may_drop_rows
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.writing.atomic import Judge, entries_in
@@ -76,7 +76,7 @@ class _Result(Progress):
 class _Step(NamedTuple):
     """What one transaction did. `moved`: the keys of updated rows that the query will find again."""
 
-    plan: Plan
+    plan: QueryPlan
     changed: int
     position: bytes | None
     moved: list[bytes]
@@ -85,7 +85,7 @@ class _Step(NamedTuple):
 class BulkChange(Generic[R]):
     """One call that changes the rows of a query. Without `changes`, it deletes them."""
 
-    def __init__(self, rows: Rows[R], plan: Plan, query: Query, changes: Mapping[str, object] | None) -> None:
+    def __init__(self, rows: Rows[R], plan: QueryPlan, query: Query, changes: Mapping[str, object] | None) -> None:
         self._rows = rows
         self._plan = plan
         self._query = query._replace(changes_rows=True)
@@ -143,11 +143,11 @@ class BulkChange(Generic[R]):
         return _Step(plan, len(updated), position, moved)
 
 
-async def _one_part() -> list[Part]:
-    return [Part(0)]
+async def _one_part() -> list[JobPart]:
+    return [JobPart(0)]
 
 
-def _is_ahead(plan: Plan, row: NewRow[R], position: bytes) -> bool:
+def _is_ahead(plan: QueryPlan, row: NewRow[R], position: bytes) -> bool:
     """Tell whether an updated row has an entry in the part of the ranges that is still to be read."""
     reached = plan.rank(position)
     ranks = [plan.rank(key[plan.head_size :]) for key in entries_in(plan, row)]

@@ -90,23 +90,18 @@ class Keyword(Condition):
     given: object
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         return self.meaning.matches(read)
 
     def subjects(self) -> Iterable[Subject]:
-        """See `Condition`."""
         return self.meaning.subjects()
 
     def constant(self) -> bool | None:
-        """See `Condition`."""
         return self.meaning.constant()
 
     def identity(self) -> object:
-        """See `Condition`."""
         return _identity(self.given)
 
     def searchable(self) -> Condition | None:
-        """See `Condition`."""
         if isinstance(self.given, Not):
             return None
         return self.meaning
@@ -127,7 +122,6 @@ class _OnWholeValue(Keyword):
     strict: bool
 
     def matches(self, read: Read) -> bool:
-        """See `Condition`."""
         subject = self.whole.subject
         value = read(subject.field)
         read = {subject.field: value}.__getitem__

@@ -31,7 +31,7 @@ from pytikv.model.queries.language.column_texts import hidden_name
 from pytikv.model.queries.language.columns import Column, FieldTypes
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query, QueryWarning
-from pytikv.model.storage.table_schema import Part, TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable, Part
 from pytikv.model.storage.tuples import Desc
 from pytikv.settings.strictness import Hazard, report
 
@@ -77,7 +77,7 @@ _USER_FRAME: Final = 4
 class Parser(Generic[R]):
     """Parses the queries of one table. Threads may share it."""
 
-    def __init__(self, schema: TableSchema, types: FieldTypes[R]) -> None:
+    def __init__(self, schema: DeclaredTable, types: FieldTypes[R]) -> None:
         self._types = types
         self._records = types.records
         self._is_text = schema.is_text

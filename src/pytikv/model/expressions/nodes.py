@@ -62,16 +62,13 @@ class In(Expression):
     values: frozenset[object]
 
     def operands(self) -> Iterable[object]:
-        """See `Expression`."""
         return (self.term, *self.values)
 
     @property
     def terms(self) -> frozenset[Term]:
-        """See `Expression`."""
         return frozenset([self.term])
 
     def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
-        """See `Expression`."""
         return In(replace(self.term), self.values)
 
     def __repr__(self) -> str:
@@ -90,11 +87,9 @@ class Comparison(Expression):
     other: object
 
     def operands(self) -> Iterable[object]:
-        """See `Expression`."""
         return (self.term, self.other)
 
     def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
-        """See `Expression`."""
         other = self.other
         if isinstance(other, Term):
             other = replace(other)
@@ -113,16 +108,13 @@ class Not(Expression):
     inner: Expression
 
     def operands(self) -> Iterable[object]:
-        """See `Expression`."""
         return self.inner.operands()
 
     @property
     def terms(self) -> frozenset[Term]:
-        """See `Expression`."""
         return self.inner.terms
 
     def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
-        """See `Expression`."""
         return Not(self.inner.with_terms(replace))
 
     def __repr__(self) -> str:

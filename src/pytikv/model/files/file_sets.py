@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.cutting import MAX_PARTS
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 from pytikv.model.files.arrow_input import ParquetRows
 from pytikv.model.files.bookmarks import differing_options
 from pytikv.model.files.folder_survey import Comparison, Look, Survey, first_change, take_look
@@ -51,17 +51,17 @@ _LINES: Final = 10**12
 _LINE_IN_TEXT: Final = re.compile(r"(?<=in line )\d{13,}")
 
 
-def rows_of(part: Part) -> int:
+def rows_of(part: JobPart) -> int:
     """Return the number of rows that a part has done, which is its position."""
     return part.counts.get("rows", 0)
 
 
-def extent_of(part: Part) -> tuple[str, int, int]:
+def extent_of(part: JobPart) -> tuple[str, int, int]:
     """Return what identifies a part in all runs of a load."""
     return part.name, part.notes.get("first", 0), part.size
 
 
-def advanced(part: Part, opened: OpenedRows, rows: int, *, is_done: bool, **counts: int) -> Part:
+def advanced(part: JobPart, opened: OpenedRows, rows: int, *, is_done: bool, **counts: int) -> JobPart:
     """Return a part after some more of its `opened` rows."""
     part = part.moved(None, is_done=is_done, rows=rows, **counts)
     if opened.bookmark is None:
@@ -69,19 +69,19 @@ def advanced(part: Part, opened: OpenedRows, rows: int, *, is_done: bool, **coun
     return part._replace(notes={**part.notes, "bookmark": opened.bookmark.at(rows_of(part))})
 
 
-def with_left_out(part: Part, names: Collection[str]) -> Part:
+def with_left_out(part: JobPart, names: Collection[str]) -> JobPart:
     """Note in a part that its rows were written without some names of the source."""
     if not names:
         return part
     return part._replace(notes={**part.notes, "left_out": sorted({*left_out_of(part), *names})})
 
 
-def left_out_of(part: Part) -> list[str]:
+def left_out_of(part: JobPart) -> list[str]:
     """Return what `with_left_out` has noted."""
     return list(part.notes.get("left_out", ()))
 
 
-def acknowledged_rows(parts: Sequence[Part]) -> int:
+def acknowledged_rows(parts: Sequence[JobPart]) -> int:
     """Return the number of rows from the start of the source that need not be read again."""
     finished = list(itertools.takewhile(lambda part: part.is_done, parts))
     return sum(map(rows_of, parts[: len(finished) + 1]))
@@ -108,11 +108,11 @@ class FileSet:
         """Return the file of a part. Raises OSError."""
         return source_file(self.top, self.top / name if self.is_folder else self.top)
 
-    def first_line(self, part: Part) -> int:
+    def first_line(self, part: JobPart) -> int:
         """Return what is added to the lines of a part's file."""
         return (part.number + 1) * _LINES if self.has_own_lines else 0
 
-    def locator(self, parts: Iterable[Part]) -> Callable[[BadRow], BadRow] | None:
+    def locator(self, parts: Iterable[JobPart]) -> Callable[[BadRow], BadRow] | None:
         """Return `RowStream.locate` for the rows of some parts."""
         names = {part.number + 1: part.name for part in parts}
 
@@ -157,13 +157,13 @@ class PartReader:
         self._texts = file_texts(release, files.reading)
         self._parquet = ParquetRows(self._texts, partitions_above(str(files.top)), names_files=files.is_many)
 
-    def parts(self, files: Sequence[SourceFile]) -> list[Part]:
+    def parts(self, files: Sequence[SourceFile]) -> list[JobPart]:
         """Return the parts of a new load. Raises InvalidArgument if the columns of a Parquet file do not fit."""
         if not self._files.is_parquet:
             return [_part(number, file, 0, file.size_bytes) for number, file in enumerate(files)]
         groups = self._parquet.check(files)
         least = max(PART_ROWS, sum(map(sum, groups)) // MAX_PARTS)
-        parts: list[Part] = []
+        parts: list[JobPart] = []
         before = 0
         for file, sizes in zip(files, groups, strict=True):
             rows = sum(sizes)
@@ -173,7 +173,7 @@ class PartReader:
             before += rows
         return parts
 
-    def surveyed(self, parts: list[Part], earlier: Sequence[Part]) -> list[Part]:
+    def surveyed(self, parts: list[JobPart], earlier: Sequence[JobPart]) -> list[JobPart]:
         """Return new parts with the decisions of a `Survey`, if they need one. Raises InvalidArgument, OSError.
 
         The decisions in the parts of an `earlier` run hold as long as the files and the options are the same.
@@ -184,7 +184,7 @@ class PartReader:
             return self._surveyed_here(parts, self._texts.note)
         return self.with_facts(parts, {part.name: part.notes["bookmark"]["facts"] for part in earlier})
 
-    def must_survey(self, parts: Sequence[Part], earlier: Sequence[Part]) -> bool:
+    def must_survey(self, parts: Sequence[JobPart], earlier: Sequence[JobPart]) -> bool:
         """Tell whether `surveyed` reads the files."""
         if self._files.is_parquet or not self._files.is_many:
             return False
@@ -192,7 +192,7 @@ class PartReader:
         decided = {part.name: part.notes["stamp"] for part in earlier if bookmark.fits(part.notes.get("bookmark"))}
         return decided != {part.name: part.notes["stamp"] for part in parts} or len(earlier) != len(parts)
 
-    def survey(self, parts: Sequence[Part], note: Note) -> Survey:
+    def survey(self, parts: Sequence[JobPart], note: Note) -> Survey:
         """Begin the survey of some parts."""
         return Survey([part.name for part in parts], self._texts, self._files.reading, note)
 
@@ -203,14 +203,14 @@ class PartReader:
             return first_change(look, path, self._texts, self._files.reading)
         return take_look(look, path, self._texts, self._files.reading)
 
-    def _surveyed_here(self, parts: Sequence[Part], note: Note) -> list[Part]:
+    def _surveyed_here(self, parts: Sequence[JobPart], note: Note) -> list[JobPart]:
         survey = self.survey(parts, note)
         survey.decide_dialects(map(self.take, survey.looks_for_signs()))
         survey.decide_forms(map(self.take, survey.looks_for_columns()))
         survey.warn_of_changes(map(self.take, survey.comparisons))
         return self.with_facts(parts, survey.facts)
 
-    def with_facts(self, parts: Sequence[Part], facts: Mapping[str, Mapping[str, Any]]) -> list[Part]:
+    def with_facts(self, parts: Sequence[JobPart], facts: Mapping[str, Mapping[str, Any]]) -> list[JobPart]:
         """Return new parts whose bookmarks have the facts of their files."""
         surveyed = []
         for part in parts:
@@ -219,7 +219,7 @@ class PartReader:
             surveyed.append(part._replace(notes={**part.notes, "bookmark": bookmark.at(0)}))
         return surveyed
 
-    def redetected(self, earlier: Part, new: Part) -> set[str]:
+    def redetected(self, earlier: JobPart, new: JobPart) -> set[str]:
         """Return the options for which a file now gets other values than an earlier run has detected."""
         if "bookmark" not in earlier.notes:
             return set()
@@ -230,7 +230,7 @@ class PartReader:
         return differing_options(earlier.notes["bookmark"], new.notes["bookmark"]) if "bookmark" in new.notes else set()
 
     @contextlib.contextmanager
-    def open(self, part: Part, start: int, stop: int | None = None) -> Iterator[OpenedRows]:
+    def open(self, part: JobPart, start: int, stop: int | None = None) -> Iterator[OpenedRows]:
         """Open the rows of a part from `start` to before `stop`. Raises InvalidArgument, OSError."""
         file = self._files.file(part.name)
         if _stamp(file) != part.notes["stamp"]:
@@ -274,8 +274,8 @@ def _borders(sizes: Sequence[int], least: int) -> list[int]:
     return borders
 
 
-def _part(number: int, file: SourceFile, rows: int, size_bytes: int, **notes: Any) -> Part:
-    return Part(number, name=file.name, size=rows, notes={"bytes": size_bytes, "stamp": _stamp(file), **notes})
+def _part(number: int, file: SourceFile, rows: int, size_bytes: int, **notes: Any) -> JobPart:
+    return JobPart(number, name=file.name, size=rows, notes={"bytes": size_bytes, "stamp": _stamp(file), **notes})
 
 
 def _stamp(file: SourceFile) -> list[int]:

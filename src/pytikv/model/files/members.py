@@ -152,7 +152,6 @@ class TypeNames:
         """The fields met so far that cannot contain records."""
 
     def unknown(self, value: Any) -> Iterator[str]:
-        """See `KnownNames.unknown`."""
         # Most objects are flat and have only names that were seen before.
         if self._takes_any or (type(value) is dict and self._flat.issuperset(value)):
             return
@@ -199,7 +198,6 @@ class MessageNames:
         self._message = message
 
     def unknown(self, value: Any) -> Iterator[str]:
-        """See `KnownNames.unknown`."""
         # These types have a JSON form of their own, with any names.
         if self._message.file.name in ("google/protobuf/any.proto", "google/protobuf/struct.proto"):
             return

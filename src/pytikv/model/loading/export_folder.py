@@ -27,7 +27,7 @@ from pytikv.jobs.continuing import Restart
 from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
 from pytikv.jobs.fence import Fence, read_fence
 from pytikv.jobs.ledgers import FileLedger, State
-from pytikv.jobs.parts import Label, Part, Record, totals
+from pytikv.jobs.parts import JobPart, Label, Record, totals
 from pytikv.jobs.stored_kinds import Summary
 
 _LEDGER: Final = "job.jsonl"
@@ -121,7 +121,7 @@ class ExportLedger(FileLedger):
         self._store = identity.store
         self._ts = ts
         self._admit = admit
-        parts: dict[int, Part] = {}
+        parts: dict[int, JobPart] = {}
         self._parts = parts
         self._summary = Summary(db, label, 0, lambda: totals(parts.values())["rows"])
         self.restart_reason = ""
@@ -157,7 +157,6 @@ class ExportLedger(FileLedger):
         return state
 
     async def begin(self, state: State, found: State | None) -> State:
-        """See `Ledger.begin`."""
         if found is None or len(found.parts) != len(state.parts):
             self._admit(len(state.parts))
         if found is None:
@@ -171,13 +170,11 @@ class ExportLedger(FileLedger):
         await self._summary.begin(state.record.rate)
         return state
 
-    def note(self, part: Part) -> None:
-        """See `Ledger.note`."""
+    def note(self, part: JobPart) -> None:
         super().note(part)
         self._parts[part.number] = part
 
     async def poll(self, record: Record) -> Record:
-        """See `Ledger.poll`."""
         try:
             return await self._summary.poll(record)
         except JobCancelled:
@@ -192,7 +189,6 @@ class ExportLedger(FileLedger):
             await self._db.delete_gc_barrier(barrier_name("export", record.ts, record.barrier))
 
     async def close(self) -> None:
-        """See `Ledger.close`."""
         self.discard()
         await self._summary.withdraw()
         await self._summary.forget_abandoned()
@@ -234,5 +230,5 @@ class ExportLedger(FileLedger):
                 file.replace(files.piece(0, part.counts["rows"]))
 
 
-def _part_of(number: int, head: bytes, start: bytes, end: bytes) -> Part:
-    return Part(number, head + start, head + end)
+def _part_of(number: int, head: bytes, start: bytes, end: bytes) -> JobPart:
+    return JobPart(number, head + start, head + end)

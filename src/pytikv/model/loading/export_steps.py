@@ -13,7 +13,7 @@ from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
 from pytikv._properties import cached_property
 from pytikv.errors import InvalidArgument
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 from pytikv.jobs.turns import Turn
 from pytikv.model.files.arrow_input import require_pyarrow
 from pytikv.model.files.json_objects import ObjectReader
@@ -22,7 +22,7 @@ from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.written import Written
 from pytikv.model.loading.export_folder import PartFiles, WorkFolder
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.storage.layout import Span
@@ -60,7 +60,7 @@ class FileForm(NamedTuple):
         return TextFiles(rows, self.format, csv, self.null, is_packed=self.is_packed)
 
 
-def rest_of(table: Table[Any], part: Part) -> Plan:
+def rest_of(table: Table[Any], part: JobPart) -> QueryPlan:
     """Return the plan that reads the rows after the position of a part."""
     whole = table.queries.planner.plan(Query())
     (start, end), size = part.rest, whole.head_size
@@ -115,7 +115,7 @@ class ExportSteps:
             written = await self._files.write(turn.db.snapshot(turn.ts, cache=False), plan, out, goes_on)
         return rows, written
 
-    def _complete(self, part: Part, files: PartFiles) -> None:
+    def _complete(self, part: JobPart, files: PartFiles) -> None:
         rows = part.counts["rows"]
         with replace_atomically(files.complete(rows)) as out:
             self._files.join(files.pieces(rows), out)
@@ -131,7 +131,7 @@ class Files(Protocol):
     suffix: str
     identity: str
 
-    async def write(self, txn: Reader, plan: Plan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
+    async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
         """Write the rows of a plan. After each page, call `goes_on` with its row count, and stop if that is false."""
         ...
 
@@ -155,7 +155,7 @@ class TextFiles:
         self._read_cells = texts.columns(texts.header).one
         self._read_back = ReadBack(rows.records, rows.schema.key_fields, format)
 
-    async def write(self, txn: Reader, plan: Plan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
+    async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
         """Write the lines of some rows, without a header."""
         pages = RowPages(txn, self._rows, plan)
         # Each call counts its own formulas.

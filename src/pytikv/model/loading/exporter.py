@@ -19,7 +19,7 @@ from pytikv.jobs.cutting import refine
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.fence import read_fence
-from pytikv.jobs.parts import Part, totals
+from pytikv.jobs.parts import JobPart, totals
 from pytikv.model.description.stored_form import fields_digest
 from pytikv.model.errors import RowError
 from pytikv.model.loading import export_steps
@@ -76,8 +76,8 @@ async def export_to_stdout(
     return with_notes(report, table, has_old_rows=False)
 
 
-def _parts_of(found: Sequence[TablePart]) -> list[Part]:
-    return [Part(number, one.head + one.start, one.head + one.end) for number, one in enumerate(found)]
+def _parts_of(found: Sequence[TablePart]) -> list[JobPart]:
+    return [JobPart(number, one.head + one.start, one.head + one.end) for number, one in enumerate(found)]
 
 
 class FileExport:
@@ -132,13 +132,13 @@ class FileExport:
     def _job(
         self, db: AsyncTransactionClient, ledger: ExportLedger, ts: int | None, jobs: int, executor: Executor | None
     ) -> Job:
-        async def plan() -> list[Part]:
+        async def plan() -> list[JobPart]:
             return _parts_of(await table_parts(db, self._table, job.record.ts))
 
-        async def finer(parts: list[Part]) -> list[Part]:
+        async def finer(parts: list[JobPart]) -> list[JobPart]:
             return await refine(db, self._table.rows.layout.ranges(None), parts, export_steps.PIECE_ROWS)
 
-        async def finish(parts: list[Part]) -> None:
+        async def finish(parts: list[JobPart]) -> None:
             assert job.record.ts is not None
             self._count(job.record.ts, parts)
             self._report.files = self._publish(job.record.ts, sorted(parts, key=operator.attrgetter("start")))
@@ -168,7 +168,7 @@ class FileExport:
         )
         return job
 
-    def _count(self, ts: int, parts: Sequence[Part]) -> None:
+    def _count(self, ts: int, parts: Sequence[JobPart]) -> None:
         report, sums = self._report, totals(parts)
         report.ts, report.rows, report.formulas = ts, sums["rows"], sums["formulas"]
         report.parts, report.done_parts = len(parts), sum(part.is_done for part in parts)
@@ -190,7 +190,7 @@ class FileExport:
                     "delete the old parts, or name another directory"
                 )
 
-    def _publish(self, ts: int, parts: Sequence[Part]) -> list[Path]:
+    def _publish(self, ts: int, parts: Sequence[JobPart]) -> list[Path]:
         """Put parts into the target in their order, and return its files. This can be repeated."""
         written = [(self._folder.of_part(ts, part.number), part.counts.get("rows", 0)) for part in parts]
         if not self._is_folder:

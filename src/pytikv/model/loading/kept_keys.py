@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
-from pytikv.jobs.parts import Part, totals
+from pytikv.jobs.parts import JobPart, totals
 from pytikv.jobs.slots import Slot, read_attachments
 from pytikv.model.files.columns import Numbered
 from pytikv.model.files.file_sets import PartReader, extent_of, left_out_of, rows_of
@@ -86,7 +86,7 @@ class _Decoder:
 class Coverage:
     """Counts, for each part, the rows from its start whose keys are known."""
 
-    def __init__(self, parts: Sequence[Part]) -> None:
+    def __init__(self, parts: Sequence[JobPart]) -> None:
         self._positions = list(map(rows_of, parts))
         self.rows = [0] * len(parts)
 
@@ -99,7 +99,7 @@ class Coverage:
         self.rows[step.part] = step.end
         return True
 
-    def missing(self, part: Part) -> int:
+    def missing(self, part: JobPart) -> int:
         """Return how many of a part's written rows must be read again for their keys."""
         return self._positions[part.number] - self.rows[part.number]
 
@@ -134,7 +134,7 @@ class KeyFile:
         with self._path.open("ab") as file:
             file.write(step.encode())
 
-    def trim(self, parts: Sequence[Part]) -> None:
+    def trim(self, parts: Sequence[JobPart]) -> None:
         """Drop the keys of the rows that will be loaded again, and what a crash has cut off."""
         if not self._path.exists():
             return
@@ -196,7 +196,7 @@ class EarlierRows:
     """The rows before the positions in `parts`. `steps` yields their keys."""
 
     load: Load
-    parts: Sequence[Part]
+    parts: Sequence[JobPart]
     steps: Callable[[], AsyncIterator[StepKeys]]
 
     async def sample(self) -> Sample:
@@ -216,7 +216,7 @@ class EarlierRows:
             found += len(await snapshot.batch_get(some))
         return Sample(len(keys), len(keys) - found, sums["rows"], sums["bad"])
 
-    async def keep_keys(self, reader: PartReader, earlier: Sequence[Part], new: Sequence[Part]) -> bool:
+    async def keep_keys(self, reader: PartReader, earlier: Sequence[JobPart], new: Sequence[JobPart]) -> bool:
         """Read the written rows of some `earlier` parts from the `new` ones, and tell whether all keys come again."""
         by_extent = {extent_of(part): part for part in new}
         if any(rows_of(part) and extent_of(part) not in by_extent for part in earlier):
@@ -236,7 +236,7 @@ class EarlierRows:
             return False
         return await rt.run_blocking(self._come_again, reader, sources, batch)
 
-    def _come_again(self, reader: PartReader, sources: dict[int, Part], steps: list[StepKeys]) -> bool:
+    def _come_again(self, reader: PartReader, sources: dict[int, JobPart], steps: list[StepKeys]) -> bool:
         """Compare the keys of some steps. The bookmarks in `sources` follow, for the next steps."""
         with contextlib.suppress(InvalidArgument):
             for number, group in itertools.groupby(sorted(steps), lambda step: step.part):
@@ -256,7 +256,7 @@ class EarlierRows:
         would_load = functools.cache(self.load.release.would_load)
         return {part.number: name for part in self.parts for name in left_out_of(part) if would_load(name)}
 
-    async def redetected(self, reader: PartReader, new: Sequence[Part]) -> dict[int, set[str]]:
+    async def redetected(self, reader: PartReader, new: Sequence[JobPart]) -> dict[int, set[str]]:
         """Return `PartReader.redetected` by the numbers of the parts that have written rows and are affected."""
         by_extent = {extent_of(part): part for part in new}
         begun = [part for part in self.parts if rows_of(part) and extent_of(part) in by_extent]

@@ -13,7 +13,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.jobs.continuing import Restart, changed_life
 from pytikv.jobs.fence import Fence
 from pytikv.jobs.ledgers import FileLedger, State, terms_of
-from pytikv.jobs.parts import Label, Part, Record, totals
+from pytikv.jobs.parts import JobPart, Label, Record, totals
 from pytikv.model.files.file_sets import (
     FileSet,
     PartReader,
@@ -52,7 +52,7 @@ def _is_ledger(path: Path) -> bool:
     return False
 
 
-def parts_in(path: Path | None, label: Label) -> list[Part]:
+def parts_in(path: Path | None, label: Label) -> list[JobPart]:
     """Return the parts in a progress file, if it belongs to the load with that label. Raises InvalidArgument."""
     state = FileLedger(path, label, "").read() if path is not None and _is_ledger(path) else None
     return state.parts if state is not None and state.record.label.name == label.name else []
@@ -85,7 +85,7 @@ class LoadLedger(FileLedger):
         """The record that this run writes."""
         return terms_of(self)._replace(notes={"began_ts": self._terms.began_ts(self.earlier)})
 
-    async def find(self, new: list[Part], *, by_number: bool = False) -> list[Part] | None:
+    async def find(self, new: list[JobPart], *, by_number: bool = False) -> list[JobPart] | None:
         """Return the parts with the progress of an earlier run, or None. Raises InvalidArgument.
 
         `new` has the parts that a new load would have. A file that has changed is loaded again, or with `by_number`,
@@ -107,8 +107,7 @@ class LoadLedger(FileLedger):
         super().write(state)
         self._written, self._appended = State(state.record, list(state.parts)), 0
 
-    def note(self, part: Part) -> None:
-        """See `Ledger.note`."""
+    def note(self, part: JobPart) -> None:
         part = with_left_out(part, self._load.release.left_out)
         self._written.parts[part.number] = part
         self._appended += 1
@@ -122,7 +121,7 @@ class LoadLedger(FileLedger):
         super().remove()
         self.keys.remove()
 
-    async def _of_ledger(self, new: list[Part], by_number: bool) -> list[Part]:
+    async def _of_ledger(self, new: list[JobPart], by_number: bool) -> list[JobPart]:
         state = self.read()
         assert state is not None
         if state.record.identity != self.identity:
@@ -154,7 +153,7 @@ class LoadLedger(FileLedger):
                 f"are skipped: to get them back, load the source again without {self._path}"
             )
 
-    def _of_changed_file(self, old: list[Part], new: list[Part]) -> list[Part]:
+    def _of_changed_file(self, old: list[JobPart], new: list[JobPart]) -> list[JobPart]:
         rows = acknowledged_rows(old)
         if rows:
             self._note(changed_input_note(rows, self._path))
@@ -162,7 +161,7 @@ class LoadLedger(FileLedger):
         parts = [with_left_out(part, left_out) for part in self._after(rows, new)]
         return [part._replace(counts={**part.counts, "bad": bad}) for part in parts[:1]] + parts[1:]
 
-    def _of_unchanged_files(self, old: list[Part], new: list[Part], reread: Mapping[int, str]) -> list[Part]:
+    def _of_unchanged_files(self, old: list[JobPart], new: list[JobPart], reread: Mapping[int, str]) -> list[JobPart]:
         held = {extent_of(part): part for part in old if rows_of(part)}
         parts = []
         for part in new:
@@ -179,12 +178,12 @@ class LoadLedger(FileLedger):
             parts.append(part if earlier is None else earlier._replace(number=part.number))
         return parts
 
-    def _of_checkpoint(self, new: list[Part]) -> list[Part] | None:
+    def _of_checkpoint(self, new: list[JobPart]) -> list[JobPart] | None:
         checkpoint = Checkpoint(self._path, self.identity, file=self._top, note=self._note)
         parts = self._after(checkpoint.load(), new)
         return parts if checkpoint.exists else None
 
-    def _after(self, rows: int, new: list[Part]) -> list[Part]:
+    def _after(self, rows: int, new: list[JobPart]) -> list[JobPart]:
         """Return the parts of a source whose first rows are done. Their keys are unknown."""
         self.keys.remove()
         parts = []
@@ -196,7 +195,7 @@ class LoadLedger(FileLedger):
         return parts
 
 
-def _reload_note(earlier: Part, part: Part, reread: Mapping[int, str]) -> str:
+def _reload_note(earlier: JobPart, part: JobPart, reread: Mapping[int, str]) -> str:
     if earlier.number in reread:
         return f"{reread[earlier.number]}, so it is loaded again"
     if earlier.notes["stamp"] != part.notes["stamp"]:
@@ -204,7 +203,7 @@ def _reload_note(earlier: Part, part: Part, reread: Mapping[int, str]) -> str:
     return ""
 
 
-def _stamps(parts: list[Part]) -> list[object]:
+def _stamps(parts: list[JobPart]) -> list[object]:
     return [part.notes["stamp"] for part in parts]
 
 
@@ -255,7 +254,7 @@ class LoadTerms(NamedTuple):
         return LoadTerms(fence, options, frozenset(key_options), ts)
 
     async def changes(
-        self, record: Record, rows: EarlierRows, reader: PartReader | None, new: Sequence[Part], how: str
+        self, record: Record, rows: EarlierRows, reader: PartReader | None, new: Sequence[JobPart], how: str
     ) -> Changes:
         """Compare this call with an earlier run. Raises InvalidArgument if a file's rows would get other keys.
 
@@ -289,11 +288,11 @@ class LoadTerms(NamedTuple):
         return int(earlier.notes.get("began_ts", 0))
 
 
-def _new_field(part: Part, name: str) -> str:
+def _new_field(part: JobPart, name: str) -> str:
     return f"the class has gained {name!r} since the earlier run read {part.name}"
 
 
-def _redetection(part: Part, options: set[str]) -> str:
+def _redetection(part: JobPart, options: set[str]) -> str:
     return f"another value of {' and '.join(sorted(options))} is now detected for {part.name}"
 
 

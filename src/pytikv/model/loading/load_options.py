@@ -19,7 +19,7 @@ from pytikv.model.table import Table
 
 if TYPE_CHECKING:
     from pytikv.model.managed.rows import BoundRows
-    from pytikv.model.schemas.schema import Schema
+    from pytikv.model.schemas.schema import StoredSchema
 
 
 @dataclasses.dataclass(frozen=True)
@@ -114,7 +114,7 @@ def release_of(
 # --- latest schema ----------------------------------------------------------------------------------------------------
 
 
-def latest_schema(rows: Rows[Any]) -> Schema | None:
+def latest_schema(rows: Rows[Any]) -> StoredSchema | None:
     """Return the schema that has served the latest call of a declaration, or None if that table was not managed."""
     latest = rows.bindings.latest
     return None if latest is None else cast("BoundRows[Any]", latest[0]).stored_schema

@@ -18,7 +18,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined
 from pytikv.jobs.engine import TURN_S
 from pytikv.jobs.fence import FenceLease
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 from pytikv.jobs.slots import Slot
 from pytikv.jobs.turns import Turn
 from pytikv.model.files.file_sets import FileSet, PartReader, advanced, rows_of, with_left_out
@@ -40,7 +40,7 @@ _STEP_KEY_BYTES: Final = 32 << 20
 """The keys of a step must fit into the transaction that stores its position."""
 
 
-class Step(NamedTuple):
+class LoadStep(NamedTuple):
     """What the caller learns of a step. The lines in `report` are those that users see."""
 
     keys: StepKeys
@@ -52,7 +52,7 @@ class Step(NamedTuple):
 class _StepProgress:
     """The `Progress` of one step. It collects the keys of the acknowledged rows."""
 
-    def __init__(self, part: Part, is_resumed: bool, began_ts: int) -> None:
+    def __init__(self, part: JobPart, is_resumed: bool, began_ts: int) -> None:
         # An executor may run a step twice, also in the first run.
         self.own_since: int | None = began_ts
         # The caller counts the bad rows of all steps and runs.
@@ -158,7 +158,7 @@ class LoadSteps:
         count = report.acknowledged - report.skipped
         part = advanced(part, rows.opened, count, is_done=is_done, bad=progress.bad, bytes=more_bytes)
         part = with_left_out(part, load.release.left_out)
-        step = Step(progress.step_keys(), report, load.ending.advice, load.losses.kept_times)
+        step = LoadStep(progress.step_keys(), report, load.ending.advice, load.losses.kept_times)
         # The caller must learn of the written rows even if their position cannot be stored.
         turn.advance(part, count, step)
         if turn.slot is not None and report.error is None:
@@ -174,10 +174,10 @@ class LoadSteps:
         with rows.open() as opened:
             keys = keys_of(self.table.rows, part.notes["number"], rows_of(part), opened.rows)
         count = keys.end - keys.first
-        turn.advance(advanced(part, opened, count, is_done=rows.is_last), count, Step(keys))
+        turn.advance(advanced(part, opened, count, is_done=rows.is_last), count, LoadStep(keys))
 
 
-async def _store(turn: Turn, slot: Slot, part: Part, keys: StepKeys) -> None:
+async def _store(turn: Turn, slot: Slot, part: JobPart, keys: StepKeys) -> None:
     """Store a position with its keys, unless another run of the step has come further. Raises JobCancelled."""
 
     async def write(txn: AsyncTransaction) -> None:

@@ -22,7 +22,7 @@ from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
-from pytikv.jobs.parts import Part, totals
+from pytikv.jobs.parts import JobPart, totals
 from pytikv.jobs.slots import RESERVED
 from pytikv.jobs.stored import StoreLedger, forget_job
 from pytikv.jobs.turns import Turn
@@ -33,7 +33,7 @@ from pytikv.model.loading.kept_keys import Coverage, EarlierRows, StepKeys, stor
 from pytikv.model.loading.load_ledger import LoadLedger, LoadTerms, digest, load_label, restart_note
 from pytikv.model.loading.load_options import Load, release_of
 from pytikv.model.loading.load_report import LoadReport, OnLoad
-from pytikv.model.loading.load_steps import LONGEST_STEP_S, LoadSteps, Step
+from pytikv.model.loading.load_steps import LONGEST_STEP_S, LoadStep, LoadSteps
 from pytikv.model.loading.part_stream import PartSource, PartStream
 from pytikv.model.loading.presplit import borders_of, sample_of
 from pytikv.model.loading.shared_keys import Shared, SharedKeys
@@ -101,7 +101,7 @@ class ParallelLoad:
     _load: Load
     _terms: LoadTerms
     _files: FileSet
-    _parts: list[Part]
+    _parts: list[JobPart]
     _progress: LoadLedger | None
     _executor: Executor
     _split: int
@@ -234,11 +234,11 @@ class ParallelLoad:
             # The caller may have been killed before it compared these keys.
             self._report_shared(step.part, shared)
 
-    async def _reread_keys(self, steps: LoadSteps, earlier: list[Part], known: Coverage) -> None:
+    async def _reread_keys(self, steps: LoadSteps, earlier: list[JobPart], known: Coverage) -> None:
         """Let the workers read the written rows whose keys were not kept, as in a load of pytikv 0.3.0."""
         parts = [_to_reread(at, part, known) for at, part in enumerate(filter(known.missing, earlier))]
 
-        async def plan() -> list[Part]:
+        async def plan() -> list[JobPart]:
             return parts
 
         if parts:
@@ -246,7 +246,7 @@ class ParallelLoad:
             await Job([self._db], ledger, work, plan, executor=self._executor, writes=False, on_result=self._take).run()
 
     def _job(self, steps: LoadSteps, ledger: Ledger) -> Job:
-        async def plan() -> list[Part]:
+        async def plan() -> list[JobPart]:
             return self._parts
 
         job = Job(
@@ -268,7 +268,7 @@ class ParallelLoad:
         finally:
             self._count(job.tally)
 
-    def _take(self, step: Step) -> None:
+    def _take(self, step: LoadStep) -> None:
         """Add a step to the report. Raises _Stop."""
         report, ending = self._report, self._load.ending
         if self._progress is not None:
@@ -305,7 +305,7 @@ class ParallelLoad:
             self._report.error = self._report.error or error
             self._has_stopped = self._has_shared_key = True
 
-    def _begin_report(self, earlier: list[Part]) -> None:
+    def _begin_report(self, earlier: list[JobPart]) -> None:
         report, sums = self._report, totals(earlier)
         report.size_bytes = sum(part.notes["bytes"] for part in earlier)
         report.skipped, report.acknowledged = sums["rows"], acknowledged_rows(earlier)
@@ -338,17 +338,17 @@ class ParallelLoad:
         return report
 
 
-def _without_bookmark(part: Part) -> dict[str, Any]:
+def _without_bookmark(part: JobPart) -> dict[str, Any]:
     """Return the notes that identify a part. Its first bookmark follows from the files and the options."""
     return {name: value for name, value in part.notes.items() if name != "bookmark"}
 
 
-def _to_reread(number: int, part: Part, known: Coverage) -> Part:
+def _to_reread(number: int, part: JobPart, known: Coverage) -> JobPart:
     notes = {**part.notes, "number": part.number, "acknowledged": rows_of(part)}
-    return Part(number, name=part.name, size=part.size, counts={"rows": known.rows[part.number]}, notes=notes)
+    return JobPart(number, name=part.name, size=part.size, counts={"rows": known.rows[part.number]}, notes=notes)
 
 
-def _bytes_read(part: Part) -> int:
+def _bytes_read(part: JobPart) -> int:
     size_bytes: int = part.notes["bytes"]
     return size_bytes if part.is_done else part.counts.get("bytes", 0)
 
@@ -374,8 +374,8 @@ class _Looking:
 
 
 async def surveyed_by_workers(
-    load: Load, files: FileSet, parts: list[Part], earlier: Sequence[Part], executor: Executor
-) -> list[Part]:
+    load: Load, files: FileSet, parts: list[JobPart], earlier: Sequence[JobPart], executor: Executor
+) -> list[JobPart]:
     """Like `PartReader.surveyed`. Also raises WorkerFailed."""
     reader = PartReader(files, load.release)
     if sum(part.notes["bytes"] for part in parts) <= _CALLER_BYTES or not reader.must_survey(parts, earlier):
@@ -391,8 +391,8 @@ async def surveyed_by_workers(
 async def _take(
     load: Load, files: FileSet, looks: Sequence[Look | Comparison], executor: Executor, turn_s: float
 ) -> list[Any]:
-    async def plan() -> list[Part]:
-        return [Part(number, name=look.name, notes={"look": look}) for number, look in enumerate(looks)]
+    async def plan() -> list[JobPart]:
+        return [JobPart(number, name=look.name, notes={"look": look}) for number, look in enumerate(looks)]
 
     results: list[tuple[str, Any]] = []
     if looks:

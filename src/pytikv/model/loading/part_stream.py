@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple, cast
 
 from pytikv.jobs.ledgers import State
-from pytikv.jobs.parts import Part, totals
+from pytikv.jobs.parts import JobPart, totals
 from pytikv.model.files.file_sets import FileSet, PartReader, advanced, rows_of
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.kept_keys import Coverage, StepKeys, keys_of
@@ -28,13 +28,13 @@ class PartSource(NamedTuple):
     """The parts of a source. `open` gets a part and the number of its rows to skip."""
 
     name: str
-    parts: list[Part]
-    open: Callable[[Part, int], AbstractContextManager[OpenedRows]]
+    parts: list[JobPart]
+    open: Callable[[JobPart, int], AbstractContextManager[OpenedRows]]
     size_bytes: int | None = None
     locate: Callable[[BadRow], BadRow] | None = None
 
     @staticmethod
-    def of_files(files: FileSet, reader: PartReader, parts: list[Part]) -> PartSource:
+    def of_files(files: FileSet, reader: PartReader, parts: list[JobPart]) -> PartSource:
         """Return the source for some files."""
         size_bytes = sum(part.notes["bytes"] for part in parts)
         return PartSource(files.name, parts, reader.open, size_bytes, files.locator(parts))
@@ -42,7 +42,7 @@ class PartSource(NamedTuple):
     @staticmethod
     def of_stream(rows: RowStream) -> PartSource:
         """Return the source for an iterable, a frame or a pipe. It has one part."""
-        part = Part(0, name=rows.name, notes={"bytes": 0, "stamp": None})
+        part = JobPart(0, name=rows.name, notes={"bytes": 0, "stamp": None})
         return PartSource(rows.name, [part], lambda _, skip: rows.open(skip))
 
 
@@ -50,7 +50,7 @@ class PartSource(NamedTuple):
 class _Stretch:
     """The rest of a part within a stream. `start` and `end` count the rows of the stream."""
 
-    part: Part
+    part: JobPart
     opened: OpenedRows
     start: int
     end: int | None = None
@@ -97,7 +97,7 @@ class PartStream:
     def _position(self) -> int:
         return self._done_bytes + (0 if self._opened is None else self._opened.position())
 
-    def _opened_parts(self) -> Generator[tuple[Part, OpenedRows], None, None]:
+    def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows], None, None]:
         """Yield the unfinished parts, each opened at its position."""
         for part in self._parts:
             if not part.is_done:
@@ -126,7 +126,7 @@ class PartStream:
 class KeptStream(PartStream):
     """A `PartStream` with a progress file. It is the load's `Progress`. `earlier` is what the ledger has found."""
 
-    def __init__(self, parts: PartSource, ledger: LoadLedger, earlier: list[Part] | None, rows: Rows[Any]) -> None:
+    def __init__(self, parts: PartSource, ledger: LoadLedger, earlier: list[JobPart] | None, rows: Rows[Any]) -> None:
         super().__init__(parts if earlier is None else parts._replace(parts=earlier))
         self.is_resumed = earlier is not None
         self.own_since: int | None = ledger.record.notes["began_ts"] if self.is_resumed else None
@@ -138,7 +138,7 @@ class KeptStream(PartStream):
         self._noted = self.skipped
         """The number of rows of the stream whose keys are in the ledger."""
 
-    def _opened_parts(self) -> Generator[tuple[Part, OpenedRows], None, None]:
+    def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows], None, None]:
         known = Coverage(self._parts)
         for step in filter(known.admit, self._ledger.keys.read()):
             self.keys.add(step.part, step.keys)
@@ -155,7 +155,7 @@ class KeptStream(PartStream):
                         self._recall(part, opened, known)
                     yield part, opened
 
-    def _recall(self, part: Part, opened: OpenedRows, known: Coverage) -> None:
+    def _recall(self, part: JobPart, opened: OpenedRows, known: Coverage) -> None:
         """Read the written rows of a part whose keys the ledger lacks."""
         while count := min(known.missing(part), _RECALLED_ROWS):
             source = itertools.islice(opened.rows, count)
@@ -166,7 +166,6 @@ class KeptStream(PartStream):
             self._ledger.keys.add(step)
 
     def begin_wave(self, passed: int, wave: WaveRows) -> None:
-        """See `Progress.begin_wave`."""
         # The file tells the next run that this one may have written rows.
         self._write_once()
         at, all_keys = 0, wave.keys()
@@ -197,5 +196,4 @@ class KeptStream(PartStream):
             self._is_written = True
 
     def remove(self) -> None:
-        """See `Progress.remove`."""
         self._ledger.remove()

@@ -33,7 +33,7 @@ from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.schemas.declared import declared_schema, schema_of
 from pytikv.model.schemas.fit import Fit, fit, in_names_of, waiting_rules
-from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.schemas.stored_form import digest_of
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.place import Place
@@ -44,7 +44,7 @@ R = TypeVar("R")
 logger: Final = logging.getLogger("pytikv")
 
 
-def bound(relations: Relations, options: Mapping[str, Any], schema: Schema) -> Rows[Any]:
+def bound(relations: Relations, options: Mapping[str, Any], schema: StoredSchema) -> Rows[Any]:
     """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit."""
     declared = relations.rows
     own, view = _compared(declared, options, schema)
@@ -58,7 +58,7 @@ def bound(relations: Relations, options: Mapping[str, Any], schema: Schema) -> R
     return _with_references(rows, relations.children)
 
 
-def _compared(declared: Rows[Any], options: Mapping[str, Any], schema: Schema) -> tuple[Schema, Fit]:
+def _compared(declared: Rows[Any], options: Mapping[str, Any], schema: StoredSchema) -> tuple[StoredSchema, Fit]:
     """Return what a table declares, and how that shows a schema.
 
     The release before an adoption may have indexes with code. The adoption has shown that the schema's index of the
@@ -74,7 +74,7 @@ def _compared(declared: Rows[Any], options: Mapping[str, Any], schema: Schema) -
     return own.replace(indexes=table.indexes), view._replace(indexes={**view.indexes, **coded})
 
 
-def _bound_again(declared: Rows[R], schema: Schema) -> Rows[R]:
+def _bound_again(declared: Rows[R], schema: StoredSchema) -> Rows[R]:
     return declared.bindings.to(digest_of(schema), schema)
 
 
@@ -96,7 +96,7 @@ class _StructRows(BoundRows[Any]):
         self._constraints.check_stored(values)
 
 
-def rows_of(schema: Schema, *, is_for_deletes: bool = False, keeps_updated: bool = False) -> Rows[Any]:
+def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated: bool = False) -> Rows[Any]:
     """Return rows with all indexes of a schema, whose records are generated structs; see `structs`.
 
     They have all fields, unless they are those of `indexed_rows`. Like those of any class, their reads and writes
@@ -105,7 +105,7 @@ def rows_of(schema: Schema, *, is_for_deletes: bool = False, keeps_updated: bool
     records, declared = struct_of(schema, indexed_fields(schema) if is_for_deletes else schema.fields)
     again = functools.partial(rows_of, is_for_deletes=is_for_deletes, keeps_updated=keeps_updated)
 
-    def bind(stored: Schema | None) -> Rows[Any]:
+    def bind(stored: StoredSchema | None) -> Rows[Any]:
         if stored is None:
             raise schema.error("it is no longer managed, because it was dropped or restored meanwhile")
         view = fit(declared, stored)._replace(indexes={name: name for name in schema.indexes})
@@ -116,7 +116,7 @@ def rows_of(schema: Schema, *, is_for_deletes: bool = False, keeps_updated: bool
             rows.writer.add(EndingReferences(stored, rows))
         return _with_references(rows, {})
 
-    def bind_or_abort(stored: Schema | None) -> Rows[Any]:
+    def bind_or_abort(stored: StoredSchema | None) -> Rows[Any]:
         try:
             return bind(stored)
         except SchemaError:
@@ -132,7 +132,7 @@ async def indexed_rows(txn: Reader, place: Place) -> Rows[Any]:
     They serve one transaction. If a migration takes one of these fields meanwhile, they raise TransactionAborted.
     """
 
-    def bind(schema: Schema | None) -> Rows[Any]:
+    def bind(schema: StoredSchema | None) -> Rows[Any]:
         if schema is None:
             raise _overtaken(place)
         return rows_of(schema, is_for_deletes=True)
@@ -166,7 +166,7 @@ class EndingReferences(Participant):
 
     sees_records = False
 
-    def __init__(self, schema: Schema, rows: Rows[Any]) -> None:
+    def __init__(self, schema: StoredSchema, rows: Rows[Any]) -> None:
         self._schema = schema
         self._rows = rows
         self._declared = weakref.WeakKeyDictionary[AnyTable, tuple[Reference, ...]]()

@@ -36,7 +36,7 @@ from pytikv.model.records.renames import resolved
 from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.fit import FieldFit, Fit, RecordFit
 from pytikv.model.schemas.hints import tag_of
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.subtypes import includes
 from pytikv.model.schemas.types import ANY, arms_within, kind_of
 
@@ -47,7 +47,7 @@ _Names = tuple[str, ...]
 class TranslatedBody(Body[R]):
     """Bodies with the stored names of a schema. The arguments `renamed` are always empty."""
 
-    def __init__(self, records: Records[R], schema: Schema, fit: Fit) -> None:
+    def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit) -> None:
         self.library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
         self.split: Callable[[bytes], Members] = self.library.Decoder(dict[str, msgspec.Raw]).decode
         self.join: Callable[[Members], bytes] = self.library.Encoder().encode
@@ -229,7 +229,7 @@ class TranslatedBody(Body[R]):
 class ManagedCodec(RowCodec[R]):
     """The codec of one class under one schema."""
 
-    def __init__(self, records: Records[R], schema: Schema, fit: Fit) -> None:
+    def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit) -> None:
         self.translated = body = TranslatedBody(records, schema, fit)
         is_plain = schema.keys == "text"
         super().__init__(
@@ -365,7 +365,7 @@ def encodes_all_fields(records: Records[Any], fit: RecordFit) -> bool:
     return not any(one.declared.may_be_absent for one in _fields_within([fit]))
 
 
-def omits_fields(records: Records[Any], fit: Fit, schema: Schema) -> bool:
+def omits_fields(records: Records[Any], fit: Fit, schema: StoredSchema) -> bool:
     """Tell whether a put could remove values that the class does not show."""
     if schema.has_extras and not records.has_extras:
         return True
@@ -435,7 +435,7 @@ def _is_exact(field: FieldFit) -> bool:
     return own.type == stored.type and not own.may_be_absent and not stored.may_be_absent
 
 
-def groups_in_use(fit: Fit, schema: Schema) -> list[str]:
+def groups_in_use(fit: Fit, schema: StoredSchema) -> list[str]:
     """Return the groups that the class must read and write. It leaves the values of the others alone."""
     used = {*fit.names.values(), *(path[0] for _, path in schema.uses())}
     used.update(field.name for field in fit.record.omitted if field.fill or _may_break(field))

@@ -21,7 +21,7 @@ from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.fit import fit
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.types import ANY, Type
 from pytikv.model.schemas.values import fault_of
@@ -50,7 +50,7 @@ def _may_be_lacking(field: Field) -> bool:
 class Constraints:
     """The constraints of one schema. Only the types of the fields `names` are checked, by default those of all."""
 
-    def __init__(self, schema: Schema, names: Collection[str] | None = None) -> None:
+    def __init__(self, schema: StoredSchema, names: Collection[str] | None = None) -> None:
         chosen = [field for name, field in schema.fields.items() if names is None or name in names]
         self._fields = [field for field in chosen if field.written_type != ANY or field.is_required]
         self._table = schema.name

@@ -16,29 +16,29 @@ from pytikv.model.managed.structs import struct_of
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.new_rows import MAX_KEY, Encoder, NewRow
 from pytikv.model.schemas.fit import Fit, fit
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows
-from pytikv.model.storage.table_schema import IndexSchema, TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema
 from pytikv.model.storage.text_layout import TextLayout
 
 R = TypeVar("R")
 
 
-def indexed_fields(schema: Schema) -> set[str]:
+def indexed_fields(schema: StoredSchema) -> set[str]:
     """Return the fields from which the index entries of a row are computed."""
     return {field for index in schema.indexes.values() for field in index.read_fields}
 
 
 def layout_of(
-    records: Records[Any], codec: ManagedCodec[Any], schema: Schema, view: Fit, indexes: Mapping[str, IndexSchema]
+    records: Records[Any], codec: ManagedCodec[Any], schema: StoredSchema, view: Fit, indexes: Mapping[str, IndexSchema]
 ) -> Layout:
     """Return the layout of a class under a schema. It has the class's names of the fields."""
     own = {name: declared for declared, name in view.names.items()}
     groups = {
         group: tuple(own[name] for name in schema.groups[group] if name in own) for group in groups_in_use(view, schema)
     }
-    table = TableSchema(
+    table = DeclaredTable(
         name=schema.name,
         key=tuple(part._replace(field=own[part.field]) for part in schema.key),
         indexes=indexes,
@@ -53,7 +53,7 @@ def layout_of(
     return (TextLayout if table.is_text else Layout)(table, records, codec)
 
 
-def encoder_of(records: Records[R], codec: ManagedCodec[R], schema: Schema, view: Fit) -> Encoder[R]:
+def encoder_of(records: Records[R], codec: ManagedCodec[R], schema: StoredSchema, view: Fit) -> Encoder[R]:
     """Return the encoder of a class under a schema."""
     if not has_stored_values(records, view, indexed_fields(schema)):
         return IndirectEncoder(records, codec, schema, view)
@@ -67,7 +67,9 @@ def encoder_of(records: Records[R], codec: ManagedCodec[R], schema: Schema, view
 class _ManagedRows(StoredRows[R]):
     """Stored rows whose missing values are fixed."""
 
-    def __init__(self, layout: Layout, records: Records[R], codec: ManagedCodec[R], schema: Schema, view: Fit) -> None:
+    def __init__(
+        self, layout: Layout, records: Records[R], codec: ManagedCodec[R], schema: StoredSchema, view: Fit
+    ) -> None:
         super().__init__(layout, records, codec, None)
         if schema.expires is not None and schema.expires not in view.names.values():
             # Only the whole row tells whether it has expired.
@@ -83,7 +85,7 @@ class IndirectEncoder(Encoder[R]):
     Its own layout has no indexes, so a new row gets all its entries from `with_entries`.
     """
 
-    def __init__(self, records: Records[R], codec: ManagedCodec[R], schema: Schema, view: Fit) -> None:
+    def __init__(self, records: Records[R], codec: ManagedCodec[R], schema: StoredSchema, view: Fit) -> None:
         layout = layout_of(records, codec, schema, view, {})
         super().__init__(records, codec, layout, _ManagedRows(layout, records, codec, schema, view))
         self.can_drift = self.is_direct = False

@@ -176,7 +176,6 @@ class OmittedExpiry(Expiry):
     """Judges rows by a field that the class lacks. Its `stored` rows are those of a generated struct."""
 
     def until(self, row: StoredRow) -> object:
-        """See `Expiry`."""
         return super().until(StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1]))
 
     def _until_of_new(self, new: NewRow[Any]) -> object:

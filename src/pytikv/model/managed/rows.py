@@ -11,7 +11,7 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
-from pytikv.model.catalog.index_forms import Form
+from pytikv.model.catalog.index_forms import IndexForm
 from pytikv.model.catalog.leases import View
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY, CatalogRow
@@ -41,7 +41,7 @@ from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.rows.stamps import Updated
 from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.fit import Fit, in_names_of
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.stored_form import digest_of
 from pytikv.model.schemas.types import is_nullable
 from pytikv.model.storage.layout import Layout
@@ -68,8 +68,8 @@ class BoundRows(Rows[R]):
     def __init__(
         self,
         records: Records[R],
-        declared: Schema,
-        schema: Schema,
+        declared: StoredSchema,
+        schema: StoredSchema,
         fit: Fit,
         bindings: Bindings[Rows[R]],
         ids: object = None,
@@ -94,7 +94,7 @@ class BoundRows(Rows[R]):
         for participant in self._participants(declared, fit, KeptUpdated if keeps_updated else Updated):
             self.writer.add(participant)
 
-    def _participants(self, declared: Schema, fit: Fit, time_rule: type[Updated]) -> Iterator[Participant]:
+    def _participants(self, declared: StoredSchema, fit: Fit, time_rule: type[Updated]) -> Iterator[Participant]:
         schema, records = self.stored_schema, self.records
         if time := self._own_names.get(schema.updated, declared.updated):
             yield time_rule(time, self.schema, records, self._revision)
@@ -151,7 +151,7 @@ class BoundRows(Rows[R]):
 class BoundDeclaration(Declaration):
     """A class under one schema. `layout` has the indexes that the class declares, by its own names for them."""
 
-    def __init__(self, layout: Layout, encoder: Encoder[Any], schema: Schema, fit: Fit) -> None:
+    def __init__(self, layout: Layout, encoder: Encoder[Any], schema: StoredSchema, fit: Fit) -> None:
         super().__init__(layout, encoder.records, encoder.codec, 0)
         self.stored_schema = schema
         self.digest = digest_of(schema)
@@ -167,7 +167,7 @@ class BoundDeclaration(Declaration):
         self.rows = self._with_stored_names(self.rows)
         self.forms = {name: self._with_stored_names(form) for name, form in self.forms.items()}
 
-    def _with_stored_names(self, form: Form) -> Form:
+    def _with_stored_names(self, form: IndexForm) -> IndexForm:
         # The name of a field is left out, because a later field may get it.
         fields = [self._fields.get(part.removeprefix("-")) for part in form["fields"]]
         pairs = zip(fields, form["fields"], strict=True)
@@ -182,17 +182,14 @@ class BoundDeclaration(Declaration):
         return ""
 
     def state(self, row: CatalogRow, name: str) -> str:
-        """See `Declaration`."""
         return super().state(row, self._index_names.get(name, name))
 
     def status(self, row: CatalogRow, name: str) -> IndexStatus:
-        """See `Declaration`."""
         if self.state(row, name) == READY:
             return IndexStatus("ready")
         return IndexStatus("unbuilt", "its migration has not built it")
 
     def duty(self, row: CatalogRow) -> Duty:
-        """See `Declaration`."""
         layout, decoder = self._encoder.entry_layout, self._encoder.entry_rows
         live = {name: index for name, index in layout.schema.indexes.items() if name in row.live()}
         if len(live) < len(layout.schema.indexes):

@@ -20,7 +20,7 @@ from pytikv.model.description.field_types import scalar_in
 from pytikv.model.records.classes import Records
 from pytikv.model.records.kinds import records_of
 from pytikv.model.schemas.fields import Field, Record, by_name, records_in
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, is_record, kind_of, map_records
 from pytikv.model.schemas.values import typed
 
@@ -96,7 +96,9 @@ def _by_present_names(type_: Type) -> Type:
     return map_records(type_, renamed)
 
 
-def struct_of(schema: Schema, names: Collection[str], *, is_lenient: bool = False) -> tuple[Records[Any], Schema]:
+def struct_of(
+    schema: StoredSchema, names: Collection[str], *, is_lenient: bool = False
+) -> tuple[Records[Any], StoredSchema]:
     """Return the records of a struct with the key and some fields, and its declaration for `fit`.
 
     `is_lenient`: a field that has no value is None, as in a row that is not complete yet; see `_stays_absent`.
@@ -123,7 +125,7 @@ def struct_of(schema: Schema, names: Collection[str], *, is_lenient: bool = Fals
     return records_of(cls, schema.name, schema.codec), declared
 
 
-def _stays_absent(field: Field, schema: Schema) -> bool:
+def _stays_absent(field: Field, schema: StoredSchema) -> bool:
     """Tell whether index entries must tell an absent value from None. Covered values can, but keys cannot."""
     return field.may_be_absent and not any(field.name in index.fields for index in schema.indexes.values())
 
@@ -136,11 +138,11 @@ def _has_listed_records(type_: Type) -> bool:
     return False
 
 
-def declaration_of(schema: Schema, names: Collection[str]) -> Schema:
+def declaration_of(schema: StoredSchema, names: Collection[str]) -> StoredSchema:
     """Return what the struct with the key and some fields of a schema declares."""
     chosen = [field for name, field in schema.fields.items() if name in names or name in schema.key_fields]
     layout = {option: getattr(schema, option) for option in ("name", "prefix", "keys", "key", "shards", "codec")}
-    return Schema(fields=by_name(map(_declared, chosen)), **layout)
+    return StoredSchema(fields=by_name(map(_declared, chosen)), **layout)
 
 
 def _declared(field: Field) -> Field:

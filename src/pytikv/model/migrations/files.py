@@ -21,7 +21,7 @@ from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.renames import DropName, RenameField
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.schemas.evolution import check_parents, check_reads, check_schema, check_unions
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.place import Place
 
 logger: Final = logging.getLogger("pytikv")
@@ -96,7 +96,7 @@ def unsquashed(migrations: Sequence[Migration]) -> tuple[Migration, ...] | None:
     return tuple(map(history.add, [*_in_order(_read_all(paths)), *later]))
 
 
-def replay(migrations: Iterable[Migration], start: Mapping[str, Schema] | None = None) -> dict[str, Schema]:
+def replay(migrations: Iterable[Migration], start: Mapping[str, StoredSchema] | None = None) -> dict[str, StoredSchema]:
     """Return the schemas of the tables after all steps. `start` has those that earlier files have made."""
     history = History(start or {})
     for migration in migrations:
@@ -272,7 +272,9 @@ def _with_nested_steps(steps: Iterable[MigrationStep], old: Iterable[str], new: 
     return sorted(changed.intersection(old, new))
 
 
-def _check_kept_rules(steps: Sequence[MigrationStep], old: Mapping[str, Schema], new: Mapping[str, Schema]) -> None:
+def _check_kept_rules(
+    steps: Sequence[MigrationStep], old: Mapping[str, StoredSchema], new: Mapping[str, StoredSchema]
+) -> None:
     """Raise SchemaError if the steps change what an index or a check reads, and do not replace that rule."""
     touched = {subject for step in steps for subject in step.touches}
     for table in _with_nested_steps(steps, old, new):
@@ -282,14 +284,18 @@ def _check_kept_rules(steps: Sequence[MigrationStep], old: Mapping[str, Schema],
         check_reads(schema.replace(indexes=indexes, checks=checks), new[table])
 
 
-def check_applied(steps: Sequence[MigrationStep], old: Mapping[str, Schema], new: Mapping[str, Schema]) -> None:
+def check_applied(
+    steps: Sequence[MigrationStep], old: Mapping[str, StoredSchema], new: Mapping[str, StoredSchema]
+) -> None:
     """Raise SchemaError unless programs can use the schemas that some steps of `before` have made of others."""
     check_parents(new)
     _check_unions(steps, old, new)
     _check_kept_rules(steps, old, new)
 
 
-def _check_unions(steps: Sequence[MigrationStep], old: Mapping[str, Schema], new: Mapping[str, Schema]) -> None:
+def _check_unions(
+    steps: Sequence[MigrationStep], old: Mapping[str, StoredSchema], new: Mapping[str, StoredSchema]
+) -> None:
     for table in _with_nested_steps(steps, old, new):
         check_unions(old[table], new[table])
 
@@ -297,7 +303,7 @@ def _check_unions(steps: Sequence[MigrationStep], old: Mapping[str, Schema], new
 class History:
     """Follows the schemas of a folder's tables from file to file."""
 
-    def __init__(self, schemas: Mapping[str, Schema]) -> None:
+    def __init__(self, schemas: Mapping[str, StoredSchema]) -> None:
         self.schemas = dict(schemas)
         self._steps: list[MigrationStep] = []
 

@@ -18,7 +18,7 @@ from pytikv.model.migrations.files import Migration, load, log_warnings, migrati
 from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.table import ReflectedTable, Table
 
 logger: Final = logging.getLogger("pytikv")
@@ -66,7 +66,7 @@ def check_migration_name(name: object) -> None:
         raise SchemaError(f"{name!r} is not a valid name for a migration: use up to 100 letters, digits, '_' and '-'")
 
 
-def _check_part_names(schema: Schema) -> None:
+def _check_part_names(schema: StoredSchema) -> None:
     """A stored schema marks a descending part by a minus before its name."""
     for part in (*schema.key, *(part for index in schema.indexes.values() for part in index.parts)):
         if part.field.startswith("-") and not part.is_descending:

@@ -19,7 +19,7 @@ from pytikv.model.migrations.runner.tasks import Folder
 from pytikv.model.migrations.steps.base import SchemaStep
 from pytikv.model.migrations.steps.data import Run
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 
 
 class Squashed(NamedTuple):
@@ -73,7 +73,7 @@ def _refuse_computed_prefix(migration: Migration) -> None:
         )
 
 
-def _of_new_store(folder: Folder) -> tuple[dict[str, Schema], list[Run]]:
+def _of_new_store(folder: Folder) -> tuple[dict[str, StoredSchema], list[Run]]:
     """Return the schemas that a new store gets, and the `Run` steps on its way. It skips what later files undo."""
     state = State(FolderRecord(initial=len(folder.names)), {}, {})
     tasks = plan(folder, state, "apply")
@@ -90,7 +90,7 @@ def _left_out(path: Path, run: Run) -> str:
     )
 
 
-def _steps(folder: Folder, schemas: Mapping[str, Schema]) -> list[SchemaStep]:
+def _steps(folder: Folder, schemas: Mapping[str, StoredSchema]) -> list[SchemaStep]:
     """The first table stays the first, even if it is gone, because stores know the folder by it."""
     first = folder.places[0]
     steps: list[SchemaStep] = [CreateTable.of(one) for one in sorted(schemas.values(), key=lambda s: s.place != first)]
@@ -98,11 +98,11 @@ def _steps(folder: Folder, schemas: Mapping[str, Schema]) -> list[SchemaStep]:
         return steps
     old = next(task.step.schema for task in folder.tasks if isinstance(task.step, CreateTable))
     key = {name: old.fields[name] for name in old.key_fields}
-    bare = Schema(name=old.name, prefix=old.prefix, keys=old.keys, key=old.key, fields=key)
+    bare = StoredSchema(name=old.name, prefix=old.prefix, keys=old.keys, key=old.key, fields=key)
     return [CreateTable.of(bare), DropTable(old.name), *steps]
 
 
-def _check(new: Migration, schemas: Mapping[str, Schema], later: Sequence[Migration]) -> None:
+def _check(new: Migration, schemas: Mapping[str, StoredSchema], later: Sequence[Migration]) -> None:
     written = replay([new])
     for name, schema in schemas.items():
         if written.get(name) != schema:

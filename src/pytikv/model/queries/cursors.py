@@ -22,8 +22,8 @@ from typing import Final
 
 from pytikv.errors import WrongType
 from pytikv.model.errors import CursorError
-from pytikv.model.queries.planning.plans import Plan
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.queries.planning.plans import QueryPlan
+from pytikv.model.storage.table_schema import DeclaredTable
 
 MAX_CURSOR_CHARS: Final = 32_768
 _MAC: Final = 16
@@ -33,15 +33,15 @@ _DIGEST: Final = 8
 class Cursors:
     """Creates and reads the cursors of one table."""
 
-    def __init__(self, schema: TableSchema, secret: bytes) -> None:
+    def __init__(self, schema: DeclaredTable, secret: bytes) -> None:
         self._key = hashlib.sha256(schema.row_layout.encode() + b"/" + secret).digest()
         self._first_key = hashlib.sha256(schema.fingerprint.encode() + b"/" + secret).digest()
 
-    def seal(self, plan: Plan, position: bytes) -> str:
+    def seal(self, plan: QueryPlan, position: bytes) -> str:
         """Return the cursor for a position in a query."""
         return seal_cursor(self._key, plan.identity(), position)
 
-    def open(self, plans: Iterable[Plan], cursor: str) -> tuple[Plan, bytes]:
+    def open(self, plans: Iterable[QueryPlan], cursor: str) -> tuple[QueryPlan, bytes]:
         """Return the first of some plans that a cursor belongs to, and its position. Raises WrongType, CursorError."""
         first: CursorError | None = None
         for plan in plans:

@@ -7,7 +7,7 @@ from typing import TypeVar
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.aggregate_planner import Projection, projection_of
-from pytikv.model.queries.planning.plans import Plan, described
+from pytikv.model.queries.planning.plans import QueryPlan, described
 from pytikv.model.queries.running.executor import Finish, RowPages
 from pytikv.model.rows.by_key import Rows
 
@@ -29,16 +29,16 @@ class Explanation(str):
     """The rows that met all conditions. None if the query did not run."""
 
 
-def explain_plan(rows: Rows[R], plan: Plan, query: Query) -> Explanation:
+def explain_plan(rows: Rows[R], plan: QueryPlan, query: Query) -> Explanation:
     """Describe a plan without running it."""
     tree = plan.choices and plan.choices(frozenset())
     node = plan if tree is None else tree.root
-    if isinstance(node, Plan):
+    if isinstance(node, QueryPlan):
         return _explanation(_path_text(rows, node, query, projection_of(rows, node, query)), rows, node)
     return _explanation(described(node) + _further_filters(rows, query), rows, plan)
 
 
-async def explain_run(txn: Reader, rows: Rows[R], plan: Plan, query: Query, finish: Finish) -> Explanation:
+async def explain_run(txn: Reader, rows: Rows[R], plan: QueryPlan, query: Query, finish: Finish) -> Explanation:
     """Run a query, drop its rows, and describe what it did."""
     pages = RowPages(txn, rows, plan, query)
     by_table = pages.reads.rows_read = {rows.schema.name: 0}
@@ -69,7 +69,7 @@ def _paths_text(rows: Rows[R], pages: RowPages[R], query: Query) -> str:
     return text
 
 
-def _path_text(rows: Rows[R], plan: Plan, query: Query, projection: Projection) -> str:
+def _path_text(rows: Rows[R], plan: QueryPlan, query: Query, projection: Projection) -> str:
     text = plan.describe() + _further_filters(rows, query)
     if plan.index is not None:
         text += f"; {'entries alone' if projection.from_entries else 'rows'} are read"
@@ -83,7 +83,7 @@ def _further_filters(rows: Rows[R], query: Query) -> str:
     return text
 
 
-def _explanation(text: str, rows: Rows[R], plan: Plan) -> Explanation:
+def _explanation(text: str, rows: Rows[R], plan: QueryPlan) -> Explanation:
     found = Explanation(text)
     found.table, found.index_name = rows.schema.name, plan.index_name
     return found

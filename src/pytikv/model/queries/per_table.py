@@ -15,7 +15,7 @@ from pytikv.model.queries.language.columns import Columns, FieldTypes
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.planner import Planner
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.executor import Finish, RowPages, with_subqueries
 from pytikv.model.queries.running.observing import noted, page_source
 from pytikv.model.queries.running.reads import Reads
@@ -116,7 +116,7 @@ class Queries(Generic[R]):
 
         return next_results
 
-    def plan(self, query: Query, *, may_be_asked: bool = False) -> Plan:
+    def plan(self, query: Query, *, may_be_asked: bool = False) -> QueryPlan:
         """Return the plan by which a query reads its rows. Raises RowError if it cannot run."""
         if query.is_distinct:
             return self.grouping.plan_of_distinct(query)
@@ -191,7 +191,7 @@ class Queries(Generic[R]):
         results = rows and list(await finish(pages.reads, rows))
         return Page(results, None if position is None else self._cursors.seal(pages.plan, position))
 
-    async def _opened(self, txn: Reader, query: Query, plan: Plan, cursor: str) -> tuple[Plan, bytes]:
+    async def _opened(self, txn: Reader, query: Query, plan: QueryPlan, cursor: str) -> tuple[QueryPlan, bytes]:
         """Return the plan that a cursor was made for, and its position."""
         try:
             return self._cursors.open(self.planner.plans_for_cursor(query, plan), cursor)

@@ -29,7 +29,6 @@ def _names(text: str) -> frozenset[str]:
 
 @functools.cache
 def _scalars() -> frozenset[type]:
-    # The imports are here because they would slow down the start of every program.
     import pathlib
     import zoneinfo
 

@@ -10,7 +10,7 @@ from pytikv.model.catalog.links import CASCADE, RESTRICT, SET_NULL, Link, Target
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas.rules import finds_children
-from pytikv.model.storage.table_schema import TableSchema, check_name
+from pytikv.model.storage.table_schema import DeclaredTable, check_name
 
 OnDelete = Literal["restrict", "cascade", "set_null"]
 
@@ -21,7 +21,7 @@ _INEXACT_TYPES: Final = frozenset({"float", "decimal", "tuple"})
 class AnyTable(Protocol):
     """What references need of a `Table`, whose module imports this one."""
 
-    schema: TableSchema
+    schema: DeclaredTable
     rows: Rows[Any]
 
 
@@ -39,7 +39,7 @@ class Ref:
     def __init__(self, parent: AnyTable | str, on_delete: OnDelete = "restrict") -> None:
         if isinstance(parent, str):
             check_name(parent)
-        elif not isinstance(getattr(parent, "schema", None), TableSchema):
+        elif not isinstance(getattr(parent, "schema", None), DeclaredTable):
             raise SchemaError(f"Ref needs a table or the name of one, not {shown(parent)}")
         if on_delete not in (RESTRICT, CASCADE, SET_NULL):
             raise SchemaError(f"on_delete must be 'restrict', 'cascade' or 'set_null', not {on_delete!r}")

@@ -254,11 +254,9 @@ class Guards:
     # --- the condition ------------------------------------------------------------------------------------------------
 
     def begin_commit(self) -> bool:
-        """See `Condition`."""
         return True
 
     def holds_until(self) -> int:
-        """See `Condition`."""
         return MAX_TIMESTAMP
 
     async def renew(self) -> None:

@@ -17,7 +17,7 @@ from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import SchemaError
 from pytikv.model.references.declaration import AnyTable, Ref, Reference, parent_name, refusal_of
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 
 _numbers: Final = itertools.count()
 _declared: Final[weakref.WeakValueDictionary[int, Relations]] = weakref.WeakValueDictionary()
@@ -147,7 +147,7 @@ def _relations_of(table: AnyTable) -> Relations:
 # Choose the reference that `with_related`, `with_children` or `Has` follows.
 
 
-def reference_between(child: Relations | None, parent: TableSchema, via: tuple[str, ...] | None) -> Reference:
+def reference_between(child: Relations | None, parent: DeclaredTable, via: tuple[str, ...] | None) -> Reference:
     """Return a child's only reference to a parent, or the one with the fields `via`. Raises SchemaError."""
     if child is None:
         raise SchemaError("related rows need the child table with its class and refs=, not a reflected one")
@@ -168,9 +168,9 @@ def reference_between(child: Relations | None, parent: TableSchema, via: tuple[s
 
 
 def reference_either_way(
-    own: TableSchema,
+    own: DeclaredTable,
     own_relations: Relations | None,
-    other: TableSchema,
+    other: DeclaredTable,
     other_relations: Relations | None,
     via: tuple[str, ...] | None,
     is_parent: bool | None,
@@ -191,7 +191,7 @@ def reference_either_way(
     raise SchemaError(f"{tables} have {problem}: pass {' or '.join(choices)}")
 
 
-def _references(child: Relations | None, parent: TableSchema) -> list[Reference]:
+def _references(child: Relations | None, parent: DeclaredTable) -> list[Reference]:
     return [] if child is None else [one for one in child.outgoing if one.parent.schema.place == parent.place]
 
 

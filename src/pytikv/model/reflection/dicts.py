@@ -52,7 +52,6 @@ class DictRecords(Records[Row]):
         return record.get(name)
 
     def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
-        """See `Records.picker`."""
         if any(map(self._is_term, names)):
             return super().picker(names)
         return lambda record: tuple(map(record.get, names))
@@ -61,11 +60,9 @@ class DictRecords(Records[Row]):
         return name not in self.fields and self.part(name) is not None
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
-        """See `Records.values`."""
         return {name: record[name] for name in names if name in record}
 
     def extras(self, record: Any) -> Mapping[str, Any]:
-        """See `Records.extras`."""
         return {name: value for name, value in record.items() if name not in self.fields}
 
     def check(self, record: Row) -> NoReturn:
@@ -94,7 +91,6 @@ class DictBody(Body[Row]):
         return b""
 
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> Row:
-        """See `Body.decode`."""
         return self._filled(self._members(bodies))
 
     def as_stored(self, bodies: list[bytes]) -> Row:
@@ -105,7 +101,6 @@ class DictBody(Body[Row]):
             raise self._records.error(f"has a stored row that cannot be read: {explained(error)}") from error
 
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
-        """See `Body.decode_fields`."""
         return self._records.values(self.as_stored(bodies), names)
 
     def _members(self, bodies: list[bytes]) -> Row:

@@ -25,7 +25,7 @@ from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.reflection.managed import description_of
 from pytikv.model.reflection.rows import Reflection, key_shape
-from pytikv.model.schemas.schema import Schema as StoredSchema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.place import GROUPS, Place
 from pytikv.model.storage.table_schema import Part, check_name
 from pytikv.model.storage.tuples import Desc, decode, prefix_range

@@ -13,9 +13,9 @@ from pytikv.model.managed.structs import declaration_of
 from pytikv.model.managed.translation import Context, Members, RecordTranslation
 from pytikv.model.schemas.fields import Field, Record, by_name
 from pytikv.model.schemas.fit import fit
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.types import Type, is_record, map_records, record_name
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 
 _OPTIONS = (
     *("name", "prefix", "keys", "key", "shards", "codec", "compress", "has_extras", "groups"),
@@ -23,7 +23,7 @@ _OPTIONS = (
 )
 
 
-def description_of(schema: Schema) -> Description:
+def description_of(schema: StoredSchema) -> Description:
     """Describe the rows of a schema as `translation_of` shows them: nested fields have their present names."""
     definitions: dict[str, Type] = {}
     fields = {
@@ -61,7 +61,7 @@ def _described(type_: Type, definitions: dict[str, Type], around: dict[str, str]
     return map_records(type_, reference)
 
 
-def translation_of(schema: Schema) -> Callable[[Members], Members]:
+def translation_of(schema: StoredSchema) -> Callable[[Members], Members]:
     """Return a function that adds the missing values to the members of a row, and takes out the dropped ones."""
     library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
     context = Context(library, shows_unknown=True, open_records=(), translations={})
@@ -77,7 +77,7 @@ def translation_of(schema: Schema) -> Callable[[Members], Members]:
     return translated
 
 
-def require_fit(description: Description, table: TableSchema, schema: Schema) -> None:
+def require_fit(description: Description, table: DeclaredTable, schema: StoredSchema) -> None:
     """Raise SchemaError if a migration has changed what a reflected table relies on."""
     found = [(one, schema.record.find(name)) for name, one in description.fields.items()]
     names = {one.name: field.name for one, field in found if field and field.stored_name == one.stored_name}

@@ -11,7 +11,7 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.index_forms import Form, described_index
+from pytikv.model.catalog.index_forms import IndexForm, described_index
 from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.rules import Rules
@@ -24,10 +24,10 @@ from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.reflection.managed import require_fit, translation_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import Encoder
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRows
-from pytikv.model.storage.table_schema import IndexSchema, TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema
 from pytikv.model.storage.text_layout import TextLayout
 
 
@@ -41,7 +41,7 @@ class Reflection(NamedTuple):
     """Without a description: the names of the classes that the values of each field have in the first rows."""
     has_others: bool = False
     """Whether rows are known to have members that the description lacks."""
-    schema: Schema | None = None
+    schema: StoredSchema | None = None
     """The stored schema of a managed table, from which the description was made."""
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -49,7 +49,7 @@ class Reflection(NamedTuple):
         return Reflection, tuple(self) if self.schema else tuple(self)[:-1]
 
 
-def key_shape(rows: Form) -> tuple[list[bool], int]:
+def key_shape(rows: IndexForm) -> tuple[list[bool], int]:
     """Return the directions of the key's parts and the number of shards, from the catalog's form of the rows."""
     return [field.startswith("-") for field in rows["fields"]], rows.get("shards", 0)
 
@@ -58,7 +58,7 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
     """Return the rows of a table."""
     rows = _described_rows(reflection) if reflection.schema is None else _managed_rows(reflection, reflection.schema)
 
-    def bind(schema: Schema) -> Rows[Row]:
+    def bind(schema: StoredSchema) -> Rows[Row]:
         require_fit(reflection.description, rows.schema, schema)
         return rows
 
@@ -66,7 +66,7 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
     return rows
 
 
-def _managed_rows(reflection: Reflection, stored_schema: Schema) -> Rows[Row]:
+def _managed_rows(reflection: Reflection, stored_schema: StoredSchema) -> Rows[Row]:
     one, catalog = reflection.description, reflection.catalog
     records = DictRecords(one, has_extras=one.has_extras)
     codec = DictCodec(one, records, translation_of(stored_schema))
@@ -102,14 +102,14 @@ def _is_of_one_kind(classes: Sequence[str]) -> bool:
     return len(kinds) <= 1 or kinds == {"int", "float"}
 
 
-def _without_indexes(one: Description, catalog: CatalogRow, expires: str | None) -> TableSchema:
+def _without_indexes(one: Description, catalog: CatalogRow, expires: str | None) -> DeclaredTable:
     # A later release may have added groups, which its first write has noted in the catalog row.
     groups = dict.fromkeys(catalog.rows.get("groups", ()), ()) | dict(one.groups)
     main = tuple(name for name in one.fields if one.group_of(name) is None)
-    return TableSchema(one.name, one.key, {}, groups, main, one.shards, one.keys == "text", one.prefix, expires)
+    return DeclaredTable(one.name, one.key, {}, groups, main, one.shards, one.keys == "text", one.prefix, expires)
 
 
-def _schema(reflection: Reflection, records: DictRecords) -> TableSchema:
+def _schema(reflection: Reflection, records: DictRecords) -> DeclaredTable:
     one, catalog, missing = reflection.description, reflection.catalog, reflection.missing
     schema = _without_indexes(one, catalog, _expiry(one, catalog))
     if schema.is_text and missing:
@@ -131,7 +131,7 @@ def _expiry(description: Description, catalog: CatalogRow) -> str | None:
 
 
 def _index(
-    name: str, form: Form, schema: TableSchema, records: DictRecords, renamed: Mapping[str, str]
+    name: str, form: IndexForm, schema: DeclaredTable, records: DictRecords, renamed: Mapping[str, str]
 ) -> IndexSchema | None:
     """Return the index of a form, or None if queries cannot use it without the class."""
     plain = {word: value for word, value in form.items() if word not in ("partial", "covers")}
@@ -175,7 +175,7 @@ class _StoredDicts(StoredRows[Row]):
 class _Rules(Rules):
     """A reflection serves until the table gets another key or further groups."""
 
-    def __init__(self, schema: TableSchema, reflection: Reflection) -> None:
+    def __init__(self, schema: DeclaredTable, reflection: Reflection) -> None:
         self._schema = schema
         self._reflection = reflection
 

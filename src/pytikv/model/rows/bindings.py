@@ -23,7 +23,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 
 if TYPE_CHECKING:
-    from pytikv.model.schemas.schema import Schema
+    from pytikv.model.schemas.schema import StoredSchema
 
 T = TypeVar("T")
 
@@ -37,7 +37,7 @@ class Bindings(Generic[T]):
     `bind` makes them, and raises SchemaError if the class does not fit. It gets None for a table without migrations.
     """
 
-    def __init__(self, place: Place, bind: Callable[[Schema | None], T]) -> None:
+    def __init__(self, place: Place, bind: Callable[[StoredSchema | None], T]) -> None:
         self._place = place
         self._key = place.catalog_key
         self._bind = bind
@@ -108,14 +108,13 @@ class Bindings(Generic[T]):
             return rows
         schema = None
         if view.row.schema:
-            # The imports are here because many programs have no managed table.
             await import_for_call(backend.rt, "pytikv.model.catalog.stored_schema", "pytikv.model.managed.binding")
             from pytikv.model.catalog.stored_schema import schema_in
 
             schema = await schema_in(backend, self._place, view)
         return self.to(view.row.schema, schema)
 
-    def to(self, digest: str, schema: Schema | None) -> T:
+    def to(self, digest: str, schema: StoredSchema | None) -> T:
         """Return the rows for a schema with this digest. Raises SchemaError."""
         if (rows := self._by_digest.get(digest)) is not None:
             return rows

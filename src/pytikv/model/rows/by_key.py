@@ -13,8 +13,8 @@ from typing import Any, Generic, NamedTuple, TypeVar, cast
 from pytikv._dates import datetime
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
-    Part,
     Reader,
+    ValuePart,
     backend_of,
     existence,
     is_serializable,
@@ -41,7 +41,7 @@ from pytikv.model.rows.writer import Writer
 from pytikv.model.rows.writes import OtherVersions
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 
 __all__ = ["NewRow", "Reader", "Rows"]
 
@@ -173,7 +173,7 @@ class Rows(Generic[R]):
             return list(map(self.layout.encoded, keys))
         return await self._former_keys.located(part_reader(txn, existence), keys)
 
-    def part_with(self, fields: Sequence[str]) -> Part | None:
+    def part_with(self, fields: Sequence[str]) -> ValuePart | None:
         """Return what a read of some fields uses of each value of a row, or None if that may be all of it."""
         return part_for(self.schema, self.stored, self.codec, fields) if self.has_exact_fields else None
 
@@ -497,7 +497,7 @@ class Rows(Generic[R]):
 
 
 class FieldsPart(NamedTuple):
-    """A `Part`: some fields of a row's main value or of one of its groups."""
+    """A `ValuePart`: some fields of a row's main value or of one of its groups."""
 
     stored: StoredRows[Any]
     codec: RowCodec[Any]
@@ -515,7 +515,7 @@ class FieldsPart(NamedTuple):
 
 
 def part_for(
-    schema: TableSchema, stored: StoredRows[Any], codec: RowCodec[Any], fields: Iterable[str]
+    schema: DeclaredTable, stored: StoredRows[Any], codec: RowCodec[Any], fields: Iterable[str]
 ) -> FieldsPart | None:
     """Return the part for a read that decodes these fields alone, or None if whole values must be compared."""
     # The value of a group does not show whether its row needs an upgrade.

@@ -16,10 +16,10 @@ from pytikv.model.rows.changes import UPDATE, RowChange, Write
 from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.layout import EncodedKey, Layout
 from pytikv.model.storage.stored_rows import Read
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 
 
-def may_have_former_keys(schema: TableSchema, records: Records[Any]) -> bool:
+def may_have_former_keys(schema: DeclaredTable, records: Records[Any]) -> bool:
     """Tell whether the conversion may change the keys of a table's records."""
     return not schema.is_text and any(
         records.may_misfit(name) and records.type_of(name).may_be(float, decimal.Decimal, tuple)

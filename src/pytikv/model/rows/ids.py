@@ -13,7 +13,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.rows.changes import PROGRAM, RowChange, Write
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.rows.participants import Participant, Pending
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 
 R = TypeVar("R")
 
@@ -32,7 +32,7 @@ class Ids(Participant, Generic[R]):
 
     allows_plain_updates = True
 
-    def __init__(self, sequence: object, schema: TableSchema, records: Records[R], revision: str | None) -> None:
+    def __init__(self, sequence: object, schema: DeclaredTable, records: Records[R], revision: str | None) -> None:
         blocks = getattr(sequence, "blocks", None)
         if not isinstance(blocks, IdBlocks):
             raise WrongType(f"ids must be a pytikv.model.Sequence, not {type(sequence).__name__}")

@@ -19,7 +19,7 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.loose import Loose
 from pytikv.model.storage.layout import Entry, Layout, given_key
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.upgrades import plain_fields
 
 R = TypeVar("R")
@@ -329,7 +329,7 @@ _UNFIT: Final = (RowError, AttributeError)
 
 
 class _Rows(Protocol):
-    schema: TableSchema
+    schema: DeclaredTable
     records: Records[Any]
     codec: RowCodec[Any]
     stored: StoredRows[Any]

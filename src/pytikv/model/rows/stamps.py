@@ -25,7 +25,7 @@ from pytikv.model.rows.expiry import time_at
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
 from pytikv.model.storage.layout import given_key
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 
 
 class Updated(Participant):
@@ -33,7 +33,7 @@ class Updated(Participant):
 
     allows_plain_updates = True
 
-    def __init__(self, field: str, schema: TableSchema, records: Records[Any], revision: str | None) -> None:
+    def __init__(self, field: str, schema: DeclaredTable, records: Records[Any], revision: str | None) -> None:
         if fault := _fault(field, schema, records):
             raise SchemaError(f"table {schema.name!r}: updated={shown(field)} {fault}")
         self.field = self.old_field = field
@@ -149,7 +149,7 @@ def _lacks_zone(value: object) -> bool:
     return isinstance(value, datetime.datetime) and value.tzinfo is None
 
 
-def _fault(field: object, schema: TableSchema, records: Records[Any]) -> str:
+def _fault(field: object, schema: DeclaredTable, records: Records[Any]) -> str:
     if not isinstance(field, str) or field not in records.fields:
         return f"must be one of the fields {', '.join(records.fields)}"
     if field in schema.key_fields or field not in schema.main_fields:
@@ -203,7 +203,7 @@ class Revisions(Participant, Generic[R]):
         self._records = records
 
     @classmethod
-    def declared(cls, field: object, schema: TableSchema, records: Records[R]) -> Revisions[R]:
+    def declared(cls, field: object, schema: DeclaredTable, records: Records[R]) -> Revisions[R]:
         """Check the argument `revision` of a table. Raises SchemaError."""
         place = f"table {schema.name!r}: revision={shown(field)}"
         if not isinstance(field, str) or field not in records.fields:

@@ -9,10 +9,10 @@ from pytikv.model.errors import RowError
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.changes import LOAD, PROGRAM, PUT, UPDATE, RowChange, Write
 from pytikv.model.rows.participants import Participant
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 
 
-def numbering_fields(schema: TableSchema, records: Records[Any]) -> list[str]:
+def numbering_fields(schema: DeclaredTable, records: Records[Any]) -> list[str]:
     """Return the fields of the key that would number its rows, and have the default None.
 
     These are the last field, and one that is called `id`. None in another field, such as the parent of a folder, is a
@@ -28,7 +28,7 @@ class UnsetKeys(Participant):
     sees_records = False
     allows_plain_updates = True
 
-    def __init__(self, numbering: list[str], schema: TableSchema, records: Records[Any], has_revisions: bool) -> None:
+    def __init__(self, numbering: list[str], schema: DeclaredTable, records: Records[Any], has_revisions: bool) -> None:
         self._records = records
         self._names = schema.key_fields
         self._numbering = numbering

@@ -13,25 +13,25 @@ from pytikv.model.records.plain import model_form
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, by_name
 from pytikv.model.schemas.hints import fields_of, tag_of, with_implied_missing
-from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.schemas.types import arms_of, union
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 
 
-def schema_of(table: Any) -> Schema:
+def schema_of(table: Any) -> StoredSchema:
     """Return the schema of a `Table`; see `declared_schema`."""
     options = {**table._options, "version": table.version}  # noqa: SLF001 (they are no part of a table's public names)
     return declared_schema(table.schema, table.rows.records, options)
 
 
-def declared_schema(table: TableSchema, records: Records[Any], options: Mapping[str, Any]) -> Schema:
+def declared_schema(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> StoredSchema:
     """Return the schema of a declaration, from its checked parts and the arguments of its `Table`.
 
     The missing value of a field is its constant default. Raises SchemaError for what a managed table cannot have.
     """
     for reason in _refusals(table, records, options):
         raise SchemaError(f"table {table.name!r} cannot have migrations, because {reason}")
-    return Schema(
+    return StoredSchema(
         name=table.name,
         prefix=table.prefix,
         keys=table.place.keys,
@@ -53,7 +53,7 @@ def declared_schema(table: TableSchema, records: Records[Any], options: Mapping[
     )
 
 
-def _refusals(table: TableSchema, records: Records[Any], options: Mapping[str, Any]) -> Iterator[str]:
+def _refusals(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> Iterator[str]:
     if records.kind == "protobuf":
         yield "its rows are protobuf messages: use a dataclass, struct or pydantic model, or change it by table apply"
     if options["upgrade"]:
@@ -75,12 +75,12 @@ def _refusals(table: TableSchema, records: Records[Any], options: Mapping[str, A
                 )
 
 
-def _fields_of_rules(table: TableSchema) -> set[str]:
+def _fields_of_rules(table: DeclaredTable) -> set[str]:
     indexed = [path[0] for index in table.indexes.values() for path in rules.index_paths(index)]
     return {*table.key_fields, *indexed}.union(*(check.fields for check in table.checks.values()))
 
 
-def _field(field: Field, table: TableSchema, options: Mapping[str, Any]) -> Field:
+def _field(field: Field, table: DeclaredTable, options: Mapping[str, Any]) -> Field:
     group = next((group for group, names in table.groups.items() if field.name in names), None)
     older = tuple(old for old, new in options["renamed"].items() if new == field.name)
     field = dataclasses.replace(field, group=group, older_stored_names=older)
@@ -92,7 +92,7 @@ def _field(field: Field, table: TableSchema, options: Mapping[str, Any]) -> Fiel
     return with_implied_missing(dataclasses.replace(field, missing=()))
 
 
-def _reference(fields: tuple[str, ...], ref: Any, table: TableSchema) -> Reference:
+def _reference(fields: tuple[str, ...], ref: Any, table: DeclaredTable) -> Reference:
     if isinstance(ref.parent, str):
         return Reference(fields, ref.parent, ref.on_delete)
     parent = ref.parent.schema

@@ -10,7 +10,7 @@ from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, Record, by_name
 from pytikv.model.schemas.paths import resolved, visits
 from pytikv.model.schemas.rules import Path
-from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.types import (
@@ -40,7 +40,7 @@ If all programs can stop meanwhile, one file can do it all, with pytikv schema a
 _OPTION_KINDS: Final = {"revision": "int", "updated": "datetime", "expires": "datetime"}
 
 
-def conversion_reason(schema: Schema, path: Path, old: Type, new: Type) -> str:
+def conversion_reason(schema: StoredSchema, path: Path, old: Type, new: Type) -> str:
     """Tell why the stored values of a field cannot simply get another type, and what to do. Empty: they can."""
     for changed, kept in lookalikes(old, new):
         return (
@@ -62,7 +62,7 @@ def conversion_reason(schema: Schema, path: Path, old: Type, new: Type) -> str:
     return f"the field {'.'.join(path)!r} cannot change from {type_text(old)} to {type_text(new)}: {reason}. {recipe}"
 
 
-def check_unions(old: Schema, new: Schema) -> None:
+def check_unions(old: StoredSchema, new: StoredSchema) -> None:
     """Raise SchemaError if changes of their fields make the records of a union harder to tell apart."""
     for one, other in new_lookalikes(old.record.type, new.record.type):
         raise new.error(
@@ -71,7 +71,7 @@ def check_unions(old: Schema, new: Schema) -> None:
         )
 
 
-def check_reads(old: Schema, new: Schema) -> None:
+def check_reads(old: StoredSchema, new: StoredSchema) -> None:
     """Raise SchemaError if a rule of both schemas would read other values in the stored rows.
 
     A rule names a field for all records of a union, but a step changes only one of them.
@@ -87,7 +87,7 @@ def check_reads(old: Schema, new: Schema) -> None:
             )
 
 
-def _read_fields(schema: Schema) -> dict[tuple[str, str], tuple[Record, set[str]]]:
+def _read_fields(schema: StoredSchema) -> dict[tuple[str, str], tuple[Record, set[str]]]:
     """Return the stored names that each rule reads in each nested record, by the rule and the record's name."""
     found: dict[tuple[str, str], tuple[Record, set[str]]] = {}
     for rule, path in schema.uses():
@@ -119,7 +119,7 @@ def _kinds_within(type_: Type) -> set[str]:
     return set(map(kind_of, arms_within(type_))) - {"None"}
 
 
-def check_schema(schema: Schema) -> None:
+def check_schema(schema: StoredSchema) -> None:
     """Raise SchemaError if the rules of a table do not fit its fields."""
     for faults in (_faults_of_names, _faults_of_keys, _faults_of_options):
         for fault in faults(schema):
@@ -129,13 +129,13 @@ def check_schema(schema: Schema) -> None:
             raise schema.error(f"the reference to {ref.parent!r} {fault}")
 
 
-def _faults_of_names(schema: Schema) -> Iterator[str]:
+def _faults_of_names(schema: StoredSchema) -> Iterator[str]:
     for rule, path in schema.uses():
         if resolved(schema.record, path) != path:
             yield f"{rule} needs the field {'.'.join(path)!r}"
 
 
-def _faults_of_keys(schema: Schema) -> Iterator[str]:
+def _faults_of_keys(schema: StoredSchema) -> Iterator[str]:
     uses = [("the key", name) for name in schema.key_fields]
     for index in schema.indexes.values():
         uses += [(f"the index {index.name!r}", name) for name in index.fields if name != index.each]
@@ -152,7 +152,7 @@ def _fault_in_key(field: Field) -> str:
     return ""
 
 
-def _faults_of_options(schema: Schema) -> Iterator[str]:
+def _faults_of_options(schema: StoredSchema) -> Iterator[str]:
     for option, kind in _OPTION_KINDS.items():
         if (name := getattr(schema, option)) and _kinds(schema.fields[name].type) != {kind}:
             yield f"{option}={name!r} needs a field of the type {kind}, without a serializer"
@@ -162,7 +162,7 @@ def _faults_of_options(schema: Schema) -> Iterator[str]:
         yield "text keys do not support groups, references or shards"
 
 
-def _faults_of_reference(schema: Schema, ref: Reference) -> Iterator[str]:
+def _faults_of_reference(schema: StoredSchema, ref: Reference) -> Iterator[str]:
     has_index = any(rules.finds_children(index, ref.fields) for index in schema.indexes.values())
     if not has_index and schema.key_fields[: len(ref.fields)] != ref.fields:
         yield f"needs a key or an index of all rows that begins with {', '.join(ref.fields)}"
@@ -171,7 +171,7 @@ def _faults_of_reference(schema: Schema, ref: Reference) -> Iterator[str]:
         yield "has on_delete='set_null', so it needs a field that may be None and is not part of the key"
 
 
-def check_parents(schemas: Mapping[str, Schema]) -> None:
+def check_parents(schemas: Mapping[str, StoredSchema]) -> None:
     """Raise SchemaError if a reference between two of these tables does not fit its parent."""
     for child in schemas.values():
         for ref in child.refs:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, Record, definitions_in, records_in, tag_in
 from pytikv.model.schemas.paths import resolved
-from pytikv.model.schemas.schema import FIELD_OPTIONS, Reference, Schema
+from pytikv.model.schemas.schema import FIELD_OPTIONS, Reference, StoredSchema
 from pytikv.model.schemas.source import one_line
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.text import key_source, type_text
@@ -65,7 +65,7 @@ class Fit(NamedTuple):
     """The schema's name for each declared index. Indexes are matched by what they contain."""
 
 
-def fit(declared: Schema, stored: Schema) -> Fit:
+def fit(declared: StoredSchema, stored: StoredSchema) -> Fit:
     """Compare the `schema_of` a declared table with the stored schema. Raises SchemaError."""
     record = _Matcher(stored).record(declared.record.type, stored.record.type, "", ({}, {}))
     names = {one.declared.name: one.stored.name for one in record.fields}
@@ -78,7 +78,7 @@ def fit(declared: Schema, stored: Schema) -> Fit:
     return Fit(record, names, indexes)
 
 
-def in_names_of(declared: Schema, stored: Schema) -> Schema:
+def in_names_of(declared: StoredSchema, stored: StoredSchema) -> StoredSchema:
     """Return a declaration whose key and rules name the fields as the stored schema does."""
 
     def rename(path: rules.Path) -> rules.Path:
@@ -89,7 +89,7 @@ def in_names_of(declared: Schema, stored: Schema) -> Schema:
     return declared.with_rules_renamed(rename)
 
 
-def layout_difference(declared: Schema, stored: Schema) -> str:
+def layout_difference(declared: StoredSchema, stored: StoredSchema) -> str:
     """Describe a difference that no migration can bridge, or return an empty text."""
     if declared.key != stored.key:
         old, new = (one_line(key_source(one.key)) for one in (stored, declared))
@@ -103,7 +103,7 @@ def layout_difference(declared: Schema, stored: Schema) -> str:
     return ""
 
 
-def _unknown_rules(declared: Schema, stored: Schema) -> Iterator[str]:
+def _unknown_rules(declared: StoredSchema, stored: StoredSchema) -> Iterator[str]:
     announced = stored.announced
     for option in (*FIELD_OPTIONS, "ids"):
         value = getattr(declared, option)
@@ -120,7 +120,7 @@ def _unknown_rules(declared: Schema, stored: Schema) -> Iterator[str]:
             yield _reference_text(ref)
 
 
-def waiting_rules(declared: Schema, stored: Schema) -> Iterator[str]:
+def waiting_rules(declared: StoredSchema, stored: StoredSchema) -> Iterator[str]:
     """Name the rules of a class that fits which are only announced, and which it cannot keep on its own.
 
     They would delete rows that the old release still uses, and a rollback could not bring these back.
@@ -142,7 +142,7 @@ def _reference_text(ref: Reference) -> str:
 class _Matcher:
     """Matches the fields of one class, at any depth. `scopes` has the enclosing records of the class and the schema."""
 
-    def __init__(self, schema: Schema) -> None:
+    def __init__(self, schema: StoredSchema) -> None:
         self._schema = schema
         self._open: dict[tuple[str, str], RecordFit] = {}
 

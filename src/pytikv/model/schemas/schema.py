@@ -49,7 +49,7 @@ class Announced:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class Schema:
+class StoredSchema:
     """A table without any class. Most attributes are the arguments of `Table` of the same name."""
 
     name: str
@@ -111,25 +111,25 @@ class Schema:
         """The fields, in the form that nested records have too."""
         return Record("", self.fields, self.dropped)
 
-    def replace(self, **changes: Any) -> Schema:
+    def replace(self, **changes: Any) -> StoredSchema:
         """Return a schema with other attributes."""
         return dataclasses.replace(self, **changes)
 
-    def with_record(self, record: Record) -> Schema:
+    def with_record(self, record: Record) -> StoredSchema:
         """Return a schema with other fields."""
         return self.replace(fields=record.fields, dropped=record.dropped)
 
-    def with_announced(self, kind: str, rule: object) -> Schema:
+    def with_announced(self, kind: str, rule: object) -> StoredSchema:
         """Return a schema that has a rule in one attribute of `announced`."""
         listed: Any = tuple(dict.fromkeys([*getattr(self.announced, kind), rule]))
         return self.replace(announced=dataclasses.replace(self.announced, **{kind: listed}))
 
-    def without_announced(self, kind: str, rule: object) -> Schema:
+    def without_announced(self, kind: str, rule: object) -> StoredSchema:
         """The reverse of `with_announced`."""
         listed = tuple(one for one in getattr(self.announced, kind) if one != rule)
         return self.replace(announced=dataclasses.replace(self.announced, **{kind: listed}))
 
-    def without_announcements(self) -> Schema:
+    def without_announcements(self) -> StoredSchema:
         """Return the schema without all that the `announce` of steps has added."""
         return self.with_record(_unannounced(self.record)).replace(announced=Announced())
 
@@ -146,7 +146,7 @@ class Schema:
             if field := getattr(self, option):
                 yield f"the option {option}", (field,)
 
-    def with_rules_renamed(self, rename: Callable[[Path], Path]) -> Schema:
+    def with_rules_renamed(self, rename: Callable[[Path], Path]) -> StoredSchema:
         """Return a schema whose key and rules read other fields. The fields themselves stay as they are."""
 
         def new(field: str) -> str:
@@ -180,6 +180,11 @@ class Schema:
     def error(self, text: str) -> SchemaError:
         """Return an error about this table. Logs show the text, so it must quote no row."""
         return free_of_values(SchemaError(f"table {self.name!r}: {text}"))
+
+
+# The pickles of a reflected table have this name in all releases.
+Schema = StoredSchema
+StoredSchema.__qualname__ = "Schema"
 
 
 def renamed_options(options: Iterable[tuple[str, Any]], rename: Callable[[str], str]) -> Iterator[tuple[str, Any]]:

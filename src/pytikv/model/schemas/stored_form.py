@@ -14,7 +14,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.expression_json import from_json, to_json
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Record
-from pytikv.model.schemas.schema import OPTIONS, Announced, Reference, Schema
+from pytikv.model.schemas.schema import OPTIONS, Announced, Reference, StoredSchema
 from pytikv.model.storage.place import Place
 
 FORMAT: Final = 1
@@ -22,17 +22,17 @@ FORMAT: Final = 1
 _AS_THEY_ARE: Final = ("shards", "codec", "version", "tag", *OPTIONS)
 
 
-def encode(schema: Schema) -> bytes:
+def encode(schema: StoredSchema) -> bytes:
     """Return the value to store."""
     return json.dumps({"format": FORMAT, **members_of(schema)}, separators=(",", ":")).encode()
 
 
-def digest_of(schema: Schema) -> str:
+def digest_of(schema: StoredSchema) -> str:
     """Return 16 hex digits that identify a schema."""
     return checksum(json.dumps(members_of(schema), sort_keys=True).encode())
 
 
-def decode(value: bytes, place: Place) -> Schema:
+def decode(value: bytes, place: Place) -> StoredSchema:
     """Decode the stored schema of a table. Raises SchemaError if it is damaged, or has a later format."""
     try:
         held = json.loads(value)
@@ -45,7 +45,7 @@ def decode(value: bytes, place: Place) -> Schema:
     raise SchemaError(f"table {place.name!r} has a schema of format {held['format']!r}: upgrade pytikv")
 
 
-def members_of(schema: Schema) -> dict[str, Any]:
+def members_of(schema: StoredSchema) -> dict[str, Any]:
     """Return the members of the stored object. Those that are false, 0 or empty are left out."""
     announced = {
         "checks": list(map(to_json, schema.announced.checks)),
@@ -66,9 +66,9 @@ def members_of(schema: Schema) -> dict[str, Any]:
     return without_empty(members)
 
 
-def _schema(held: Any, place: Place) -> Schema:
+def _schema(held: Any, place: Place) -> StoredSchema:
     record, announced = Record.of(held["fields"]), held.get("announced", {})
-    return Schema(
+    return StoredSchema(
         name=place.name,
         prefix=place.prefix,
         keys=place.keys,

@@ -49,7 +49,7 @@ from pytikv.client.txn.state.sharing.tracker import READS, Intent
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.observe.tables import METHOD_PREFIX
 
 T = TypeVar("T")
@@ -169,7 +169,7 @@ async def iterate_async(owner: AsyncReadable, next_page: Work[Sequence[T]]) -> A
 # --- operations of a table --------------------------------------------------------------------------------------------
 
 
-def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
+def reading(table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
     """Like `in_transaction`, as an operation of a table."""
     if isinstance(txn, _BLOCKING):
         core, rt, is_recorded = unwrap(txn)
@@ -190,13 +190,13 @@ def reading(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
 
 
-def reading_long(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
+def reading_long(table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
     """Like `reading`, for `work` that may scan so much that it needs a GC barrier."""
     return reading(table, operation, txn, functools.partial(LongRead().during, work), *args)
 
 
 def writing(
-    table: TableSchema,
+    table: DeclaredTable,
     needs: WriteNeeds,
     txn: object,
     work: Work[T],
@@ -235,7 +235,7 @@ def writing(
     return runtime_of(txn).run(running) if isinstance(txn, TransactionClient) else running
 
 
-def _runner(db: AsyncTransactionClient, table: TableSchema, needs: WriteNeeds) -> Work[Any]:
+def _runner(db: AsyncTransactionClient, table: DeclaredTable, needs: WriteNeeds) -> Work[Any]:
     """Return `db.run` with the isolation and the retries that a write needs."""
     # The transaction begins within the call, so its start_ts already orders it after all calls that have returned.
     options: dict[str, Any] = {"causal": True}
@@ -259,7 +259,7 @@ async def _unless_taken(run: Work[Any], unread: Work[tuple[T, bool]], attempt: W
 
 
 def writing_many(
-    table: TableSchema, needs: WriteNeeds, txn: object, work: Work[T], name: str, values: Iterable[Any], *args: object
+    table: DeclaredTable, needs: WriteNeeds, txn: object, work: Work[T], name: str, values: Iterable[Any], *args: object
 ) -> Any:
     """Like `writing`, for `work` that writes the `values` of the parameter `name`, which may be an iterator."""
     items = listed(name, values)
@@ -290,7 +290,7 @@ def locking_missing_rows(txn: object, work: Work[T], row_key_of: Callable[[Any],
     return write
 
 
-def locking(table: TableSchema, operation: str, txn: object, work: Work[T], *args: object) -> Any:
+def locking(table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
     """Like `reading`, for `work` that locks rows for later calls. Raises WrongType for a client or a snapshot."""
     refuse_client(operation, txn)
     if isinstance(txn, _SNAPSHOTS):
@@ -299,7 +299,7 @@ def locking(table: TableSchema, operation: str, txn: object, work: Work[T], *arg
 
 
 def recorded(
-    table: TableSchema, operation: str, txn: AsyncReader, work: Work[T], *args: object
+    table: DeclaredTable, operation: str, txn: AsyncReader, work: Work[T], *args: object
 ) -> Coroutine[Any, Any, T]:
     """Return `work(txn, *args)`, with a record of its own if the transaction or snapshot is observed."""
     if not is_observed(txn):
@@ -308,7 +308,7 @@ def recorded(
 
 
 @contextlib.contextmanager
-def recording_errors(table: TableSchema, operation: str, txn: AsyncReader) -> Iterator[None]:
+def recording_errors(table: DeclaredTable, operation: str, txn: AsyncReader) -> Iterator[None]:
     """Record an operation only if the block raises. This is for an iterator, whose pages have their own records."""
     try:
         yield
@@ -328,7 +328,7 @@ async def _raise(_: AsyncReader, error: Exception) -> None:
 
 
 def on_whole_table(
-    table: TableSchema,
+    table: DeclaredTable,
     operation: str,
     db: object,
     work: Work[T],
@@ -347,7 +347,7 @@ def on_whole_table(
     return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args)))
 
 
-async def _unless_half_restored(table: TableSchema, work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
+async def _unless_half_restored(table: DeclaredTable, work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
     from pytikv.model.storage.job_ledgers import fence_of
 
     await fence_of(db, table.place)
@@ -355,7 +355,7 @@ async def _unless_half_restored(table: TableSchema, work: Work[T], db: AsyncTran
 
 
 def recorded_in_client(
-    table: TableSchema, operation: str, db: AsyncTransactionClient, work: Coroutine[Any, Any, T]
+    table: DeclaredTable, operation: str, db: AsyncTransactionClient, work: Coroutine[Any, Any, T]
 ) -> Coroutine[Any, Any, T]:
     """Return `work`, with a record of its own if the client is observed."""
     telemetry = telemetry_of(db)

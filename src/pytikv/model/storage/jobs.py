@@ -16,7 +16,7 @@ from pytikv.jobs.cutting import cut, refine
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
-from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.stored_kinds import OnceLedger
 from pytikv.jobs.turns import Work
 from pytikv.model.storage.job_ledgers import fence_of, scope_of
@@ -29,7 +29,7 @@ from pytikv.model.storage.walk import (
     Progress,
     ReadStep,
     Spans,
-    Step,
+    WalkStep,
     rows_of_step,
 )
 
@@ -38,14 +38,14 @@ _UNSTORED: Final = Label("", "walk")
 logger: Final = logging.getLogger("pytikv")
 
 
-def _begun_at(part: Part, after: bytes) -> Part:
+def _begun_at(part: JobPart, after: bytes) -> JobPart:
     """Return a new part whose keys up to `after` are done."""
     if after < part.start:
         return part
     return part._replace(position=after, is_done=after + b"\0" >= part.end)
 
 
-def _with_later_passes(passes: Sequence[Pass], parts: list[Part]) -> list[Part]:
+def _with_later_passes(passes: Sequence[Pass], parts: list[JobPart]) -> list[JobPart]:
     """Return `parts` and the further parts that only a continued walk needs; see `Pass.repeats`.
 
     Parts added after earlier interruptions keep their progress. So a walk ends even if each of its calls is too short
@@ -61,11 +61,11 @@ def _with_later_passes(passes: Sequence[Pass], parts: list[Part]) -> list[Part]:
         else:
             ranges = []
         for start, end in ranges:
-            parts.append(Part(len(parts), start, end, stage=stage))
+            parts.append(JobPart(len(parts), start, end, stage=stage))
     return parts
 
 
-def _done_ranges(parts: Sequence[Part], repeated: Sequence[Part]) -> list[tuple[bytes, bytes]]:
+def _done_ranges(parts: Sequence[JobPart], repeated: Sequence[JobPart]) -> list[tuple[bytes, bytes]]:
     """Return the key ranges that `parts` have finished, except those that the `repeated` parts already cover."""
     if any(part.position is not None or part.is_done for part in repeated):
         # The repeating pass has begun. Any range that it lacks was done in the same call, and needs no repetition.
@@ -119,7 +119,7 @@ class Walk:
             return MemoryLedger(_UNSTORED)
         return MemoryLedger(_UNSTORED, fence=await fence_of(self._db, self._place))
 
-    async def run(self, spans: Spans, step: Step, after: bytes | None = None) -> Progress:
+    async def run(self, spans: Spans, step: WalkStep, after: bytes | None = None) -> Progress:
         """Process all pairs after the key `after`, and store no position. Return the last progress."""
         return await self.run_passes(await self._unstored(), [Pass(spans, step)], after=after)
 
@@ -129,7 +129,7 @@ class Walk:
         passes: Sequence[Pass],
         *,
         after: bytes | None = None,
-        finish: Callable[[Job, list[Part]], Awaitable[object]] | None = None,
+        finish: Callable[[Job, list[JobPart]], Awaitable[object]] | None = None,
     ) -> Progress:
         """Start or continue some passes. Then await `finish`, unless another caller has finished the job.
 
@@ -140,7 +140,7 @@ class Walk:
             if passes[tally.latest.stage].is_reported and tally.position is not None:
                 self._report(tally, tally.position)
 
-        async def end(parts: list[Part]) -> None:
+        async def end(parts: list[JobPart]) -> None:
             if finish is not None:
                 await finish(job, parts)
             # After an error here, the next call must still find that all rows are done.
@@ -187,14 +187,14 @@ class Walk:
         passes: Sequence[Inspection],
         keep: Keep,
         on_tally: Callable[[Tally], None],
-        finish: Callable[[Job, list[Part]], Awaitable[object]],
+        finish: Callable[[Job, list[JobPart]], Awaitable[object]],
     ) -> None:
         """Like `look`, for several passes that continue after an interruption. `keep` stores the results.
 
         Then await `finish`, unless another caller has finished the job.
         """
 
-        async def plan() -> list[Part]:
+        async def plan() -> list[JobPart]:
             return await self._cut({stage: one.spans for stage, one in enumerate(passes)})
 
         passes = [one._replace(calls_program=self._calls_program) for one in passes]
@@ -207,19 +207,19 @@ class Walk:
             job.finish = None
 
     def _job(
-        self, ledger: Ledger, work: Work, plan: Callable[[], Awaitable[list[Part]]], stages: Sequence[Spans]
+        self, ledger: Ledger, work: Work, plan: Callable[[], Awaitable[list[JobPart]]], stages: Sequence[Spans]
     ) -> Job:
         db, pace = self._db, self._pace
         ledger.fence = ledger.fence.relying_on(map(scope_of, self._related))
 
-        async def finer(parts: list[Part]) -> list[Part]:
+        async def finer(parts: list[JobPart]) -> list[JobPart]:
             for stage, spans in enumerate(stages):
                 parts = await refine(db, spans, parts, pace.step_rows, stage=stage)
             return parts
 
         return Job([db], ledger, work, plan, refine=finer, executor=pace.executor, jobs=pace.jobs, rate=pace.rate)
 
-    async def _plan(self, passes: Sequence[Pass], after: bytes | None) -> list[Part]:
+    async def _plan(self, passes: Sequence[Pass], after: bytes | None) -> list[JobPart]:
         first = {at: one.spans for at, one in enumerate(passes) if one.repeats is None and not one.is_for_continued}
         parts = await self._cut(first)
         if after is None:
@@ -227,8 +227,8 @@ class Walk:
         begun = [_begun_at(part, after) if passes[part.stage].is_counted else part for part in parts]
         return _with_later_passes(passes, begun)
 
-    async def _cut(self, stages: Mapping[int, Spans]) -> list[Part]:
-        parts: list[Part] = []
+    async def _cut(self, stages: Mapping[int, Spans]) -> list[JobPart]:
+        parts: list[JobPart] = []
         for stage, spans in stages.items():
             for part in await cut(self._db, spans):
                 parts.append(part._replace(number=len(parts), stage=stage))

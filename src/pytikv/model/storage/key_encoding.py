@@ -13,7 +13,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
 from pytikv.model.records.classes import Records
 from pytikv.model.storage import tuples
-from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
 from pytikv.model.storage.tuples import Desc, part_ends, prefix_range
 
 _INT_ENDS: Final = (-(2**2048), 2**2048)
@@ -43,7 +43,7 @@ def without_desc(values: Iterable[Any]) -> tuple[Any, ...]:
 class KeyEncoding:
     """The encoding of one table whose keys are tuples. Where a method takes an `index`, None stands for the key."""
 
-    def __init__(self, schema: TableSchema, records: Records[Any]) -> None:
+    def __init__(self, schema: DeclaredTable, records: Records[Any]) -> None:
         self._schema = schema
         self._records = records
         paths = [(None, schema.key), *((name, index.parts) for name, index in schema.indexes.items())]

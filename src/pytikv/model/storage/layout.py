@@ -39,7 +39,7 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.loose import Loose
 from pytikv.model.storage.key_encoding import KeyEncoding, Range, without_desc
 from pytikv.model.storage.place import GROUPS, NOTES, SWEEPS
-from pytikv.model.storage.table_schema import IndexSchema, TableSchema, verdict
+from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, verdict
 from pytikv.model.storage.tuple_pages import cut, decode_column
 from pytikv.model.storage.tuples import decode, encode, encode_int, prefix_range
 
@@ -100,7 +100,7 @@ class Layout:
 
     _encoding_class: ClassVar[type[KeyEncoding]] = KeyEncoding
 
-    def __init__(self, schema: TableSchema, records: Records[Any], codec: RowCodec[Any]) -> None:
+    def __init__(self, schema: DeclaredTable, records: Records[Any], codec: RowCodec[Any]) -> None:
         self.schema = schema
         self._records = records
         self._codec = codec

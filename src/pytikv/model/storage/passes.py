@@ -19,10 +19,10 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.jobs.cutting import Within
 from pytikv.jobs.fence import FenceLease
-from pytikv.jobs.parts import Part
+from pytikv.jobs.parts import JobPart
 from pytikv.jobs.slots import Slot
 from pytikv.jobs.turns import Turn
-from pytikv.model.storage.walk import Found, Pace, ReadStep, Spans, Step, Steps, read_batch, repeatable
+from pytikv.model.storage.walk import Found, Pace, ReadStep, Spans, Steps, WalkStep, read_batch, repeatable
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 
@@ -58,7 +58,7 @@ class Pass(NamedTuple):
     """
 
     spans: Spans
-    step: Step
+    step: WalkStep
     is_counted: bool = True
     is_reported: bool = True
     repeats: int | None = None
@@ -119,7 +119,7 @@ class _Work:
             await self._stagger.take()
 
 
-def _advanced(part: Part, found: Sequence[Found], position: bytes | None, **counts: int) -> Part:
+def _advanced(part: JobPart, found: Sequence[Found], position: bytes | None, **counts: int) -> JobPart:
     """Return a part after a step. `position` is None if the step has found no further pairs."""
     is_done = position is None or position + b"\0" >= part.end
     return part.moved(found[-1][0] if found else part.position, is_done=is_done, rows=len(found), **counts)
@@ -128,7 +128,7 @@ def _advanced(part: Part, found: Sequence[Found], position: bytes | None, **coun
 class _Batch(NamedTuple):
     """A part before a step, and what `ReadStep` has returned for that step."""
 
-    part: Part
+    part: JobPart
     found: list[Found]
     position: bytes | None
 
@@ -173,7 +173,6 @@ class Stepping(_Work):
         self._steps: Steps | None = None
 
     async def work(self, turn: Turn) -> None:
-        """See `Work`."""
         # The steps remember how many rows fit into a transaction.
         steps = self._steps = self._steps or self._new_steps(turn)
         size = self._size(turn)
@@ -187,7 +186,7 @@ class Stepping(_Work):
         # As with `update_where`, the program sees one call, whose commits need no second timestamp.
         return Steps(turn.db, self._pace.batch, causal=True, small=self._small, may_repeat=False)
 
-    async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[Part, int]:
+    async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[JobPart, int]:
         own, lease = self._passes[turn.part.stage], FenceLease(backend_of(txn), turn.fence)
         # On a half-restored table, the step itself could fail, or store a description.
         check, rt = lease.check(txn.start_ts), backend_of(txn).rt
@@ -213,7 +212,7 @@ class Stepping(_Work):
         found, position = await self._read(txn, Within(self._passes[part.stage].spans, *part.rest), size)
         return _Batch(part, found, position)
 
-    async def _step(self, turn: Turn, txn: AsyncTransaction, batch: _Batch) -> tuple[Part, int]:
+    async def _step(self, turn: Turn, txn: AsyncTransaction, batch: _Batch) -> tuple[JobPart, int]:
         part, found, position = batch
         if part.is_done:
             return part, 0
@@ -238,7 +237,6 @@ class Looking(_Work):
         self._keep = keep
 
     async def work(self, turn: Turn) -> None:
-        """See `Work`."""
         own = self._passes[turn.part.stage]
         size = self._size(turn)
         while not turn.is_over:
@@ -259,7 +257,7 @@ class Looking(_Work):
             else:
                 turn.advance(await repeatable(turn.db, self._store, turn.slot, turn.part, part, result), len(found))
 
-    async def _store(self, txn: AsyncTransaction, slot: Slot, before: Part, after: Part, result: Any) -> Part:
+    async def _store(self, txn: AsyncTransaction, slot: Slot, before: JobPart, after: JobPart, result: Any) -> JobPart:
         """Move a stored part from `before` to `after`, and keep the result. Return the part as it is stored then."""
         assert self._keep is not None
         stored = await slot.read(txn)

@@ -10,7 +10,7 @@ from typing import Final
 from pytikv.introspection.module_versions import IMPORT_LOG
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import overlap
 from pytikv.observe.key_owners import OWNER_FINDERS
 
@@ -18,14 +18,14 @@ from pytikv.observe.key_owners import OWNER_FINDERS
 class Registration:
     """The layout of a table name. Each table of this name holds a reference, so it lives as long as one of them."""
 
-    def __init__(self, schema: TableSchema) -> None:
+    def __init__(self, schema: DeclaredTable) -> None:
         self.schema = schema
 
 
 _registered: Final[weakref.WeakValueDictionary[tuple[bytes, str], Registration]] = weakref.WeakValueDictionary()
 
 
-def register(schema: TableSchema) -> Registration:
+def register(schema: DeclaredTable) -> Registration:
     """Register a table. Raises SchemaError if it conflicts with another one."""
     place = (schema.prefix, schema.name)
     if _conflicts(place, schema):
@@ -69,7 +69,7 @@ def owner_of(key: bytes) -> tuple[str, str | None] | None:
 OWNER_FINDERS.append(owner_of)
 
 
-def _conflicts(place: tuple[bytes, str], schema: TableSchema) -> bool:
+def _conflicts(place: tuple[bytes, str], schema: DeclaredTable) -> bool:
     found = _registered.get(place)
     if found is None:
         return False
@@ -78,18 +78,18 @@ def _conflicts(place: tuple[bytes, str], schema: TableSchema) -> bool:
     return _layout_of(found.schema, shared) != _layout_of(schema, shared)
 
 
-def _groups_by_field(schema: TableSchema) -> dict[str, str | None]:
+def _groups_by_field(schema: DeclaredTable) -> dict[str, str | None]:
     grouped = {field: group for group, fields in schema.groups.items() for field in fields}
     return {**dict.fromkeys(schema.main_fields), **grouped}
 
 
-def _layout_of(schema: TableSchema, shared: Collection[str]) -> object:
+def _layout_of(schema: DeclaredTable, shared: Collection[str]) -> object:
     key = [(part.field if part.field in shared else None, part.is_descending) for part in schema.key]
     groups = {field: group for field, group in _groups_by_field(schema).items() if field in shared}
     return key, schema.shards, schema.is_text, groups
 
 
-def _check_names(schema: TableSchema) -> None:
+def _check_names(schema: DeclaredTable) -> None:
     """Refuse indexes whose text keys could be confused with those of another table with the same prefix."""
     for (prefix, name), other in list(_registered.items()):
         if prefix != schema.prefix or name == schema.name or not other.schema.is_text:

@@ -55,6 +55,7 @@ _KEY_CLASSES: Final[tuple[type, ...]] = (
 )
 
 
+# Its name cannot change, because cursors and fingerprints are digests of its `repr`.
 class Part(NamedTuple):
     """One field in a key or an index."""
 
@@ -206,7 +207,7 @@ def index_name(parts: Iterable[str]) -> str:
 
 @loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
-class TableSchema:
+class DeclaredTable:
     """A checked table."""
 
     name: str
@@ -279,7 +280,7 @@ def table_schema(
     prefix: bytes = b"",
     expires: str | None = None,
     checks: Mapping[str, Expression] | None = None,
-) -> TableSchema:
+) -> DeclaredTable:
     """Check a declaration. Raises SchemaError."""
     check_name(name)
     checker = _Checker(name, records)
@@ -298,7 +299,7 @@ def table_schema(
     grouped = {field for fields in kept.values() for field in fields}
     main = tuple(field for field in records.fields if field not in grouped)
     checks = checker.checks(checks or {})
-    return TableSchema(name, key_parts, indexes, kept, main, shards, keys == "text", prefix, expires, by_time, checks)
+    return DeclaredTable(name, key_parts, indexes, kept, main, shards, keys == "text", prefix, expires, by_time, checks)
 
 
 def check_name(name: object) -> None:

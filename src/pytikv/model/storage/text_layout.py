@@ -39,7 +39,7 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.key_encoding import KeyEncoding, Range, path_name
 from pytikv.model.storage.layout import Entry, Layout
-from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
 
 # --- text encoding ----------------------------------------------------------------------------------------------------
 # The `KeyEncoding` of a table with text keys. `text_layout` describes the texts and their limits.
@@ -236,7 +236,7 @@ def overlap(one: str, other: str) -> bool:
     return f"{one}_".startswith(f"{other}_") or f"{other}_".startswith(f"{one}_")
 
 
-def check_text(schema: TableSchema, records: Records[Any]) -> None:
+def check_text(schema: DeclaredTable, records: Records[Any]) -> None:
     """Raise SchemaError if the keys of a table would be ambiguous."""
 
     def error(text: str) -> SchemaError:
@@ -268,7 +268,7 @@ class TextLayout(Layout):
     _encoding_class = TextEncoding
     encoding: TextEncoding  # pyright: ignore[reportIncompatibleVariableOverride] (it is never replaced)
 
-    def __init__(self, schema: TableSchema, records: Records[Any], codec: RowCodec[Any]) -> None:
+    def __init__(self, schema: DeclaredTable, records: Records[Any], codec: RowCodec[Any]) -> None:
         super().__init__(schema, records, codec)
         self._plain_keys = frozenset()
 
@@ -348,7 +348,7 @@ class TextLayout(Layout):
         return self.encoding.split(tail, len(index.parts) + 1)
 
 
-def declared_layout(schema: TableSchema, records: Records[Any], codec: RowCodec[Any]) -> Layout:
+def declared_layout(schema: DeclaredTable, records: Records[Any], codec: RowCodec[Any]) -> Layout:
     """Return the layout of a declared table. Raises SchemaError if it has text keys and does not suit them."""
     if not schema.is_text:
         return Layout(schema, records, codec)

@@ -20,7 +20,7 @@ from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.renames import names_for, resolved, stored_renames, with_old_names
-from pytikv.model.storage.table_schema import IndexSchema, TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema
 
 UpgradeFunction = Callable[[Any], Any]
 """Takes the stored fields of a row as a dict and returns those of the next version. For protobuf: the message."""
@@ -51,7 +51,11 @@ class Upgrades:
     """The upgrade functions of one table. Immutable. Raises SchemaError."""
 
     def __init__(
-        self, functions: Mapping[int, UpgradeFunction], schema: TableSchema, records: Records[Any], codec: RowCodec[Any]
+        self,
+        functions: Mapping[int, UpgradeFunction],
+        schema: DeclaredTable,
+        records: Records[Any],
+        codec: RowCodec[Any],
     ) -> None:
         place, version = f"table {schema.name!r}", codec.version
         if not isinstance(functions, Mapping) or not all(map(callable, functions.values())):

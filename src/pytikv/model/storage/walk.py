@@ -110,7 +110,7 @@ class FinishedBefore(Progress):
 
 OnProgress = Callable[[Progress], None]
 
-Step = Callable[[AsyncTransaction, Sequence[Found], bytes | None], Awaitable[int]]
+WalkStep = Callable[[AsyncTransaction, Sequence[Found], bytes | None], Awaitable[int]]
 """Processes some rows in a transaction, and returns the number of changes. The last argument is the position after
 them, or None at the end of a part."""
 

@@ -29,7 +29,7 @@ from pytikv.errors import InvalidArgument, TikvError, TransactionTooLarge
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.fence import NO_FENCE
-from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.stored import forget_job
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow
 from pytikv.model.catalog.transitions import is_empty
@@ -134,7 +134,7 @@ class Build(TableJob):
             passes.append(passes[0]._replace(is_for_continued=True))
             passes.append(Pass(rows, self._step_again, is_counted=False, repeats=1))
 
-        async def finish(job: Job, parts: list[Part]) -> None:
+        async def finish(job: Job, parts: list[JobPart]) -> None:
             await self._transitions.finish({self._name: self._began}, check=job.ledger.fence.check)
 
         ledger = await stored_ledger(self._db, self._schema.place, self._label, self._began)

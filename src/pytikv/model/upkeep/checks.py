@@ -38,7 +38,7 @@ from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.fence import FenceLease
-from pytikv.jobs.parts import Part, totals
+from pytikv.jobs.parts import JobPart, totals
 from pytikv.jobs.slots import Slot
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY, CatalogRow
@@ -547,7 +547,7 @@ class NamedCheck(Check):
         if self._on_progress is not None:
             self._on_progress(Progress(tally.counts["counted"], tally.counts["repaired"], b""))
 
-    async def _finish(self, job: Job, parts: list[Part]) -> None:
+    async def _finish(self, job: Job, parts: list[JobPart]) -> None:
         notes = (await job.ledger.poll(job.record)).notes
         report, counts = self._report, totals(parts)
         report.rows, report.entries = counts["counted"], counts["entries"]

@@ -52,7 +52,6 @@ async def drop_table(
     """
     place, snapshot = rows.schema.place, await db.snapshot()
     if last is None and await is_managed(snapshot, place):
-        # The imports are here because many programs have no managed table.
         from pytikv.model.catalog.stored_schema import read_schema
         from pytikv.model.managed.binding import rows_of
 

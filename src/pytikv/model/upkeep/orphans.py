@@ -12,7 +12,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
 from pytikv.jobs.fence import Fence
-from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.stored import forget_job
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.linking import Linking
@@ -98,7 +98,7 @@ class LinkCheck(TableJob):
 
         refusals: list[SchemaError] = []
 
-        async def finish(job: Job, parts: list[Part]) -> None:
+        async def finish(job: Job, parts: list[JobPart]) -> None:
             if refusal := await self._refusal([part for part in parts if part.counts.get("changed")]):
                 refusals.append(refusal)
             else:
@@ -138,7 +138,7 @@ class LinkCheck(TableJob):
         orphans = await self._orphans(snapshot, found)
         return len(orphans), list(map(str, orphans[:_ORPHANS_SHOWN]))
 
-    async def _refusal(self, parts: Sequence[Part]) -> SchemaError | None:
+    async def _refusal(self, parts: Sequence[JobPart]) -> SchemaError | None:
         """Return the error for the orphans in some parts, or None.
 
         The parts are searched again, because their orphans may have been corrected during an interruption.

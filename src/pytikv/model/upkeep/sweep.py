@@ -51,7 +51,7 @@ from pytikv.model.rows.participants import read_to_write
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.table_schema import IndexSchema, Part, TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, read_batch, repeatable
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.sweep_guard import SweepGuard, SweepRefused
@@ -366,7 +366,7 @@ async def backlog(snapshot: AsyncSnapshot, layout: Layout, now: int, *, grace_s:
     return Backlog(min(len(entries), limit), swept)
 
 
-def _index_on_time(schema: TableSchema) -> IndexSchema | None:
+def _index_on_time(schema: DeclaredTable) -> IndexSchema | None:
     """Return the expiry index, or None. A reflected table does not name this index, so it is found by its form."""
     if schema.expires is None:
         return None

@@ -34,7 +34,7 @@ from pytikv.observe.metrics.histogram import (
     check_buckets,
 )
 from pytikv.observe.tables import METHOD_PREFIX
-from pytikv.observe.telemetry import CallRecord, Sink, Step, ids_of
+from pytikv.observe.telemetry import CallRecord, CallStep, Sink, ids_of
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
 
@@ -84,7 +84,7 @@ class Metrics(Sink, Collector):
         self._ranges = FewNames(MAX_RANGES, OTHER_RANGES)
         self._requests: dict[tuple[str, ...], Cell | SharedCell] = families.requests.cells
         self._rpcs: dict[tuple[str, ...], Cell | SharedCell] = families.rpcs.cells
-        self._on_kind: dict[str, Callable[[Step], None]] = {
+        self._on_kind: dict[str, Callable[[CallStep], None]] = {
             "backoff": self._on_backoff,
             "tso": self._on_tso,
             "region_load": self._on_region_load,
@@ -108,7 +108,7 @@ class Metrics(Sink, Collector):
         if record.attributes is None or "table" not in record.attributes:
             self._live[id(record)] = record
 
-    def on_step(self, record: CallRecord, step: Step) -> None:
+    def on_step(self, record: CallRecord, step: CallStep) -> None:
         kind, name, began, ended, status, store, _ = step
         if kind != "rpc":
             on_kind = self._on_kind.get(kind)
@@ -188,17 +188,17 @@ class Metrics(Sink, Collector):
 
     # --- steps --------------------------------------------------------------------------------------------------------
 
-    def _on_backoff(self, step: Step) -> None:
+    def _on_backoff(self, step: CallStep) -> None:
         self._families.retries.labels(step.name).inc()
         self._families.backoff.labels(step.name).inc(step.ended - step.began)
 
-    def _on_tso(self, step: Step) -> None:
+    def _on_tso(self, step: CallStep) -> None:
         if step.name == "wait":
             self._families.tso_wait.observe(step.ended - step.began)
         elif step.detail:
             self._families.tso_batch.observe(step.detail)
 
-    def _on_turn(self, step: Step) -> None:
+    def _on_turn(self, step: CallStep) -> None:
         if step.detail is None:
             labels = "", "", self._ranges.label(step.name)
         else:
@@ -209,7 +209,7 @@ class Metrics(Sink, Collector):
             labels = table, index, ""
         self._families.turn_wait.labels(*labels).observe(step.ended - step.began)
 
-    def _on_region_load(self, step: Step) -> None:
+    def _on_region_load(self, step: CallStep) -> None:
         self._miss()
         self._misses += 1
         if step.name == "reload":
@@ -251,7 +251,7 @@ class Metrics(Sink, Collector):
         return list(self._live.values())
 
 
-def _hits(steps: Iterable[Step]) -> int:
+def _hits(steps: Iterable[CallStep]) -> int:
     """Return how many of a call's requests to stores went to a cached region."""
     hits = 0
     for kind, name, *_ in steps:

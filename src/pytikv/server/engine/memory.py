@@ -7,7 +7,6 @@ One lock protects everything. It is held for one change or look-up at a time. Ct
 raise an exception, may end a change after any call. So a batch that was interrupted is applied again, in full.
 """
 
-# ruff: noqa: D102 (for the methods of `Cursor`, see `interface.Cursor`)
 from __future__ import annotations
 
 import dataclasses
@@ -81,7 +80,6 @@ class MemoryEngine:
             raise StorageError(f"there is no column family {cf!r}") from None
 
     def getter(self, cf: str) -> Callable[[bytes], bytes | None]:
-        """See `Engine.getter`."""
         table = self._table(cf)
 
         def get(key: bytes) -> bytes | None:
@@ -93,7 +91,6 @@ class MemoryEngine:
         return get
 
     def seeker(self, cf: str) -> Callable[[bytes], tuple[bytes, bytes] | None]:
-        """See `Engine.seeker`."""
         table = self._table(cf)
 
         def first(key: bytes) -> tuple[bytes, bytes] | None:
@@ -111,18 +108,15 @@ class MemoryEngine:
         return exception
 
     def get(self, cf: str, key: bytes) -> bytes | None:
-        """See `Reader.get`."""
         with self._lock:
             return self._table(cf).view.get(key)
 
     def multi_get(self, cf: str, keys: Sequence[bytes]) -> list[bytes | None]:
-        """See `Engine.multi_get`."""
         with self._lock:
             get = self._table(cf).view.get
             return [get(key) for key in keys]
 
     def first(self, cf: str, key: bytes) -> tuple[bytes, bytes] | None:
-        """See `Engine.first`."""
         with self._lock:
             return self._table(cf).view.first(key)
 
@@ -131,33 +125,28 @@ class MemoryEngine:
             return self._table(cf).share()
 
     def cursor(self, cf: str, start_key: bytes = b"", end_key: bytes = b"") -> Cursor:
-        """See `Reader.cursor`."""
         return Cursor(self._share(cf), start_key, end_key)
 
     def scan(
         self, cf: str, start_key: bytes = b"", end_key: bytes = b"", *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """See `Reader.scan`."""
         return scan_view(self._share(cf), start_key, end_key, reverse)
 
     scan_uncached = scan
 
     def put(self, cf: str, key: bytes, value: bytes) -> int:
-        """See `Engine.put`."""
         with self._lock:
             self._table(cf).put(key, value)
             self.ticket += 1
             return self.ticket
 
     def delete(self, cf: str, key: bytes) -> int:
-        """See `Engine.delete`."""
         with self._lock:
             self._table(cf).delete(key)
             self.ticket += 1
             return self.ticket
 
     def write(self, batch: WriteBatch, *, sync: bool = False) -> int:
-        """See `Engine.write`."""
         with self._lock:
             # An unknown column family must raise before anything is applied.
             tables = [self._table(cf) for _, cf, _, _ in batch.modifies]
@@ -173,7 +162,6 @@ class MemoryEngine:
             return self.ticket
 
     def when_visible(self, ticket: int, callback: Callable[..., object], *args: object) -> None:
-        """See `Engine.when_visible`."""
         callback(*args)
 
     def flush(self, ticket: int | None = None) -> None:
@@ -203,7 +191,6 @@ class MemoryEngine:
         return self._durable_ticket if self._keep_durable else self.ticket
 
     def exclusive(self) -> AbstractContextManager[object]:
-        """See `Engine.exclusive`."""
         return self._lock
 
     def snapshot(self) -> Snapshot:
@@ -227,7 +214,6 @@ class MemoryEngine:
         """Do nothing: deleted keys are already gone."""
 
     def close(self) -> None:
-        """See `Engine.close`."""
         with self._lock:
             self._is_closed = True
             for table in self._tables.values():

@@ -109,11 +109,9 @@ class RocksEngine:
             raise StorageError(message) from None
 
     def getter(self, cf: str) -> Callable[[bytes], bytes | None]:
-        """See `Engine.getter`."""
         return self._source(cf).get
 
     def seeker(self, cf: str) -> Callable[[bytes], tuple[bytes, bytes] | None]:
-        """See `Engine.seeker`."""
         return self._seeker(self._source(cf).iter)
 
     def steady_seeker(self, cf: str) -> Callable[[bytes], tuple[bytes, bytes] | None]:
@@ -136,11 +134,9 @@ class RocksEngine:
         return first
 
     def error(self, exception: Exception) -> Exception:
-        """See `Engine.error`."""
         return mapped(exception, self.path)
 
     def get(self, cf: str, key: bytes) -> bytes | None:
-        """See `Reader.get`."""
         try:
             value: bytes | None = self._cfs[cf].get(key)
         except Exception as error:
@@ -150,7 +146,6 @@ class RocksEngine:
         return value
 
     def multi_get(self, cf: str, keys: Sequence[bytes]) -> list[bytes | None]:
-        """See `Engine.multi_get`."""
         if not keys:
             return []
         try:
@@ -160,14 +155,12 @@ class RocksEngine:
         return list(values)
 
     def first(self, cf: str, key: bytes) -> tuple[bytes, bytes] | None:
-        """See `Engine.first`."""
         try:
             return self.seeker(cf)(key)
         except Exception as error:
             raise mapped(error, self.path) from error
 
     def snapshot(self) -> Snapshot:
-        """See `Engine.snapshot`."""
         with self._lock:
             sources = {cf: self._source(cf) for cf in _DATA_CFS}
             views = {cf: View(source.iter()) for cf, source in sources.items()}
@@ -178,7 +171,6 @@ class RocksEngine:
         return (key for key, _ in self.scan(CF_LOCK))
 
     def cursor(self, cf: str, start_key: bytes = b"", end_key: bytes = b"") -> ViewCursor:
-        """See `Reader.cursor`."""
         return ViewCursor(View(self._iter(cf)), self.path, start_key, end_key)
 
     def _iter(self, cf: str, options: ReadOptions | None = None) -> RdictIter:
@@ -191,17 +183,14 @@ class RocksEngine:
     def scan(
         self, cf: str, start_key: bytes = b"", end_key: bytes = b"", *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """See `Reader.scan`."""
         return walk(View(self._iter(cf)), self.path, start_key, end_key, reverse)
 
     def scan_uncached(self, cf: str, start_key: bytes, end_key: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """See `Engine.scan_uncached`."""
         return walk(View(self._iter(cf, _UNCACHED)), self.path, start_key, end_key, False)
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
     def put(self, cf: str, key: bytes, value: bytes) -> int:
-        """See `Engine.put`."""
         with self._lock:
             if self._failure is not None:
                 raise self._refusal()
@@ -215,7 +204,6 @@ class RocksEngine:
             return self.ticket
 
     def delete(self, cf: str, key: bytes) -> int:
-        """See `Engine.delete`."""
         with self._lock:
             if self._failure is not None:
                 raise self._refusal()
@@ -229,7 +217,6 @@ class RocksEngine:
             return self.ticket
 
     def write(self, batch: WriteBatch, *, sync: bool = False) -> int:
-        """See `Engine.write`."""
         modifies = batch.modifies
         if len(modifies) == 1 and modifies[0][0] == PUT:
             ticket = self.put(*modifies[0][1:])
@@ -282,11 +269,9 @@ class RocksEngine:
         return max([last, *put]) + b"\x00"
 
     def when_visible(self, ticket: int, callback: Callable[..., object], *args: object) -> None:
-        """See `Engine.when_visible`."""
         callback(*args)
 
     def flush(self, ticket: int | None = None) -> None:
-        """See `Engine.flush`."""
         if self._is_closed:
             raise StorageError(self._closed_text)
         guarded(self._commit.wait, self.ticket if ticket is None else ticket)
@@ -320,16 +305,13 @@ class RocksEngine:
 
     @property
     def durable_ticket(self) -> int:
-        """See `Engine.durable_ticket`."""
         return self._commit.durable
 
     @property
     def flushes(self) -> int:
-        """See `Engine.flushes`."""
         return self._commit.flushes
 
     def exclusive(self) -> AbstractContextManager[object]:
-        """See `Engine.exclusive`."""
         return self._lock
 
     # --- sizes and maintenance ----------------------------------------------------------------------------------------
@@ -340,11 +322,9 @@ class RocksEngine:
         return files + (self.number(cf, "rocksdb.cur-size-all-mem-tables") or 0)
 
     def approximate_keys(self, cf: str) -> int:
-        """See `Engine.approximate_keys`."""
         return self.number(cf, "rocksdb.estimate-num-keys") or 0
 
     def number(self, cf: str, name: str) -> int | None:
-        """See `Engine.number`."""
         try:
             return self._source(cf).property_int_value(name)
         except Exception as error:
@@ -358,7 +338,6 @@ class RocksEngine:
             raise mapped(error, self.path) from error
 
     def close(self) -> None:
-        """See `Engine.close`."""
         with self._lock:
             if self._is_closed:
                 return

@@ -75,23 +75,19 @@ class ViewCursor:
         return self._it
 
     def seek(self, key: bytes) -> bool:
-        """See `Cursor.seek`."""
         self._it.seek(max(key, self._start_key))
         return self._arrived()
 
     def next(self) -> bool:
-        """See `Cursor.next`."""
         if not self._valid:
             return False
         self._restore().next()
         return self._arrived()
 
     def key(self) -> bytes:
-        """See `Cursor.key`."""
         return self._key
 
     def value(self) -> bytes:
-        """See `Cursor.value`."""
         value: bytes = self._restore().value()
         return value
 
@@ -112,7 +108,6 @@ class ViewSnapshot:
         return StorageError(f"the snapshot has no column family {cf!r}, or is closed")
 
     def get(self, cf: str, key: bytes) -> bytes | None:
-        """See `Snapshot.get`."""
         if cf not in self._snapshots:
             raise self._closed(cf)
         try:
@@ -124,7 +119,6 @@ class ViewSnapshot:
         return value
 
     def cursor(self, cf: str, start_key: bytes = b"", end_key: bytes = b"") -> ViewCursor:
-        """See `Snapshot.cursor`."""
         if cf not in self._views:
             raise self._closed(cf)
         return ViewCursor(self._views[cf], self._path, start_key, end_key)
@@ -132,7 +126,6 @@ class ViewSnapshot:
     def scan(
         self, cf: str, start_key: bytes = b"", end_key: bytes = b"", *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """See `Snapshot.scan`."""
         if cf not in self._views:
             raise self._closed(cf)
         if cf == CF_LOCK and self._locks is not None:
@@ -149,7 +142,6 @@ class ViewSnapshot:
                 yield key, value
 
     def close(self) -> None:
-        """See `Snapshot.close`."""
         self._snapshots = {}
         self._views = {}
 

@@ -34,7 +34,6 @@ class LocalSource:
         regions.on_split = self._on_split
 
     def subscribe(self, subscription: Subscription) -> None:
-        """See `FeedSource`."""
         try:
             region = self._regions.find(subscription.region_id)
         except RegionError:
@@ -52,14 +51,12 @@ class LocalSource:
                 queue.end(errors.epoch_not_match(parts))
 
     async def resolve(self, rt: Runtime, subscriptions: Sequence[Subscription]) -> None:
-        """See `FeedSource`."""
         # PD may have to write to its disk.
         ts = await rt.run_blocking(lambda: self._txn.concurrency.close_up_to(self._pd.get_ts()))
         for subscription in subscriptions:
             subscription.queue.add(ts)
 
     async def flush(self, rt: Runtime) -> None:
-        """See `FeedSource`."""
         ticket = self._engine.ticket
         if self._sync and self._engine.durable_ticket < ticket:
             await rt.run_blocking(self._engine.flush, ticket)

@@ -22,7 +22,7 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 from pytikv.server.feed import errors
 from pytikv.server.feed.hub import FeedHub
-from pytikv.server.feed.subscription import Step, Subscription
+from pytikv.server.feed.subscription import MessageWork, Subscription
 from pytikv.server.storage.api_version import ApiVersion
 
 _log = logging.getLogger("pytikv.server")
@@ -186,7 +186,7 @@ class FeedStream:
 
     def _step(self) -> None:
         """Process some requests and subscriptions, and put their messages into the outbox."""
-        step, message = Step(), cdcpb.ChangeDataEvent()
+        step, message = MessageWork(), cdcpb.ChangeDataEvent()
         resolved: list[tuple[Subscription, int]] = []
         while self._requests and not step.is_full:
             # A snapshot costs about as much as so many records.
@@ -211,7 +211,7 @@ class FeedStream:
                     return subscription
         return None
 
-    def _advance(self, subscription: Subscription, step: Step, message: cdcpb.ChangeDataEvent) -> None:
+    def _advance(self, subscription: Subscription, step: MessageWork, message: cdcpb.ChangeDataEvent) -> None:
         try:
             rows = subscription.advance(step) if subscription.queue.error is None else []
         except StorageError as error:

@@ -29,7 +29,7 @@ _STEP_RECORDS: Final = 512
 _MESSAGE_BYTES: Final = 6 << 20
 
 
-class Step:
+class MessageWork:
     """Counts the work for one message, which takes a few milliseconds at most."""
 
     def __init__(self) -> None:
@@ -123,7 +123,7 @@ class Subscription:
         has_queued = self._queued_rows is not None and len(self.queue) > 0
         return has_queued or self._scan is not None or self._live is not None
 
-    def advance(self, step: Step) -> list[bytes]:
+    def advance(self, step: MessageWork) -> list[bytes]:
         """Return the next rows, encoded. Raises StorageError."""
         rows: list[bytes] = []
         if self._live is None and self._queued_rows is not None:

@@ -10,8 +10,6 @@ libraries search them. Keys in errors are wire keys. If an action raises an erro
 Sources: TiKV src/storage/mvcc/mod.rs (the errors), src/storage/errors.rs (extract_key_error).
 """
 
-# ruff: noqa: D102 (`MvccError` describes the methods)
-
 from __future__ import annotations
 
 import dataclasses

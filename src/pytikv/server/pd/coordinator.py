@@ -23,7 +23,7 @@ from pytikv.rt.interface import Future, Runtime, wake
 from pytikv.rt.locks import mutex
 from pytikv.server.pd.route_maker import check_cluster
 from pytikv.server.pd.scheduling.cluster_view import SHUFFLE_LEADERS
-from pytikv.server.pd.scheduling.orders import Order, Step
+from pytikv.server.pd.scheduling.orders import Order, OrderKind
 from pytikv.server.pd.scheduling.scheduler import Scheduler, Wish
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.settings import Settings, Tuning
@@ -138,7 +138,7 @@ class Coordinator:
         chosen = min(candidates, key=lambda peer: (leaders[peer.store_id], peer.store_id), default=region.leader)
         leaders[chosen.store_id] += 1
         if chosen.store_id != region.leader.store_id:
-            self.request(Order(region.meta.id, Step.TRANSFER, "scatter-region", chosen.store_id, chosen.id))
+            self.request(Order(region.meta.id, OrderKind.TRANSFER, "scatter-region", chosen.store_id, chosen.id))
 
     # --- processing ---------------------------------------------------------------------------------------------------
 
@@ -195,7 +195,7 @@ class Coordinator:
         return [(self._with_id(order), by_id[order.region_id]) for order in orders]
 
     def _with_id(self, order: Order) -> Order:
-        return dataclasses.replace(order, peer_id=self.pd.alloc_id()) if order.step is Step.ADD_LEARNER else order
+        return dataclasses.replace(order, peer_id=self.pd.alloc_id()) if order.step is OrderKind.ADD_LEARNER else order
 
     def _send(self, orders: list[tuple[Order, RegionInfo]]) -> None:
         for order, region in orders:

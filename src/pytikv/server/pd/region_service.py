@@ -17,7 +17,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.route_maker import RouteMaker, check_cluster
-from pytikv.server.pd.scheduling.orders import Order, Step
+from pytikv.server.pd.scheduling.orders import Order, OrderKind
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.wire.errors import RpcError, Status
@@ -212,7 +212,7 @@ def _order_splits(coordinator: Coordinator, keys: Iterable[bytes]) -> set[bytes]
         if region is not None and region.leader is not None and region.meta.start_key != key:
             groups[region.meta.id, region.meta.region_epoch.version].append(key)
     for (region_id, version), inside in groups.items():
-        order = Order(region_id, Step.SPLIT, "region-splitter", version=version, keys=tuple(sorted(inside)))
+        order = Order(region_id, OrderKind.SPLIT, "region-splitter", version=version, keys=tuple(sorted(inside)))
         coordinator.request(order)
     return {key for inside in groups.values() for key in inside}
 

@@ -183,7 +183,6 @@ class ClusterWaits(LockWaits):
         self._deadlocks = deadlocks
 
     async def finish(self, waiting: Waiting) -> Done:
-        """See `LockWaits.finish`."""
         self._deadlocks.begin(waiting)
         try:
             return await super().finish(waiting)

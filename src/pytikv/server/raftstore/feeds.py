@@ -42,7 +42,6 @@ class RaftSource:
         self._resolving: set[Subscription] = set()
 
     def subscribe(self, subscription: Subscription) -> None:
-        """See `FeedSource`."""
         self._rt.spawn(self._subscribe(subscription), name="subscribe")
 
     async def _subscribe(self, subscription: Subscription) -> None:
@@ -66,7 +65,6 @@ class RaftSource:
             queue.end()
 
     async def resolve(self, rt: Runtime, subscriptions: Sequence[Subscription]) -> None:
-        """See `FeedSource`."""
         # A region without a majority must not delay the others, nor collect tasks.
         due = [subscription for subscription in subscriptions if subscription not in self._resolving]
         if due:

@@ -130,7 +130,6 @@ class Latches:
                     self._queues[key] = deque([hold])
 
     def release(self, hold: Hold) -> None:
-        """See `Hold.release`."""
         callbacks: list[Callable[[], object]] = []
         with self.mutex:
             for key in hold.keys:

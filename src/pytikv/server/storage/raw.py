@@ -47,7 +47,6 @@ class RawStorageV1(_NamedFamilies):
     api_version = ApiVersion.V1
 
     def batch_get(self, keys: Sequence[bytes], cf: str = "") -> list[tuple[bytes, bytes]]:
-        """See `RawStorage.batch_get`."""
         values = self.engine.multi_get(self._cf(cf), keys)
         return [(key, value) for key, value in zip(keys, values, strict=True) if value is not None]
 
@@ -85,16 +84,13 @@ class RawStorageV1Ttl(_NamedFamilies):
         return None if expire_s and expire_s <= self._now_s() else value
 
     def get(self, key: bytes, cf: str = "") -> bytes | None:
-        """See `RawStorage.get`."""
         return self._decode(super().get(key, cf))
 
     def batch_get(self, keys: Sequence[bytes], cf: str = "") -> list[tuple[bytes, bytes]]:
-        """See `RawStorage.batch_get`."""
         values = map(self._decode, self.engine.multi_get(self._cf(cf), keys))
         return [(key, value) for key, value in zip(keys, values, strict=True) if value is not None]
 
     def get_ttl(self, key: bytes, cf: str = "") -> int | None:
-        """See `RawStorage.get_ttl`."""
         stored = super().get(key, cf)
         return None if stored is None else seconds_left(decode_v1ttl(stored).expire_s, self._now_s())
 
@@ -147,7 +143,6 @@ class RawStorageV2(RawStorage):
         return None if is_deleted or (expire_s and expire_s <= self._now_s()) else value
 
     def get(self, key: bytes, cf: str = "") -> bytes | None:
-        """See `RawStorage.get`."""
         if cf:
             raise CfDeprecated(cf)
         stored = self._newest(key)
@@ -157,7 +152,6 @@ class RawStorageV2(RawStorage):
         return self._decode(stored)
 
     def batch_get(self, keys: Sequence[bytes], cf: str = "") -> list[tuple[bytes, bytes]]:
-        """See `RawStorage.batch_get`."""
         self._cf(cf)
         cursor = self.engine.cursor(CF_DEFAULT)
         pairs = []
@@ -170,7 +164,6 @@ class RawStorageV2(RawStorage):
         return pairs
 
     def get_ttl(self, key: bytes, cf: str = "") -> int | None:
-        """See `RawStorage.get_ttl`."""
         self._cf(cf)
         stored = self._newest(key)
         return None if stored is None else seconds_left(decode_v2(stored).expire_s, self._now_s())

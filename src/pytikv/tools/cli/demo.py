@@ -22,7 +22,7 @@ from pytikv.tools.cli.output import bars
 from pytikv.tools.cli.session import raw_client, transaction_client
 
 if TYPE_CHECKING:
-    from pytikv.tools.demo.run import DemoReport, Plan
+    from pytikv.tools.demo.run import DemoPlan, DemoReport
     from pytikv.tools.demo.seats import SaleReport
     from pytikv.tools.demo.traffic import TrafficReport
 
@@ -96,7 +96,7 @@ def demo(
         raise typer.BadParameter("it needs --cluster", param_hint="--binaries")
     target = f"embedded://{quote(path)}" if path is not None else url or ""
     _require_packages(target, cluster=cluster, is_tikv=binaries is not None)
-    from pytikv.tools.demo.run import Plan
+    from pytikv.tools.demo.run import DemoPlan
 
     if cluster:
         demo_cluster(max(1, buyers), binaries == "auto" or binaries, as_json=as_json)
@@ -109,7 +109,9 @@ def demo(
         from pytikv.tools.bench import charts
 
         charts.require()
-    plan = Plan(rows=rows, days=None if everything else days, jobs=jobs, buyers=buyers, seats=seats, compare=compare)
+    plan = DemoPlan(
+        rows=rows, days=None if everything else days, jobs=jobs, buyers=buyers, seats=seats, compare=compare
+    )
     with _metrics(serve_metrics), tempfile.TemporaryDirectory(prefix="pytikv-demo-") as directory:
         report, traffic = _run(target or f"embedded://{directory}/store", plan, keep, as_json=as_json)
     if svg is not None and report.sales:
@@ -163,7 +165,7 @@ def metrics_address(text: str) -> tuple[str, int]:
         raise InvalidArgument(f"--serve-metrics must be PORT or HOST:PORT, not {text!r}") from None
 
 
-def _run(url: str, plan: Plan, keep_s: float, *, as_json: bool) -> tuple[DemoReport, TrafficReport | None]:
+def _run(url: str, plan: DemoPlan, keep_s: float, *, as_json: bool) -> tuple[DemoReport, TrafficReport | None]:
     from pytikv.tools.demo.run import Demo
     from pytikv.tools.demo.traffic import Traffic
     from pytikv.tools.demo.travellers import travellers
@@ -246,7 +248,7 @@ def _print_queries(report: DemoReport) -> None:
     _print_carriers(report)
 
 
-def _print(report: DemoReport, traffic: TrafficReport | None, plan: Plan, target: str) -> None:
+def _print(report: DemoReport, traffic: TrafficReport | None, plan: DemoPlan, target: str) -> None:
     _print_rules(report)
     if report.sales:
         print_sales = _print_comparison if plan.compare else _print_sale
@@ -340,7 +342,7 @@ def _drawing(sales: list[SaleReport]) -> str:
     return charts.lines_by_name(names, series, unit="bookings per second", x_title="buyers per flight")
 
 
-def _print_what_next(plan: Plan, target: str) -> None:
+def _print_what_next(plan: DemoPlan, target: str) -> None:
     if plan.days is not None and plan.rows is None:
         output.note(f"only the first {plan.days} days of flights were loaded; for the whole year: pytikv demo --all")
     if plan.buyers and not plan.compare:

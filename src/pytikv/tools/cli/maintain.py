@@ -21,7 +21,7 @@ from pytikv.tools.cli.session import refuse_missing
 
 if TYPE_CHECKING:
     from pytikv.rt.interface import Runtime
-    from pytikv.tools.maintain.maintainer import Plan
+    from pytikv.tools.maintain.maintainer import MaintenancePlan
     from pytikv.tools.maintain.status import Event, Status
 
 
@@ -49,14 +49,14 @@ def maintain(
     With --once, the exit code says whether the work has succeeded. In a cluster, it takes at least 100 seconds.
     """
     from pytikv.client.base import client_config
-    from pytikv.tools.maintain.maintainer import Pauses, Plan, maintain_once
+    from pytikv.tools.maintain.maintainer import MaintenancePlan, Pauses, maintain_once
     from pytikv.tools.maintain.status import Status
 
     if once and metrics is not None:
         raise Failure("--metrics cannot be combined with --once", advice="schedule `pytikv doctor` instead", code=USAGE)
     refuse_missing(url)
     target, config = client_config(url, {})
-    plan = Plan(target, config, flags.scope(), Pauses(every, gc_every))
+    plan = MaintenancePlan(target, config, flags.scope(), Pauses(every, gc_every))
     named = dataclasses.replace(target, keyspace=config.keyspace)
     status = Status(str(named), functools.partial(_show, as_json=as_json))
     if not once:
@@ -67,7 +67,7 @@ def maintain(
         raise Failure(f"these tasks have failed: {', '.join(failures)}")
 
 
-def _serve(plan: Plan, status: Status, metrics: str | None) -> None:
+def _serve(plan: MaintenancePlan, status: Status, metrics: str | None) -> None:
     from pytikv.tools.maintain.maintainer import maintain as keep_healthy
 
     if metrics is None:

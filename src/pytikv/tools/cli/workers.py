@@ -43,7 +43,6 @@ class WorkerFlags:
 
 
 def _process_pool(count: int, prepare: Callable[[], object] | None) -> Executor:
-    # The imports are here because most commands start no process.
     import multiprocessing
     from concurrent.futures import ProcessPoolExecutor
 

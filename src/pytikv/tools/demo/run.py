@@ -31,7 +31,7 @@ _FLIGHTS_ON_SALE = 8
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Plan:
+class DemoPlan:
     """How much to do.
 
     Attributes:
@@ -90,7 +90,7 @@ class DemoReport:
 
 
 class Demo:
-    def __init__(self, db: TransactionClient, plan: Plan, listener: Listener) -> None:
+    def __init__(self, db: TransactionClient, plan: DemoPlan, listener: Listener) -> None:
         self._db = db
         self._plan = plan
         self._listener = listener

@@ -49,14 +49,14 @@ def listed(names: Iterable[str]) -> str:
 class Atlas:
     """The known parts, which do not overlap. With API v2, `keyspaces` names the ranges in which no part is known."""
 
-    def __init__(self, parts: Iterable[Part] = (), keyspaces: Atlas | None = None) -> None:
+    def __init__(self, parts: Iterable[NamedRange] = (), keyspaces: Atlas | None = None) -> None:
         self.parts = sorted(parts, key=lambda part: part.start)
         self._keyspaces = keyspaces
         self._names_keyspaces = any(part.keyspace != "DEFAULT" for part in (keyspaces or self).parts)
         self._starts = [part.start for part in self.parts]
         self._ends = [part.end for part in self.parts]
 
-    def parts_in(self, start: bytes, end: bytes) -> Sequence[Part]:
+    def parts_in(self, start: bytes, end: bytes) -> Sequence[NamedRange]:
         """Return the parts that overlap a range. Catalogs are tiny, so they count only if there is nothing else."""
         found = self.parts[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
         if not found and self._keyspaces is not None:
@@ -74,7 +74,7 @@ class Atlas:
     def keys(self, start: bytes, end: bytes) -> str:
         """Describe which keys of its parts a range has. Empty if it has all."""
         parts = self.parts_in(start, end)
-        first, last = (parts[0], parts[-1]) if parts else (Part(b"", END, ""),) * 2
+        first, last = (parts[0], parts[-1]) if parts else (NamedRange(b"", END, ""),) * 2
         words = [f"from {self._key(start, first)}"] if start > first.start else []
         if end < last.end:
             words.append(f"up to {self._key(end, last)}")
@@ -82,7 +82,7 @@ class Atlas:
             words.append("to the end")
         return " ".join(words)
 
-    def _key(self, border: bytes, part: Part) -> str:
+    def _key(self, border: bytes, part: NamedRange) -> str:
         # Raw keys of API v1 are the only borders that are not encoded.
         with contextlib.suppress(ValueError):
             border = memcomparable.decode(border)[0][_KEYSPACE_BYTES if part.keyspace and self._keyspaces else 0 :]
@@ -111,7 +111,7 @@ END: Final = ABOVE_ALL
 CATALOG: Final = "catalog"
 
 
-class Part(NamedTuple):
+class NamedRange(NamedTuple):
     """A range of keys with a name.
 
     Attributes:
@@ -134,13 +134,13 @@ class Part(NamedTuple):
     shards: int = 0
 
 
-def table_parts(place: Place, indexes: Iterable[str], shards: int, *, has_groups: bool) -> list[Part]:
+def table_parts(place: Place, indexes: Iterable[str], shards: int, *, has_groups: bool) -> list[NamedRange]:
     """Return the parts of a table, sorted."""
 
-    def part(head: bytes, detail: str, index: str = "") -> Part:
+    def part(head: bytes, detail: str, index: str = "") -> NamedRange:
         start, end = prefix_range(head)
         start += encode((FIRST_SHARD,)) if shards else b""
-        return Part(start, end, place.name, detail, place=place, head=head, index_name=index, shards=shards)
+        return NamedRange(start, end, place.name, detail, place=place, head=head, index_name=index, shards=shards)
 
     parts = [part(place.index_head(name), f"index {name}", name) for name in indexes]
     parts.append(part(place.rows_head, "rows"))
@@ -148,7 +148,7 @@ def table_parts(place: Place, indexes: Iterable[str], shards: int, *, has_groups
         return sorted(parts)
     if has_groups:
         parts.append(part(place.head + GROUPS, "field groups"))
-    parts.append(Part(place.catalog_key, place.head + b"\xff", place.name, CATALOG, place=place))
+    parts.append(NamedRange(place.catalog_key, place.head + b"\xff", place.name, CATALOG, place=place))
     return sorted(parts)
 
 

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from pytikv.settings.units import size_text
-from pytikv.tools.heat.atlas import CATALOG, Atlas, Label, Part, listed, printable
+from pytikv.tools.heat.atlas import CATALOG, Atlas, Label, NamedRange, listed, printable
 from pytikv.tools.heat.history import History
 from pytikv.tools.heat.spans import KINDS, Kind, Span
 from pytikv.transfer.escape import escape
@@ -51,7 +51,7 @@ class HotRange(NamedTuple):
 
     kind: Kind
     label: Label
-    parts: Sequence[Part]
+    parts: Sequence[NamedRange]
     rate: float
     share: float
     shape: Shape
@@ -109,9 +109,9 @@ def _was_split(span: Span, history: History) -> bool:
     return is_divided and all(other.borders != span.borders for other in newest.spans)
 
 
-def _tallies(history: History, atlas: Atlas, kind: Kind) -> dict[tuple[Part, ...], _Tally]:
+def _tallies(history: History, atlas: Atlas, kind: Kind) -> dict[tuple[NamedRange, ...], _Tally]:
     parts_in = functools.cache(lambda start, end: tuple(atlas.parts_in(start, end)))
-    tallies: defaultdict[tuple[Part, ...], _Tally] = defaultdict(_Tally)
+    tallies: defaultdict[tuple[NamedRange, ...], _Tally] = defaultdict(_Tally)
     for column in history.columns:
         by_parts = defaultdict(list)
         for span in column.spans:
@@ -129,7 +129,7 @@ def _tallies(history: History, atlas: Atlas, kind: Kind) -> dict[tuple[Part, ...
     return tallies
 
 
-def _shape(span: Span, within: float, parts: Sequence[Part]) -> Shape:
+def _shape(span: Span, within: float, parts: Sequence[NamedRange]) -> Shape:
     if within < _CONCENTRATED or not span.region_id:
         return Shape.SPREAD
     if len(parts) > 1:
@@ -140,7 +140,7 @@ def _shape(span: Span, within: float, parts: Sequence[Part]) -> Shape:
     return (Shape.INSIDE, Shape.END, Shape.WHOLE)[ends]
 
 
-def _finding(shape: Shape, span: Span, within: float, parts: Sequence[Part], atlas: Atlas) -> str:
+def _finding(shape: Shape, span: Span, within: float, parts: Sequence[NamedRange], atlas: Atlas) -> str:
     if shape is Shape.SPREAD:
         return f"It is spread over several regions. The busiest has {within:.0%}."
     region = f"region {span.region_id} on store {span.store_id}"
@@ -157,14 +157,14 @@ def _finding(shape: Shape, span: Span, within: float, parts: Sequence[Part], atl
     return f"{within:.0%} of it is in {place}."
 
 
-def _advice(kind: Kind, shape: Shape, span: Span, parts: Sequence[Part], keyspace: str) -> str:
+def _advice(kind: Kind, shape: Shape, span: Span, parts: Sequence[NamedRange], keyspace: str) -> str:
     if shape is Shape.SPREAD or span.peak(kind) < _LEAST_ADVISED or (parts and parts[0].detail == CATALOG):
         return ""
     tables = _split_commands([part for part in parts if part.place is not None], keyspace)
     if shape is Shape.SHARED and tables:
         commands = "; ".join(tables[:_SHOWN])
         return f"Give each table and index its own regions, then look again: `{commands}`."
-    part = parts[0] if len(parts) == 1 else Part(b"", b"", "")
+    part = parts[0] if len(parts) == 1 else NamedRange(b"", b"", "")
     if part.shards and shape is Shape.WHOLE:
         return f"Its {part.shards} shards help only in separate regions: `{tables[0]}`."
     halve = f"split the region with `pd-ctl operator add split-region {span.region_id}`"
@@ -182,14 +182,14 @@ def _advice(kind: Kind, shape: Shape, span: Span, parts: Sequence[Part], keyspac
     )
 
 
-def _split_commands(parts: Sequence[Part], keyspace: str) -> list[str]:
+def _split_commands(parts: Sequence[NamedRange], keyspace: str) -> list[str]:
     """Return the commands that split the tables of some parts, for a user whose URL has `keyspace`."""
     # Any of the tables may be the hot one, so if they are too many to name, all of their keyspace are split.
     is_named = len({(part.keyspace, part.place) for part in parts}) <= _SHOWN
     return list(dict.fromkeys(_split_command(part, keyspace, is_named=is_named) for part in parts))
 
 
-def _split_command(part: Part, keyspace: str, *, is_named: bool) -> str:
+def _split_command(part: NamedRange, keyspace: str, *, is_named: bool) -> str:
     assert part.place is not None
     words = ["pytikv", "table", "split"]
     if is_named:

@@ -31,7 +31,7 @@ from pytikv.model.upkeep.footprint import Place, footprint, place_of
 from pytikv.rt.aio import AioRuntime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
-from pytikv.tools.heat.atlas import END, Atlas, Part, printable, table_parts
+from pytikv.tools.heat.atlas import END, Atlas, NamedRange, printable, table_parts
 from pytikv.tools.heat.history import History, Repeats
 from pytikv.tools.heat.spans import Span
 from pytikv.transfer.escape import escape
@@ -353,7 +353,7 @@ class Namer:
         self._ids = keyspaces
         self._whole = {name: _whole(name, keyspace_id) for name, keyspace_id in self._ids.items()}
         self._keyspaces = Atlas(itertools.chain.from_iterable(self._whole.values()))
-        self._found: dict[str, list[Part]] = {}
+        self._found: dict[str, list[NamedRange]] = {}
         self._next_at: dict[str, float] = {}
         self.atlas = self._make_atlas()
         self.problems: dict[str, str] = {}
@@ -381,7 +381,7 @@ class Namer:
             self.atlas = self._make_atlas()
             self._next_at[name] = began + max(_AGAIN_S, _PAUSE_FACTOR * (time.monotonic() - began))
 
-    async def _search(self, name: str, busiest: Sequence[Span]) -> list[Part]:
+    async def _search(self, name: str, busiest: Sequence[Span]) -> list[NamedRange]:
         options: dict[str, Any] = {"keyspace": name} if name else {}
         codec = api.v2(self._ids[name], is_raw=False) if name else api.txn_v1()
         async with AsyncTransactionClient.connect(self._url, **options) as db:
@@ -397,12 +397,15 @@ class Namer:
         return found
 
 
-def _whole(name: str, keyspace_id: int) -> list[Part]:
+def _whole(name: str, keyspace_id: int) -> list[NamedRange]:
     raw, transactional = api.keyspace_ranges(keyspace_id)
-    return [Part(*raw, "raw keys", keyspace=name), Part(*transactional, "transactional keys", keyspace=name)]
+    return [
+        NamedRange(*raw, "raw keys", keyspace=name),
+        NamedRange(*transactional, "transactional keys", keyspace=name),
+    ]
 
 
-def _with_borders(part: Part, codec: api.KeyCodec) -> Part:
+def _with_borders(part: NamedRange, codec: api.KeyCodec) -> NamedRange:
     start, end = codec.encode_range(part.start, b"" if part.end == END else part.end)
     return part._replace(start=codec.region_border(start), end=codec.region_border(end) or END)
 
@@ -425,10 +428,10 @@ async def _places(db: AsyncTransactionClient, hints: Sequence[bytes]) -> tuple[s
     return {table.place for table in found}, is_complete
 
 
-async def _parts(snapshot: AsyncSnapshot, places: set[Place]) -> list[Part]:
+async def _parts(snapshot: AsyncSnapshot, places: set[Place]) -> list[NamedRange]:
     """Return the parts of the tables, and one for each range between them that has keys."""
     catalogs = await snapshot.batch_get([place.catalog_key for place in places])
-    parts: list[Part] = []
+    parts: list[NamedRange] = []
     taken = [(END, END)]
     counts = Counter(place.name for place in places)
     for place in places:
@@ -444,7 +447,7 @@ async def _parts(snapshot: AsyncSnapshot, places: set[Place]) -> list[Part]:
         if position < start:
             first = await _first_key(snapshot.scan(position, None if start == END else start, limit=1, keys_only=True))
             if first is not None:
-                parts.append(Part(position, start, "other keys", f"such as {printable(escape(first), 24)}"))
+                parts.append(NamedRange(position, start, "other keys", f"such as {printable(escape(first), 24)}"))
         position = max(position, end)
     return parts
 

@@ -49,7 +49,7 @@ class Pauses(NamedTuple):
     gc_every_s: float = 300.0
 
 
-class Plan(NamedTuple):
+class MaintenancePlan(NamedTuple):
     """Which store to maintain, and how."""
 
     target: Target
@@ -58,13 +58,13 @@ class Plan(NamedTuple):
     pauses: Pauses = Pauses()
 
 
-async def maintain_once(rt: Runtime, plan: Plan, status: Status) -> None:
+async def maintain_once(rt: Runtime, plan: MaintenancePlan, status: Status) -> None:
     """Do each duty once, unless another copy works, and then run the checks. Only errors of connecting are raised."""
     async with _connected(rt, plan) as site:
         await Maintainer(site, plan.pauses, status).run_once()
 
 
-async def maintain(rt: Runtime, plan: Plan, status: Status) -> None:
+async def maintain(rt: Runtime, plan: MaintenancePlan, status: Status) -> None:
     """Maintain a store until the task is cancelled. Raises only if the URL or its options do not fit the store."""
     async with contextlib.AsyncExitStack() as stack:
         while True:
@@ -81,7 +81,7 @@ async def maintain(rt: Runtime, plan: Plan, status: Status) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _connected(rt: Runtime, plan: Plan) -> AsyncIterator[Site]:
+async def _connected(rt: Runtime, plan: MaintenancePlan) -> AsyncIterator[Site]:
     async with plain_target(rt, plan.target, plan.config) as plain:
         site = Site(*plain, plan.scope, await open_db(plain.rt, plain.target, plain.config))
         try:

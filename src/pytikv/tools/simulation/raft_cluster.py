@@ -233,7 +233,6 @@ class _Replicas(RaftStore):
         self._cluster, self._server, self._wire = cluster, server, sender
 
     def stepped(self, peer: Peer) -> None:
-        """See `RaftStore.stepped`."""
         super().stepped(peer)
         self._cluster.judge.look(self._server, peer)
 
@@ -266,7 +265,6 @@ class _Store(StoreServer):
         self.process, self._cluster = rt, cluster
 
     def make_raft(self, engine: Engine, sender: Sender) -> RaftStore:
-        """See `StoreServer.make_raft`."""
         self._cluster.names[self.store_id] = self.process.name
         return _Replicas(self._cluster, self, engine, sender)
 

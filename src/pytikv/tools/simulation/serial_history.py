@@ -56,10 +56,10 @@ class Write(NamedTuple):
 class Undone(NamedTuple):
     """The steps of a savepoint that was rolled back."""
 
-    steps: list[Step]
+    steps: list[HistoryStep]
 
 
-Step = Get | Exists | Scan | Write | Undone
+HistoryStep = Get | Exists | Scan | Write | Undone
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -68,7 +68,7 @@ class Played:
 
     options: dict[str, object]
     start_ts: int
-    steps: list[Step] = dataclasses.field(default_factory=list)
+    steps: list[HistoryStep] = dataclasses.field(default_factory=list)
     outcome: Outcome = Outcome.NOT_APPLIED
     commit_ts: int | None = None
     error: str = ""
@@ -93,7 +93,7 @@ def _after(state: State, writes: Writes) -> State:
     return {key: value for key, value in {**state, **writes}.items() if value is not None}
 
 
-def _as_read_in(state: State, step: Get | Exists | Scan) -> Step:
+def _as_read_in(state: State, step: Get | Exists | Scan) -> HistoryStep:
     """Return a read with the result that it has in `state`."""
     if isinstance(step, Get):
         return step._replace(found={key: state[key] for key in step.keys if key in state})
@@ -103,7 +103,7 @@ def _as_read_in(state: State, step: Get | Exists | Scan) -> Step:
     return step._replace(found=[(key, b"" if step.keys_only else state[key]) for key in keys[: step.wanted]])
 
 
-def _wrong_reads(state: State, steps: Sequence[Step]) -> Iterator[str]:
+def _wrong_reads(state: State, steps: Sequence[HistoryStep]) -> Iterator[str]:
     for step in steps:
         if isinstance(step, Write):
             state = _after(state, {step.key: step.value})

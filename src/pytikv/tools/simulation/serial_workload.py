@@ -21,7 +21,7 @@ from pytikv.client.txn.for_tables.access import id_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists, Outcome, TikvError
 from pytikv.rt.interface import Runtime
-from pytikv.tools.simulation.serial_history import Exists, Get, Pairs, Played, Scan, Step, Undone, Write
+from pytikv.tools.simulation.serial_history import Exists, Get, HistoryStep, Pairs, Played, Scan, Undone, Write
 from pytikv.tools.simulation.simulated import attempt
 from pytikv.tools.simulation.txn_workload import TxnRunOptions
 
@@ -140,7 +140,7 @@ class SerialProcess:
                 played.own_id = id_of(txn)
         _note_outcomes(attempts)
 
-    async def _change_range(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+    async def _change_range(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         """Read a range, and add a key to it or remove one."""
         found = [pair async for pair in txn.scan(*_CROWDED_RANGE)]
         steps.append(Scan(*_CROWDED_RANGE, reverse=False, keys_only=False, wanted=None, found=found))
@@ -149,17 +149,17 @@ class SerialProcess:
         await (txn.delete(key) if value is None else txn.put(key, value))
         steps.append(Write(key, value))
 
-    async def _change_row(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+    async def _change_row(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         found, value = await txn.batch_get([_CROWDED_ROW]), self._value()
         steps.append(Get([_CROWDED_ROW], found))
         await txn.put(_CROWDED_ROW, value)
         steps.append(Write(_CROWDED_ROW, value))
 
-    async def _step(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+    async def _step(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         kinds = (self._get, self._scan, self._lock, self._write, self._insert, self._savepoint)
         await self.rng.choices(kinds, (3, 4, 1.5, 5, 0.7, 0.7))[0](txn, steps)
 
-    async def _get(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+    async def _get(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         keys = self.rng.sample(KEYS, self.rng.choice([1, 1, 3]))
         if len(keys) > 1:
             steps.append(Get(keys, await txn.batch_get(keys)))
@@ -167,7 +167,7 @@ class SerialProcess:
         value = await txn.get(keys[0])
         steps.append(Get(keys, {} if value is None else {keys[0]: value}))
 
-    async def _scan(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+    async def _scan(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         rng = self.rng
         start, end = sorted(rng.sample([*KEYS, END], 2))
         reverse, keys_only = rng.random() < 0.5, rng.random() < 0.3
@@ -180,7 +180,7 @@ class SerialProcess:
                 break
         steps.append(Scan(start, end, reverse, keys_only, min(filter(None, (limit, stop)), default=None), found))
 
-    async def _lock(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+    async def _lock(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         keys, how = self.rng.sample(KEYS, self.rng.randint(1, 2)), self.rng.random()
         if how < 0.2:
             await txn.lock_keys(keys)
@@ -194,12 +194,12 @@ class SerialProcess:
         # Few values, so that some writes change nothing, or take a change back.
         return b"%d" % self.rng.randrange(6) + (_LONG_VALUE if self.rng.random() < 0.2 else b"")
 
-    async def _write(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+    async def _write(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         key, value = self.rng.choice(KEYS), None if self.rng.random() < 0.4 else self._value()
         await (txn.delete(key) if value is None else txn.put(key, value))
         steps.append(Write(key, value))
 
-    async def _insert(self, txn: AsyncTransaction, steps: list[Step]) -> None:
+    async def _insert(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         key, value = self.rng.choice(KEYS), self._value()
         try:
             await txn.insert(key, value)
@@ -208,8 +208,8 @@ class SerialProcess:
         else:
             steps += [Exists(key, exists=False), Write(key, value)]
 
-    async def _savepoint(self, txn: AsyncTransaction, steps: list[Step]) -> None:
-        inner: list[Step] = []
+    async def _savepoint(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
+        inner: list[HistoryStep] = []
         with txn.savepoint() as savepoint:
             # An optimistic insert that is rolled back is never checked, so it shows nothing.
             for kind in self.rng.choices((self._get, self._scan, self._lock, self._write), k=3):
@@ -218,7 +218,7 @@ class SerialProcess:
         steps.append(Undone(inner))
 
 
-_Rule = Callable[[SerialProcess, AsyncTransaction, list[Step]], Awaitable[None]]
+_Rule = Callable[[SerialProcess, AsyncTransaction, list[HistoryStep]], Awaitable[None]]
 
 
 def _note_outcomes(attempts: list[tuple[AsyncTransaction, Played]]) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.watch.changes import Change
-from pytikv.client.watch.options import Plan
+from pytikv.client.watch.options import WatchPlan
 from pytikv.server.mvcc.keys import data_key, split_data_key, wire_key
 from pytikv.server.mvcc.records import WriteType, decode_write
 
@@ -40,7 +40,7 @@ class Fact(NamedTuple):
 class Delivery:
     """What one watch has returned. `position` is its last `resume_ts`."""
 
-    plan: Plan
+    plan: WatchPlan
     start_ts: int
     position: int = 0
     changes: list[Change] = dataclasses.field(default_factory=list)
@@ -61,7 +61,7 @@ def versions_of(records: Iterable[tuple[bytes, bytes]], long_values: Mapping[byt
     return versions
 
 
-def owed_changes(versions: Versions, plan: Plan, start_ts: int) -> list[Fact]:
+def owed_changes(versions: Versions, plan: WatchPlan, start_ts: int) -> list[Fact]:
     """Return the changes that a watch from `start_ts` must deliver, in commit order."""
     owed: list[Fact] = []
     last: dict[bytes, bytes | None] = {}

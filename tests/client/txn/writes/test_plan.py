@@ -21,9 +21,9 @@ from pytikv.client.txn.state.buffer import (
     Entry,
 )
 from pytikv.client.txn.writes.plan import (
+    CommitPlan,
     Intent,
     Mutation,
-    Plan,
     Terms,
     broken_assertion,
     choose_primary,
@@ -96,9 +96,9 @@ def test_the_primary_is_a_key_with_an_exclusive_lock() -> None:
 
 def test_a_plan_sums_up_its_mutations() -> None:
     check, put = mutation(kvrpcpb.CheckNotExists, b"a"), mutation(kvrpcpb.Put, b"cc", b"value")
-    plan = Plan([check, put])
+    plan = CommitPlan([check, put])
     assert (plan.keys, plan.size, plan.has_shared_locks) == ([b"cc"], 8, False)
-    assert Plan([put, mutation(kvrpcpb.SharedLock, b"d")]).has_shared_locks
+    assert CommitPlan([put, mutation(kvrpcpb.SharedLock, b"d")]).has_shared_locks
 
 
 @given(st.lists(st.binary(max_size=9), min_size=1), st.integers(1, 20))
@@ -135,18 +135,18 @@ def test_ttl_grows_with_the_write_and_its_age(size: int, elapsed_ms: int, chosen
 
 def test_the_choice_of_protocol_respects_limits_and_exclusions() -> None:
     put = mutation(kvrpcpb.Put, b"key")
-    assert choose_protocol(Plan([put]), TxnOptions()) == (True, True)
-    assert choose_protocol(Plan([put]), TxnOptions(async_commit=False)) == (False, True)
-    assert choose_protocol(Plan([put]), TxnOptions(one_pc=False)) == (True, False)
-    assert choose_protocol(Plan([put] * 257), TxnOptions()) == (False, True)
-    assert choose_protocol(Plan([mutation(kvrpcpb.Put, b"k" * 4097)]), TxnOptions()) == (False, True)
-    assert choose_protocol(Plan([mutation(kvrpcpb.Put, b"k" * 4096, b"v")]), TxnOptions()) == (True, True)
-    assert choose_protocol(Plan([put]), TxnOptions(commit_ts_check=lambda ts: True)) == (False, False)
-    assert choose_protocol(Plan([put, mutation(kvrpcpb.SharedLock, b"s")]), TxnOptions()) == (False, False)
+    assert choose_protocol(CommitPlan([put]), TxnOptions()) == (True, True)
+    assert choose_protocol(CommitPlan([put]), TxnOptions(async_commit=False)) == (False, True)
+    assert choose_protocol(CommitPlan([put]), TxnOptions(one_pc=False)) == (True, False)
+    assert choose_protocol(CommitPlan([put] * 257), TxnOptions()) == (False, True)
+    assert choose_protocol(CommitPlan([mutation(kvrpcpb.Put, b"k" * 4097)]), TxnOptions()) == (False, True)
+    assert choose_protocol(CommitPlan([mutation(kvrpcpb.Put, b"k" * 4096, b"v")]), TxnOptions()) == (True, True)
+    assert choose_protocol(CommitPlan([put]), TxnOptions(commit_ts_check=lambda ts: True)) == (False, False)
+    assert choose_protocol(CommitPlan([put, mutation(kvrpcpb.SharedLock, b"s")]), TxnOptions()) == (False, False)
     check = mutation(kvrpcpb.CheckNotExists, b"c")
-    assert choose_protocol(Plan([check]), TxnOptions()) == (False, False)
+    assert choose_protocol(CommitPlan([check]), TxnOptions()) == (False, False)
     # A failed check leaves no record for readers.
-    assert choose_protocol(Plan([put, check]), TxnOptions()) == (False, True)
+    assert choose_protocol(CommitPlan([put, check]), TxnOptions()) == (False, True)
 
 
 def test_assertions_are_checked_against_what_locking_told() -> None:
@@ -200,7 +200,7 @@ def test_bytes_of_a_mutation() -> None:
 
 
 def test_an_async_commit_may_have_exactly_its_number_of_keys():
-    assert choose_protocol(Plan([mutation(kvrpcpb.Put, b"key")] * 256), TxnOptions()) == (True, True)
+    assert choose_protocol(CommitPlan([mutation(kvrpcpb.Put, b"key")] * 256), TxnOptions()) == (True, True)
 
 
 @pytest.mark.parametrize(("wanted", "sent"), [(0, 11), (10, 11), (11, 11), (12, 12)])

@@ -14,7 +14,7 @@ from pytikv.model.migrations.files import load, replay
 from pytikv.model.migrations.make import make
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import Fit, fit
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import one_line
 from pytikv.model.schemas.stored_form import decode, encode
 
@@ -37,21 +37,21 @@ def table(fields: dict[str, Any] | type, name: str = "made", **options: Any) -> 
     return Table(name, cls, **{"key": "id", **options})
 
 
-def fitted(declared: Table[Any], schemas: dict[str, Schema]) -> Fit:
+def fitted(declared: Table[Any], schemas: dict[str, StoredSchema]) -> Fit:
     return fit(schema_of(declared), schemas[declared.name])
 
 
 class Folder:
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._deployed: list[Schema] = []
+        self._deployed: list[StoredSchema] = []
 
     @property
-    def finished(self) -> dict[str, Schema]:
+    def finished(self) -> dict[str, StoredSchema]:
         return replay(load(self.path))
 
     @property
-    def applied(self) -> dict[str, Schema]:
+    def applied(self) -> dict[str, StoredSchema]:
         """The schemas between `apply` and `finish` of the last file."""
         *earlier, last = load(self.path)
         schemas = replay([*earlier, dataclasses.replace(last, after=())])

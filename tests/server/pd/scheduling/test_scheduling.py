@@ -20,7 +20,7 @@ from pytikv.server.pd.scheduling.cluster_view import (
     StoreView,
     view_stores,
 )
-from pytikv.server.pd.scheduling.orders import Order, Step
+from pytikv.server.pd.scheduling.orders import Order, OrderKind
 from pytikv.server.pd.scheduling.scheduler import RETRY_S, Scheduler, Wish
 from pytikv.server.pd.settings import EVICT_LEADER, GRANT_LEADER, Tuning
 from pytikv.server.pd.state.regions import RegionInfo
@@ -70,14 +70,14 @@ class World:
         old = self.regions[at]
         meta = metapb.Region.FromString(old.meta.SerializeToString())
         leader = old.leader
-        if order.step is Step.ADD_LEARNER:
+        if order.step is OrderKind.ADD_LEARNER:
             meta.peers.add(id=next(self.ids), store_id=order.store_id, role=metapb.Learner)
-        elif order.step is Step.PROMOTE:
+        elif order.step is OrderKind.PROMOTE:
             next(peer for peer in meta.peers if peer.id == order.peer_id).role = metapb.Voter
-        elif order.step is Step.REMOVE:
+        elif order.step is OrderKind.REMOVE:
             assert order.peer_id != old.leader.id, "a leader can't remove itself"
             meta.peers.remove(next(peer for peer in meta.peers if peer.id == order.peer_id))
-        elif order.step is Step.TRANSFER:
+        elif order.step is OrderKind.TRANSFER:
             leader = next(peer for peer in meta.peers if peer.id == order.peer_id)
             assert self.states[leader.store_id] == "Up"
         self.regions[at] = dataclasses.replace(old, meta=meta, leader=leader)
@@ -211,7 +211,7 @@ def test_a_learner_gets_time_to_catch_up():
     region.pending_peers = (learner,)
     assert not world.round()
     region.pending_peers = ()
-    assert [(order.step, order.peer_id) for order in world.round()] == [(Step.PROMOTE, 9)]
+    assert [(order.step, order.peer_id) for order in world.round()] == [(OrderKind.PROMOTE, 9)]
 
 
 @pytest.mark.parametrize("stores", [4, 5])
@@ -223,7 +223,7 @@ def test_a_learner_on_a_silent_store_makes_room_for_another(stores):
     world.states |= {3: "Offline", 4: "Disconnected"}
     orders = [(order.step, order.store_id) for order in world.round()]
     # Without a fifth store, the scheduler waits.
-    assert orders == ([(Step.REMOVE, 4)] if stores == 5 else [])
+    assert orders == ([(OrderKind.REMOVE, 4)] if stores == 5 else [])
 
 
 @pytest.mark.long
@@ -295,7 +295,7 @@ def test_an_order_is_repeated_after_an_interval():
 def test_requested_orders_come_first_and_end_when_done():
     world = World(3)
     region = world.add(1, 1, 2, 3)
-    wanted = Order(1, Step.TRANSFER, "admin-transfer-leader", 3, region.meta.peers[2].id)
+    wanted = Order(1, OrderKind.TRANSFER, "admin-transfer-leader", 3, region.meta.peers[2].id)
     world.scheduler.request(wanted, world.now)
     assert world.scheduler.of_region(1) == wanted
     assert world.round() == [wanted]
@@ -308,9 +308,9 @@ def test_requested_orders_come_first_and_end_when_done():
 @pytest.mark.parametrize(
     ("order", "field"),
     [
-        (Order(1, Step.ADD_LEARNER, "", 3, 9), "change_peer"),
-        (Order(1, Step.TRANSFER, "", 3, 9), "transfer_leader"),
-        (Order(1, Step.SPLIT, "", keys=(b"m",)), "split_region"),
+        (Order(1, OrderKind.ADD_LEARNER, "", 3, 9), "change_peer"),
+        (Order(1, OrderKind.TRANSFER, "", 3, 9), "transfer_leader"),
+        (Order(1, OrderKind.SPLIT, "", keys=(b"m",)), "split_region"),
     ],
 )
 def test_messages_have_region_epoch_and_leader(order, field):
@@ -335,7 +335,7 @@ def test_the_silent_replica_is_removed_if_there_are_too_many():
     world.regions.append(silent(world.add(9, 1, 2, 3, 4, leader=4), 3))
     del world.regions[3]
     world.states[3] = "Disconnected"
-    assert [(order.step, order.store_id) for order in world.round() if order.region_id == 9] == [(Step.REMOVE, 3)]
+    assert [(order.step, order.store_id) for order in world.round() if order.region_id == 9] == [(OrderKind.REMOVE, 3)]
 
 
 def test_a_region_with_a_silent_replica_is_not_balanced():
@@ -343,4 +343,4 @@ def test_a_region_with_a_silent_replica_is_not_balanced():
     world = World(4)
     world.regions = [silent(world.add(region_id, 1, 2, 3), 3) for region_id in range(1, 9)]
     world.states[3] = "Disconnected"
-    assert not [order for order in world.round() if order.step is Step.ADD_LEARNER]
+    assert not [order for order in world.round() if order.step is OrderKind.ADD_LEARNER]

@@ -31,7 +31,7 @@ from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
 from pytikv.client.txn.serializable.read_log import Progress as Progress
 from pytikv.client.txn.serializable.read_log import Unused as Unused
-from pytikv.client.txn.serializable.stretches import Part as Part
+from pytikv.client.txn.serializable.stretches import ValuePart
 from pytikv.client.txn.serializable.stretches import existence as existence
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.state.buffer import MUST_NOT_EXIST
@@ -47,7 +47,7 @@ from pytikv.types import MAX_TIMESTAMP, Timestamp
 if TYPE_CHECKING:
     from pytikv.client.lifetime import Connection
     from pytikv.client.watch.feed import Feed
-    from pytikv.client.watch.options import Plan
+    from pytikv.client.watch.options import WatchPlan
     from pytikv.client.watch.watch import AsyncWatch
 
 T = TypeVar("T")
@@ -140,7 +140,6 @@ async def run_alone(
     """Like `run_own`, for code that has no client. The transaction is independent of the caller's."""
     factories = PLAIN
     if Telemetry in backend.shared:
-        # The import is here because most programs never record their calls.
         from pytikv.client.txn.observed import OBSERVED
 
         factories = OBSERVED
@@ -161,7 +160,7 @@ def run_with_options(
     return db._run(fn, args, tries, lambda: core._txn_options(options().pessimistic, {}))
 
 
-def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, Plan, Callable[[], Coroutine[Any, Any, Feed]]]:
+def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, WatchPlan, Callable[[], Coroutine[Any, Any, Feed]]]:
     """Return the arguments with which a subclass of `AsyncWatch` takes the place of a watch that has not begun."""
     return watch._connection, watch._plan, watch._start
 
@@ -286,20 +285,19 @@ async def read_unchecked(txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[b
         return await (await txn._reads().reader()).batch_get(keys)
 
 
-def part_reader(txn: Reader, part: Part | None) -> Callable[[Sequence[bytes]], Awaitable[dict[bytes, bytes]]]:
+def part_reader(txn: Reader, part: ValuePart | None) -> Callable[[Sequence[bytes]], Awaitable[dict[bytes, bytes]]]:
     """Return `txn.batch_get` for a caller that uses only a part of each value. A serializable commit checks no more."""
     if part is None or not isinstance(txn, AsyncTransaction) or txn._writes.log is None:
         return txn.batch_get
     read = partial(_batch_get_part, txn, part)
     if not txn._is_observed:
         return read
-    # The import is here because most programs never record their calls.
     from pytikv.client.txn.observed import record_batch_get
 
     return partial(record_batch_get, txn, read)
 
 
-async def _batch_get_part(txn: AsyncTransaction, part: Part, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+async def _batch_get_part(txn: AsyncTransaction, part: ValuePart, keys: Sequence[bytes]) -> dict[bytes, bytes]:
     if not txn._life.token:
         await txn._wait()
     with txn._life:

@@ -14,7 +14,7 @@ from pytikv.client.pages import Pages, Pair, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.serializable.read_log import IsVoid, Unused
-from pytikv.client.txn.serializable.stretches import Part
+from pytikv.client.txn.serializable.stretches import ValuePart
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 
@@ -37,7 +37,7 @@ class ParallelReads:
         assert self.own is not None
         return ParallelReads(self._txn, self._txn._reads().apart(self.own, unused, is_void))
 
-    def for_part(self, part: Part) -> ParallelReads:
+    def for_part(self, part: ValuePart) -> ParallelReads:
         """Return reads of a serializable transaction that see the same, and use only a part of each value."""
         assert self.own is not None
         return ParallelReads(self._txn, self.own.noted_as(self.own.reads, part))
@@ -110,7 +110,7 @@ class ReadsAhead(ParallelReads):
         """Return this object, since the commit checks none of its reads."""
         return self
 
-    def for_part(self, part: Part) -> ParallelReads:
+    def for_part(self, part: ValuePart) -> ParallelReads:
         """Return this object, like `apart`."""
         return self
 

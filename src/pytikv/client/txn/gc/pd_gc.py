@@ -233,7 +233,6 @@ class PdGc:
     # --- scattering ---------------------------------------------------------------------------------------------------
 
     async def scatter_region(self, region_id: int, deadline: float) -> bool:
-        """See `TxnBackend`."""
         # The request has both the new and the old field for the region.
         request = pdpb.ScatterRegionRequest(regions_id=[region_id], region_id=region_id)
         answer = await self._call("ScatterRegion", request, deadline)

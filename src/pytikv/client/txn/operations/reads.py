@@ -21,7 +21,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.serializable.logged_scan import LoggedScan
 from pytikv.client.txn.serializable.read_log import IsVoid, Reads, Unused
-from pytikv.client.txn.serializable.stretches import Part
+from pytikv.client.txn.serializable.stretches import ValuePart
 from pytikv.client.txn.state.buffer import BufferView, FrozenWrites, WriteBuffer
 from pytikv.client.txn.state.lifecycle import Lifecycle
 from pytikv.errors import InvalidArgument
@@ -32,7 +32,9 @@ class QueryView(FrozenWrites):
 
     __slots__ = ("moment", "part", "reads")
 
-    def __init__(self, whole: BufferView | None, moment: int, reads: Reads | None, part: Part | None = None) -> None:
+    def __init__(
+        self, whole: BufferView | None, moment: int, reads: Reads | None, part: ValuePart | None = None
+    ) -> None:
         super().__init__(whole)
         self.moment = moment
         """That beginning, for the tracker."""
@@ -41,7 +43,7 @@ class QueryView(FrozenWrites):
         self.part = part
         """What the query uses of each value that it reads through this view. None: all of it."""
 
-    def noted_as(self, reads: Reads | None, part: Part | None) -> QueryView:
+    def noted_as(self, reads: Reads | None, part: ValuePart | None) -> QueryView:
         """Return a view of the same writes, whose reads are noted in another way."""
         return QueryView(self._whole, self.moment, reads, part)
 
@@ -76,7 +78,6 @@ class TransactionReads:
         return reads
 
     def cached_keys(self, most_bytes: int) -> list[bytes]:
-        """See `SnapshotReader.cached_keys`."""
         return [] if self._reader is None else self._reader.cached_keys(most_bytes)
 
     async def fetch_ahead(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
@@ -127,7 +128,7 @@ class TransactionReads:
             writes.log.direct.note_key(key, value)
         return value
 
-    async def batch_get(self, keys: Sequence[bytes], part: Part | None = None) -> dict[bytes, bytes]:
+    async def batch_get(self, keys: Sequence[bytes], part: ValuePart | None = None) -> dict[bytes, bytes]:
         """Return the pairs that exist, in the order of `keys`, which are distinct. The caller uses `part` of each."""
         writes = self._writes
         if writes.tracker is not None:
@@ -226,11 +227,9 @@ class TransactionScan:
 
     @property
     def is_done(self) -> bool:
-        """See `Pages`."""
         return self.scan is not None and self.scan.is_done
 
     async def next_page(self) -> Sequence[Pair]:
-        """See `Pages`."""
         if not self.life.token:
             await self.wait()
         with self.life:

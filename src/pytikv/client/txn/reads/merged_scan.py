@@ -42,7 +42,6 @@ class MergedScan:
 
     @property
     def is_done(self) -> bool:
-        """See `Pages`."""
         return self._at == len(self._page) and (self._ended or self._theirs.is_done) and self._peek_own() is None
 
     async def next_page(self) -> list[Pair]:

@@ -54,11 +54,9 @@ class SnapshotScan:
 
     @property
     def is_done(self) -> bool:
-        """See `Pages`."""
         return self._scan is not None and self._scan.is_done
 
     async def next_page(self) -> Sequence[Pair]:
-        """See `Pages`."""
         if self._scan is None:
             spec = self._spec
             if spec.is_empty:

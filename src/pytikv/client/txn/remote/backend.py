@@ -10,7 +10,6 @@ Requests to all stores (UnsafeDestroyRange) go to every store except tombstones 
 until a response arrives or the call's time is over, and may take longer than `rpc_timeout`.
 """
 
-# ruff: noqa: D102 (see `TxnBackend`)
 from __future__ import annotations
 
 import contextlib
@@ -224,7 +223,6 @@ class RemoteTxn(RemoteView):
     async def post(
         self, rpc: Rpc, region: Any, request: Message, call: Call, context: RequestContext, tell: Tell
     ) -> bool:
-        """See `writes.cleanup.Post`."""
         extra = NO_EXTRA if context is DEFAULT_CONTEXT else self._extra(context)
         return await self._sender.post(rpc, region, request.SerializeToString(), call, extra, tell)
 
@@ -288,7 +286,6 @@ class RemoteTxn(RemoteView):
         return await cached.get(deadline)
 
     def watched_stores(self, *, any_version: bool) -> Stores:
-        # The import is here because most programs never watch.
         from pytikv.client.watch.remote import ClusterStores
 
         return ClusterStores(self._cluster, self.codec, any_version=any_version)

@@ -20,7 +20,6 @@ class NotExpired:
         return False
 
     def holds_until(self) -> int:
-        """See `Condition`."""
         assert self.log.first_expiry is not None
         return self.log.first_expiry[0]
 

@@ -14,7 +14,7 @@ from typing import Final
 from pytikv.client.pages import Pages, Pair, ScanSpec, after_key
 from pytikv.client.txn.reads.restores import hides_records
 from pytikv.client.txn.serializable.read_log import CountedPage, Reads, SeenPage
-from pytikv.client.txn.serializable.stretches import Kind, Part, Range
+from pytikv.client.txn.serializable.stretches import Kind, Range, ValuePart
 from pytikv.client.txn.state.buffer import FrozenWrites
 
 _OWN_CHUNK: Final = 1024
@@ -48,7 +48,7 @@ class LoggedScan:
         reads: Reads,
         *,
         is_iterated: bool,
-        part: Part | None = None,
+        part: ValuePart | None = None,
     ) -> None:
         self._is_iterated = is_iterated
         self._pages = pages
@@ -63,14 +63,12 @@ class LoggedScan:
 
     @property
     def is_done(self) -> bool:
-        """See `Pages`."""
         if not self._pages.is_done:
             return False
         self._note_end()
         return True
 
     async def next_page(self) -> Sequence[Pair]:
-        """See `Pages`."""
         pairs = list(await self._pages.next_page())
         if not pairs:
             self._note_end()

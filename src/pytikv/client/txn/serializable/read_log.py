@@ -5,7 +5,7 @@ A read stays in the log whatever happens later: the program may act on it even a
 Only what the program was given counts. A scan notes each page with a `CountedPage`, which knows how far it was
 iterated. A table's query reads ahead in several ways, so it has a `Reads` of its own and says what it did not use.
 
-A read may use only a `Part` of each value. A key that was read in several ways counts with all that they have used.
+A read may use only a `ValuePart` of each value. A key that was read in several ways counts with all that they used.
 
 The log keeps up to `KEPT_BYTES` of values and as much of the newest pages, so that a conflict can name its key. The
 rest is kept as digests. So a scan of any length takes little memory, while each single key that was read takes some.
@@ -28,11 +28,11 @@ from pytikv.client.txn.serializable.stretches import (
     PAIR_BYTES,
     Digest,
     Kind,
-    Part,
     Parts,
     Range,
     Seen,
     Stretch,
+    ValuePart,
     both,
     digest_of_value,
     gaps,
@@ -270,7 +270,7 @@ class Reads:
         if self.unused is not None:
             self._twice.add(key)
 
-    def _note_parts(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: Part) -> None:
+    def _note_parts(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: ValuePart) -> None:
         self._room.has_parts = True
         # All values that are kept share this mapping.
         lazy = {part: None}
@@ -285,7 +285,7 @@ class Reads:
             if self.unused is not None:
                 self._twice.add(key)
 
-    def note_keys(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: Part | None = None) -> None:
+    def note_keys(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: ValuePart | None = None) -> None:
         """Record that these keys were read, and which of them exist.
 
         Pass `part` if the reader used only a part of each value.
@@ -323,7 +323,7 @@ class Reads:
         return keys, self.pages, ranges
 
 
-def _with_part(kept: bytes | Digest, value: bytes, lazy: Mapping[Part, None]) -> Seen:
+def _with_part(kept: bytes | Digest, value: bytes, lazy: Mapping[ValuePart, None]) -> Seen:
     """Return what was seen of a value, of which the log has `kept` and the only part in `lazy` was used."""
     if isinstance(kept, bytes):
         return Parts(kept, lazy)

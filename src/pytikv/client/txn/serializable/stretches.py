@@ -36,14 +36,14 @@ class Parts(NamedTuple):
     """A value of which only some parts were used."""
 
     whole: bytes | Digest
-    digests: Mapping[Part, Digest | None]
+    digests: Mapping[ValuePart, Digest | None]
     """Each part with its digest. That is None if `whole` is the value itself, from which the part can be taken."""
 
     def holds_for(self, value: bytes) -> bool:
         """Tell whether another value has the same parts."""
         return is_as_seen(self.whole, value) or all(self._has(part, value) for part in self.digests)
 
-    def _has(self, part: Part, value: bytes) -> bool:
+    def _has(self, part: ValuePart, value: bytes) -> bool:
         if isinstance(self.whole, bytes):
             return is_same_part(part, self.whole, value)
         found = part(value)
@@ -110,7 +110,7 @@ class Kind(NamedTuple):
 
     keys_only: bool
     hides_records: bool
-    part: Part | None = None
+    part: ValuePart | None = None
     """What was used of each value. None: all of it. Pairs that have become a digest are compared whole anyway."""
 
 
@@ -230,11 +230,11 @@ def _join(first: Stretch, second: Stretch) -> Stretch | None:
 # --- parts ------------------------------------------------------------------------------------------------------------
 # Reads that use only a part of a value, such as some fields of a row.
 #
-# The caller knows the format of its values, and says what it has used with a function, a `Part`. The check calls that
-# function only if the bytes have changed. So a value that is kept costs no decoding unless somebody writes it.
+# The caller knows the format of its values, and says what it has used with a function, a `ValuePart`. The check calls
+# that function only if the bytes have changed. So a value that is kept costs no decoding unless somebody writes it.
 
 
-class Part(Protocol):
+class ValuePart(Protocol):
     """What a read uses of a value. Two objects for the same part are equal, and have the same hash."""
 
     def __call__(self, value: bytes, /) -> bytes | None:
@@ -247,7 +247,7 @@ def existence(value: bytes) -> bytes:
     return b""
 
 
-def is_same_part(part: Part, old: bytes, new: bytes) -> bool:
+def is_same_part(part: ValuePart, old: bytes, new: bytes) -> bool:
     """Tell whether two values would be read alike."""
     if old == new:
         return True

@@ -177,7 +177,7 @@ class Post(Protocol):
         ...
 
 
-Part = tuple[Any, Sequence[bytes]]
+SecondaryBatch = tuple[Any, Sequence[bytes]]
 """A region, and its keys for one request."""
 
 
@@ -204,7 +204,7 @@ class Committed(NamedTuple):
         return request
 
 
-async def commit_secondaries(backend: TxnBackend, parts: Sequence[Part], txn: Committed, call: Call) -> None:
+async def commit_secondaries(backend: TxnBackend, parts: Sequence[SecondaryBatch], txn: Committed, call: Call) -> None:
     """Commit keys without waiting for the responses. Raises ClientClosed."""
     background, post = Background.of(backend), backend.shared.get(Post)
     if txn.is_async_commit:

@@ -51,7 +51,7 @@ from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.state.conditions import Condition, ensure
 from pytikv.client.txn.writes.cleanup import (
     Committed,
-    Part,
+    SecondaryBatch,
     commit_secondaries,
     end_transaction,
     release_locks,
@@ -63,7 +63,7 @@ from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.client.txn.writes.plan import (
     BASE_TTL_BYTES,
     HEARTBEAT_BYTES,
-    Plan,
+    CommitPlan,
     Terms,
     choose_protocol,
     commit_bytes,
@@ -115,7 +115,7 @@ def _too_old(age_s: float) -> TransactionAborted:
     )
 
 
-def _take_part(parts: list[Part], key: bytes) -> Part:
+def _take_part(parts: list[SecondaryBatch], key: bytes) -> SecondaryBatch:
     """Remove the part that contains a key, and return it."""
     for index, (_, keys) in enumerate(parts):
         if key in keys:
@@ -144,7 +144,7 @@ class Committer:
     options: TxnOptions
     terms: Terms
     """They have the primary, start_ts, for_update_ts and TTL. The rest is set here."""
-    plan: Plan
+    plan: CommitPlan
     """It has at least one mutation."""
     begun_s: float
     """When the transaction began (`rt.now()`)."""
@@ -309,11 +309,11 @@ class Committer:
             await self.check.run(commit_ts, call)
         return commit_ts
 
-    def _commit_primary(self, commit_ts: Timestamp, call: Call) -> CoroutineType[Any, Any, list[Part]]:
+    def _commit_primary(self, commit_ts: Timestamp, call: Call) -> CoroutineType[Any, Any, list[SecondaryBatch]]:
         """Commit the part that contains the primary. Return the others."""
         return as_step(self.backend.rt.now, "phase", "commit", self._send_primary(commit_ts, call))
 
-    async def _send_primary(self, commit_ts: Timestamp, call: Call) -> list[Part]:
+    async def _send_primary(self, commit_ts: Timestamp, call: Call) -> list[SecondaryBatch]:
         terms = self.terms
         while True:
             parts = await self._parts(call)
@@ -337,7 +337,7 @@ class Committer:
                 raise key_error(response.error, self.backend.codec, terms.start_ts)
             commit_ts = await self._new_commit_ts(call, response.error.commit_ts_expired)
 
-    async def _parts(self, call: Call) -> list[Part]:
+    async def _parts(self, call: Call) -> list[SecondaryBatch]:
         """Divide the keys into requests."""
         found = self.prewrite.groups
         if found is None or len(self.plan.keys) < len(self.plan.mutations):
@@ -358,7 +358,7 @@ class Committer:
         terms = self.terms
         return Committed(terms.start_ts, commit_ts, terms.primary, terms.is_async_commit, self.context)
 
-    async def _commit_others(self, parts: Sequence[Part], call: Call) -> None:
+    async def _commit_others(self, parts: Sequence[SecondaryBatch], call: Call) -> None:
         try:
             await commit_secondaries(self.backend, parts, self._committed(int(self.commit_ts or 0)), call)
         except ClientClosed:
@@ -491,7 +491,7 @@ async def new_commit_ts(
 # --- presplit ---------------------------------------------------------------------------------------------------------
 
 
-async def presplit(backend: TxnBackend, plan: Plan, options: TxnOptions, call: Call) -> None:
+async def presplit(backend: TxnBackend, plan: CommitPlan, options: TxnOptions, call: Call) -> None:
     """Split and scatter regions that would get `presplit_keys` writes or more at once. Failures are ignored."""
     for region, items in await backend.group(plan.mutations, mutation_key, call):
         keys = split_keys(items) if len(items) >= options.presplit_keys else []

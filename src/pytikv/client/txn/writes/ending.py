@@ -30,8 +30,8 @@ from pytikv.client.txn.writes.committer import Committer, DirectCommit
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.client.txn.writes.pipelined import Pipeline
 from pytikv.client.txn.writes.plan import (
+    CommitPlan,
     Mutation,
-    Plan,
     Terms,
     add_missing,
     broken_assertion,
@@ -163,7 +163,7 @@ class Ending:
             # The program knows its range, and not the anchor.
             raise must_wait(*writes.anchors[error.key], self.read_ts) from None
 
-    async def _begin_again(self, plan: Plan, call: Call) -> Committer:
+    async def _begin_again(self, plan: CommitPlan, call: Call) -> Committer:
         """After a commit has withdrawn, wait for its keys, and return a committer with a new id."""
         writes = self.writes
         backend = writes.backend
@@ -225,18 +225,18 @@ class Ending:
         broken = _broken_assertion(buffer, self.own_id)
         return Committer(backend, options, terms, plan, self.begun_s, check, locks.beat, broken)
 
-    def _plan(self, mutations: list[Mutation]) -> Plan:
+    def _plan(self, mutations: list[Mutation]) -> CommitPlan:
         """Return the plan for the mutations of the buffer, with those that a turn adds."""
         writes, held = self.writes, self.writes.held
         if not writes.anchors and held is None:
-            return Plan(mutations)
+            return CommitPlan(mutations)
         anchors = add_missing(mutations, map(writes.backend.codec.encode_key, writes.anchors), kvrpcpb.CheckNotExists)
         if held is not None:
             # The locks name their primary, so it must decide the commit even if the attempt does not write it.
             assert held.primary is not None
             add_missing(mutations, [held.primary], kvrpcpb.Lock)
-            return Plan(taking_over(mutations, held.wire_locks()))
-        plan = Plan(mutations)
+            return CommitPlan(taking_over(mutations, held.wire_locks()))
+        plan = CommitPlan(mutations)
         plan.anchors = anchors
         return plan
 
@@ -300,7 +300,9 @@ _PROBE_TTL_MS: Final = 1
 """The locks of a probe protect nothing, so whoever meets one that was not released may remove it."""
 
 
-async def wait_for_keys(backend: TxnBackend, options: TxnOptions, plan: Plan, old_id: int, call: Call) -> Timestamp:
+async def wait_for_keys(
+    backend: TxnBackend, options: TxnOptions, plan: CommitPlan, old_id: int, call: Call
+) -> Timestamp:
     """Wait until the keys of a commit that has withdrawn are free, and return its new id.
 
     Raises WriteConflict if a key has a record after `old_id`, KeyLocked when the time is over, and the errors of reads.
@@ -330,7 +332,7 @@ class _Probe:
 
     backend: TxnBackend
     context: RequestContext
-    plan: Plan
+    plan: CommitPlan
     old_id: int
     own_id: int
 

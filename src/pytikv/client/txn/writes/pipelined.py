@@ -41,8 +41,8 @@ from pytikv.client.txn.writes.cleanup import resolve_range
 from pytikv.client.txn.writes.committer import Committer
 from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
 from pytikv.client.txn.writes.plan import (
+    CommitPlan,
     Mutation,
-    Plan,
     Terms,
     add_mutations,
     choose_primary,
@@ -106,7 +106,7 @@ class Pipeline:
             return
         is_first = self._primary is None
         if is_first:
-            if not Plan(mutations).keys:
+            if not CommitPlan(mutations).keys:
                 # The buffer has only checks, which wait for a write that can be the primary.
                 return
             self._primary = self._low = choose_primary(mutations, None)
@@ -218,7 +218,7 @@ class Pipeline:
             raise
         assert self._primary is not None
         terms = Terms(self._primary, self._start_ts, MANAGED_TTL_MS)
-        plan = Plan([put_of(self._primary)])
+        plan = CommitPlan([put_of(self._primary)])
         flushed = KeyRange(self._low, self._high)
         return Committer(self._backend, self._options, terms, plan, self._begun_s, beat=self._beat, flushed=flushed)
 

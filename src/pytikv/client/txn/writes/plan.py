@@ -221,7 +221,7 @@ def broken_assertion(items: Iterable[Item]) -> tuple[bytes, int] | None:
     return None
 
 
-class Plan:
+class CommitPlan:
     """The mutations of a commit, and their sums.
 
     `keys`: those that get a lock, which must be committed. `size`: bytes of all keys and values. `can_avoid` tells
@@ -290,7 +290,7 @@ def max_commit_ts(start_ts: int, elapsed_ms: int, window_ms: int) -> int:
     return start_ts + ((elapsed_ms + window_ms) << LOGICAL_BITS)
 
 
-def choose_protocol(plan: Plan, options: TxnOptions) -> tuple[bool, bool]:
+def choose_protocol(plan: CommitPlan, options: TxnOptions) -> tuple[bool, bool]:
     """Return whether to try async commit and 1PC. 1PC also needs all writes in one batch, which is decided later."""
     if options.commit_ts_check is not None or plan.has_shared_locks or not plan.keys:
         return False, False

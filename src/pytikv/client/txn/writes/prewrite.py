@@ -44,8 +44,8 @@ from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.writes.plan import (
     BASE_TTL_BYTES,
     UNKNOWN_TXN_SIZE,
+    CommitPlan,
     Mutation,
-    Plan,
     Terms,
     all_locked,
     has_key,
@@ -91,7 +91,7 @@ class Prewrite:
     backend: TxnBackend
     terms: Terms
     """A fallback changes them."""
-    plan: Plan
+    plan: CommitPlan
     context: RequestContext
     on_primary: Callable[[], None] | None
     """Called when the primary has been prewritten."""

@@ -14,7 +14,7 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from pytikv.model.catalog.duties import Borrowed, Declaration, Duty
-from pytikv.model.catalog.index_forms import Form, described_index, fields_read
+from pytikv.model.catalog.index_forms import IndexForm, described_index, fields_read
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.description.field_types import NULL, Schema, scalar_in
 from pytikv.model.description.value import Description
@@ -26,7 +26,7 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
 from pytikv.model.records.renames import to_fields
 from pytikv.model.storage.stored_rows import StoredRows
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import declared_layout
 
 
@@ -77,7 +77,7 @@ def _borrowed(
 
 
 def borrow(
-    name: str, form: Form, lender: Description, own: Collection[str], renames: Mapping[str, str]
+    name: str, form: IndexForm, lender: Description, own: Collection[str], renames: Mapping[str, str]
 ) -> Borrowed | None:
     """Return an index of the catalog with the lender's types, or None if these do not suffice to compute its entries.
 
@@ -94,7 +94,7 @@ def borrow(
         records: Records[Any] = records_of(_class_of(lender, names), lender.name, lender.codec)
         old_names = {old: new for old, new in lender.renamed.items() if new in names}
         codec = RowCodec(records, lender.codec, renamed=old_names, compress=lender.compress, plain=is_text)
-        schema = TableSchema(lender.name, lender.key, {}, {}, names, lender.shards, is_text, lender.prefix, None)
+        schema = DeclaredTable(lender.name, lender.key, {}, {}, names, lender.shards, is_text, lender.prefix, None)
         index = described_index(name, form, schema, records, renamed)
         if isinstance(index, str):
             return None

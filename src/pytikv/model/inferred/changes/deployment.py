@@ -1,3 +1,4 @@
+# `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
 """Compare declared tables with the store (`plan`), review them (`accept`) and do what is due (`apply`)."""
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from pytikv.model.errors import SchemaError, shown
 from pytikv.model.inferred.catalog.descriptions import note_repair, save_description
 from pytikv.model.inferred.catalog.doubts import Doubt, recoded_by
 from pytikv.model.inferred.changes.migrating import RowMigration
-from pytikv.model.inferred.changes.planning import Plan, Step, plan_of
+from pytikv.model.inferred.changes.planning import Step, TablePlan, plan_of
 from pytikv.model.inferred.changes.trial import without_examples
 from pytikv.model.inferred.description.changes import Difference
 from pytikv.model.inferred.description.verdicts import review_of
@@ -180,7 +181,7 @@ async def _apply(
     return done
 
 
-def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> list[str]:
+def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: TablePlan) -> list[str]:
     admission = rules_of(table.rows.catalog).admission
     if is_strict(db) and (objection := admission.objection()):
         return [objection]
@@ -192,7 +193,7 @@ def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> l
 
 
 async def _carry_out(
-    db: AsyncTransactionClient, table: Table[Any], planned: Plan, pace: Pace, on_progress: OnStep | None
+    db: AsyncTransactionClient, table: Table[Any], planned: TablePlan, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
     # A restore may have begun while earlier tables were changed.
     await fence_of(db, table.schema.place)
@@ -230,7 +231,7 @@ async def _carry_out(
     return steps
 
 
-async def _settle_code(db: AsyncTransactionClient, table: Table[Any], planned: Plan) -> None:
+async def _settle_code(db: AsyncTransactionClient, table: Table[Any], planned: TablePlan) -> None:
     """Store whether code in doubt changes any row. If strict clients are in use, `plan_of` has tried all rows."""
     admission = rules_of(table.rows.catalog).admission
     if admission.code and planned.review.doubt and (is_strict(db) or planned.review.releases.known):
@@ -302,7 +303,7 @@ async def _store(backend: TxnBackend, table: Table[Any], doubt: Doubt | None, sh
         await Leases.of(backend, table.rows.catalog.key).outwait(backend)
 
 
-def _check(subject: str, plans: dict[Table[Any], Plan]) -> None:
+def _check(subject: str, plans: dict[Table[Any], TablePlan]) -> None:
     """Raise InvalidArgument unless a step with this subject can be accepted, or the subject needs no review."""
     open_steps: set[str] = set()
     earlier: set[str] = set()

@@ -19,7 +19,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.engine import Job
-from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.stored import forget_jobs
 from pytikv.model.catalog.row import CatalogRow, version_mark
 from pytikv.model.description.matching import TOP
@@ -140,7 +140,7 @@ class RowMigration(TableJob):
         work = f"build {mark}" if mark in began else f"migrate {version}"
         after = (await self._db.run(self._catalog.read)).work.get(work)
 
-        async def finish(job: Job, parts: Sequence[Part]) -> None:
+        async def finish(job: Job, parts: Sequence[JobPart]) -> None:
             if fields is not None:
                 await fields.finish()
             if began:

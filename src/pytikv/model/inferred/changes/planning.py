@@ -93,7 +93,7 @@ class Step:
 
 
 @dataclasses.dataclass(slots=True)
-class Plan:
+class TablePlan:
     """The steps of one table."""
 
     misfits: list[Step]
@@ -117,7 +117,7 @@ class Plan:
     """A sentence about what the declaration takes for removed, although it may belong to another service."""
 
 
-async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> Plan:
+async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> TablePlan:
     """Return the steps of a table. With the `pace` of `apply`, proofs may read all rows and not only the sample."""
     # The sample must be read also with a class that a strict client refuses.
     plain = db.with_options(strict=False, isolation="SI") if is_strict(db) else db
@@ -132,7 +132,7 @@ async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | N
     return dataclasses.replace(planned, warnings=_warnings(table, planned, is_used_strictly))
 
 
-def _warnings(table: Table[Any], planned: Plan, is_used_strictly: bool) -> dict[Difference, Step]:
+def _warnings(table: Table[Any], planned: TablePlan, is_used_strictly: bool) -> dict[Difference, Step]:
     """Return all changes that need a decision, each with a strict client's verdict. `accept` stores only these."""
     review = planned.review
     risky = {(one.change, one.name): one for one in review.changes}
@@ -180,7 +180,7 @@ async def _plan_of(
     review: Review,
     *,
     strict: bool,
-) -> Plan:
+) -> TablePlan:
     backend, catalog = backend_of(db), table.rows.catalog
     stored = await _release_before(db, table)
     row = CatalogRow.decode(await snapshot_at(backend, None).get(catalog.key))
@@ -190,9 +190,9 @@ async def _plan_of(
         await rules_of(catalog).refuse_expiry(backend)
         links = LinkSteps(table, row, await read_links(snapshot_at(backend, None), table.schema.place))
     except SchemaError as error:
-        return Plan([Step(table.name, "unsafe", "", str(error), BEFORE)])
+        return TablePlan([Step(table.name, "unsafe", "", str(error), BEFORE)])
     if misread := await _misread(db, table, stored, row, math.inf if pace else sample or math.inf):
-        return Plan([misread])
+        return TablePlan([misread])
 
     ready = {name for name, status in report.items() if status.state == "ready"}
     trial = Trial(table, ready, time_at(await now_ts(backend)), review.doubt)
@@ -292,7 +292,7 @@ class _Findings:
     blocked: Mapping[str, str]
     """The indexes that a write may take out of use."""
 
-    def plan(self, lost_fields: dict[str, str], *, migrates: bool) -> Plan:
+    def plan(self, lost_fields: dict[str, str], *, migrates: bool) -> TablePlan:
         faults = self.trial.misfits.found(self.trial.seen) + self.links.misfits.found(self.trial.seen)
         for name, group in lost_fields.items():
             faults.append((name, f"is stored in the group {group!r}, which is not declared"))
@@ -314,7 +314,7 @@ class _Findings:
         late = [step.name for step in due if (step.action, step.when) == ("build", AFTER)]
         stopped = list(stopped_writes(self.table.description, late))
         changed_rows = dict(self.trial.changed.found(self.trial.seen))
-        return Plan(
+        return TablePlan(
             misfits,
             found,
             due,

@@ -11,12 +11,12 @@ from pytikv.model.inferred.description.fingerprints import fingerprint
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.fields import property_of
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.upgrades import Upgrade, UpgradeFunction
 
 
 def describer(
-    schema: TableSchema, records: Records[Any], codec: RowCodec[Any], options: Mapping[str, Any]
+    schema: DeclaredTable, records: Records[Any], codec: RowCodec[Any], options: Mapping[str, Any]
 ) -> Callable[[], Description]:
     """Return a function that describes a table, from its checked parts and the arguments of its `Table`."""
     upgrades, ids = options["upgrade"], options["ids"]
@@ -62,7 +62,7 @@ def _refs(refs: Mapping[tuple[str, ...], Any]) -> tuple[RefDescription, ...]:
     return tuple(RefDescription(fields, parents[fields], refs[fields].on_delete) for fields in sorted(refs))
 
 
-def _code(schema: TableSchema, records: Records[Any], upgrades: Mapping[int, UpgradeFunction]) -> dict[str, str]:
+def _code(schema: DeclaredTable, records: Records[Any], upgrades: Mapping[int, UpgradeFunction]) -> dict[str, str]:
     """Return the fingerprints of the functions in a declaration."""
     code = {}
     for version, upgrade in upgrades.items():
@@ -77,7 +77,7 @@ def _code(schema: TableSchema, records: Records[Any], upgrades: Mapping[int, Upg
     return code
 
 
-def _properties(schema: TableSchema, records: Records[Any]) -> dict[str, Any]:
+def _properties(schema: DeclaredTable, records: Records[Any]) -> dict[str, Any]:
     """Return the type hints of the properties in a table's indexes."""
     names = sorted({name for index in schema.indexes.values() for name in index.read_fields} - records.fields.keys())
     return {part.name: part.hint for part in map(records.part, names) if part is not None}

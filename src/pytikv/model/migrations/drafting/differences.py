@@ -14,17 +14,20 @@ from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.references import DropReference
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schemas.fit import in_names_of
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 
 
 def differences(
-    stored: Mapping[str, Schema], declarations: Sequence[Schema], answers: Answers, history: Sequence[MigrationStep]
+    stored: Mapping[str, StoredSchema],
+    declarations: Sequence[StoredSchema],
+    answers: Answers,
+    history: Sequence[MigrationStep],
 ) -> Draft:
     """Return the steps that follow those of `history`.
 
     A table without a declaration stays as it is, unless it is among the drops.
     """
-    declared: dict[str, Schema] = {}
+    declared: dict[str, StoredSchema] = {}
     for one in declarations:
         declared[one.name] = union_of(declared[one.name], one) if one.name in declared else one
 
@@ -48,7 +51,7 @@ def differences(
 
 
 def _change(
-    fields: FieldChanges, declared: Schema, draft: Draft, answers: Answers, history: Sequence[MigrationStep]
+    fields: FieldChanges, declared: StoredSchema, draft: Draft, answers: Answers, history: Sequence[MigrationStep]
 ) -> None:
     fields.compare(declared)
     # Without all answers, the rules may lack their fields.
@@ -57,14 +60,14 @@ def _change(
         rules.compare(in_names_of(declared, fields.schema), history)
 
 
-def _note_on_table(new: Schema, undeclared: Sequence[Schema]) -> str:
+def _note_on_table(new: StoredSchema, undeclared: Sequence[StoredSchema]) -> str:
     for other in undeclared:
         if other.fields.keys() == new.fields.keys():
             return f'It does not get the rows of "{other.name}". A table cannot be renamed, but a Run step can copy it.'
     return "The prefix is fixed here, so it must be the same in all environments." if new.prefix else ""
 
 
-def _drop(tables: Mapping[str, Schema], draft: Draft) -> None:
+def _drop(tables: Mapping[str, StoredSchema], draft: Draft) -> None:
     gone = set()
     for one in reversed(_parents_first(tables)):
         for ref in one.refs:
@@ -75,7 +78,7 @@ def _drop(tables: Mapping[str, Schema], draft: Draft) -> None:
         gone.add(one.name)
 
 
-def _parents_first(tables: Mapping[str, Schema]) -> list[Schema]:
+def _parents_first(tables: Mapping[str, StoredSchema]) -> list[StoredSchema]:
     waiting, ordered = dict(tables), []
 
     def visit(name: str) -> None:

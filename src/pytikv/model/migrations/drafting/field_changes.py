@@ -18,7 +18,7 @@ from pytikv.model.schemas.fields import Field, Record, records_in, tag_in
 from pytikv.model.schemas.fit import field_for, in_names_of, layout_difference, rivals
 from pytikv.model.schemas.paths import records_along, retyped
 from pytikv.model.schemas.rules import Path
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import literal, one_line
 from pytikv.model.schemas.subtypes import includes, is_same, joined, renames_members
 from pytikv.model.schemas.text import file_value, type_text
@@ -54,7 +54,7 @@ _NARROWED: Final = (
 class FieldChanges:
     """Adds the steps for the fields of one table to a draft. `views` are all declarations of the table."""
 
-    def __init__(self, schema: Schema, draft: Draft, answers: Answers, views: Sequence[Schema]) -> None:
+    def __init__(self, schema: StoredSchema, draft: Draft, answers: Answers, views: Sequence[StoredSchema]) -> None:
         self.schema = schema
         """What the steps of `before` have made so far."""
         self.added: list[AddField] = []
@@ -64,7 +64,7 @@ class FieldChanges:
         self._views = views
         self._may_be_renamed: set[Path] = set()
 
-    def compare(self, declared: Schema) -> None:
+    def compare(self, declared: StoredSchema) -> None:
         """Add the steps. Raises SchemaError for what needs several releases, and collects the questions."""
         self._rename_and_drop(declared.record, ())
         difference = layout_difference(in_names_of(declared, self.schema), self.schema)

@@ -19,7 +19,7 @@ from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.paths import is_read
 from pytikv.model.schemas.rules import Path
-from pytikv.model.schemas.schema import OPTIONS, Schema
+from pytikv.model.schemas.schema import OPTIONS, StoredSchema
 from pytikv.model.schemas.values import typed
 from pytikv.model.storage import tuples
 from pytikv.model.storage.table_schema import IndexSchema
@@ -35,7 +35,9 @@ _NO_EFFECT: Final = (
 class RuleChanges:
     """Adds the steps for the rules of one table to a draft. `schema` has the new fields, and still the dropped ones."""
 
-    def __init__(self, schema: Schema, draft: Draft, added: Sequence[AddField], dropped: Sequence[DropField]) -> None:
+    def __init__(
+        self, schema: StoredSchema, draft: Draft, added: Sequence[AddField], dropped: Sequence[DropField]
+    ) -> None:
         self._schema = schema
         self._draft = draft
         self._added = added
@@ -47,14 +49,14 @@ class RuleChanges:
         self._dropped_constants = [step for step, field in fields.items() if _is_value(field.fill or field.missing)]
         """The dropped fields that have such a value in all rows of the new release."""
 
-    def compare(self, declared: Schema, history: Sequence[MigrationStep]) -> None:
+    def compare(self, declared: StoredSchema, history: Sequence[MigrationStep]) -> None:
         """Add the steps, for a declaration that has the schema's names. Raises SchemaError."""
         self._indexes(declared, history)
         self._checks(declared)
         self._references(declared)
         self._options(declared)
 
-    def _indexes(self, declared: Schema, history: Sequence[MigrationStep]) -> None:
+    def _indexes(self, declared: StoredSchema, history: Sequence[MigrationStep]) -> None:
         table, indexes = self._schema.name, dict(self._schema.indexes)
         for index in self._schema.indexes.values():
             if not rules.same_index(index, declared.indexes):
@@ -118,7 +120,7 @@ class RuleChanges:
                 "release's rows get until finish. Remove only that rule now, and drop the field in a later release"
             )
 
-    def _checks(self, declared: Schema) -> None:
+    def _checks(self, declared: StoredSchema) -> None:
         table, stored = self._schema.name, self._schema.checks
         for name, check in stored.items():
             if declared.checks.get(name) != check and self._read_by(rules.paths(check), self._dropped):
@@ -129,7 +131,7 @@ class RuleChanges:
             if stored.get(name) != check:
                 self._draft.add(Stage.TIGHTEN, AddCheck(table, name, check), _WAITS if name in stored else "")
 
-    def _references(self, declared: Schema) -> None:
+    def _references(self, declared: StoredSchema) -> None:
         table = self._schema.name
         for ref in self._schema.refs:
             if all(ref.fields != one.fields for one in declared.refs):
@@ -149,7 +151,7 @@ class RuleChanges:
             else:
                 self._draft.add(Stage.REFER, step, _NO_EFFECT)
 
-    def _options(self, declared: Schema) -> None:
+    def _options(self, declared: StoredSchema) -> None:
         for option in OPTIONS:
             old, new = getattr(self._schema, option), getattr(declared, option)
             if old == new:

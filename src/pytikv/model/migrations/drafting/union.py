@@ -11,7 +11,7 @@ from pytikv.model.migrations.drafting.alignment import aligned
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, Record, records_in
 from pytikv.model.schemas.fit import field_for, in_names_of, layout_difference
-from pytikv.model.schemas.schema import OPTIONS, Schema
+from pytikv.model.schemas.schema import OPTIONS, StoredSchema
 from pytikv.model.schemas.subtypes import conflict, joined
 from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.types import ANY, Type, map_records
@@ -19,7 +19,7 @@ from pytikv.model.schemas.values import Scope
 from pytikv.model.storage.table_schema import IndexSchema
 
 
-def union_of(first: Schema, second: Schema) -> Schema:
+def union_of(first: StoredSchema, second: StoredSchema) -> StoredSchema:
     """Return the fields and rules of both, with types that allow the values of both. Raises SchemaError."""
     both = first.with_record(_records(first, first.record, second.record, {})).replace(tag=first.tag or second.tag)
     second = in_names_of(second, both)
@@ -44,7 +44,7 @@ def with_free_name(index: IndexSchema, taken: Collection[str]) -> IndexSchema:
     return dataclasses.replace(index, name=name)
 
 
-def _indexes(first: Schema, second: Schema) -> dict[str, IndexSchema]:
+def _indexes(first: StoredSchema, second: StoredSchema) -> dict[str, IndexSchema]:
     both = dict(first.indexes)
     for index in second.indexes.values():
         others = {name: other for name, other in second.indexes.items() if other is not index}
@@ -56,14 +56,14 @@ def _indexes(first: Schema, second: Schema) -> dict[str, IndexSchema]:
     return both
 
 
-def _agreed(table: Schema, what: str, first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
+def _agreed(table: StoredSchema, what: str, first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
     for name, rule in first.items():
         if second.get(name, rule) != rule:
             raise table.error(f"its declarations differ in {what} {name!r}: make them equal, or leave it out of one")
     return {**first, **second}
 
 
-def _records(table: Schema, first: Record, second: Record, scope: Scope) -> Record:
+def _records(table: StoredSchema, first: Record, second: Record, scope: Scope) -> Record:
     both, scope = first, {**scope, first.name: first.type}
     for other in second.fields.values():
         field = field_for(other, first)
@@ -83,7 +83,7 @@ def _records(table: Schema, first: Record, second: Record, scope: Scope) -> Reco
     return both
 
 
-def _types(table: Schema, first: Field, second: Field, scope: Scope) -> Type:
+def _types(table: StoredSchema, first: Field, second: Field, scope: Scope) -> Type:
     # A class that does not say what a field holds leaves that to the others.
     if ANY in (first.type, second.type):
         return first.type or second.type

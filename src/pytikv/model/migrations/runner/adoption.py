@@ -18,7 +18,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.catalog import groups
-from pytikv.model.catalog.index_forms import Form, difference
+from pytikv.model.catalog.index_forms import IndexForm, difference
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.description.matching import TOP
@@ -37,7 +37,7 @@ from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.records.framing import Framing
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.fields import Field
-from pytikv.model.schemas.schema import FIELD_OPTIONS, Schema
+from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
@@ -61,7 +61,7 @@ class Past(NamedTuple):
     description: Description | None
 
 
-async def read_past(reader: Reader, schema: Schema) -> Past:
+async def read_past(reader: Reader, schema: StoredSchema) -> Past:
     """Read the catalog row and the description of a table. Raises SchemaError."""
     stored = await read_stored(reader, schema.place)
     return Past(CatalogRow.decode(await reader.get(schema.place.catalog_key)), stored.description if stored else None)
@@ -96,7 +96,7 @@ async def check_adoption(
     raise SchemaError(f"{step.migration} cannot adopt table {schema.name!r}, which is unchanged: {reason}. {advice}")
 
 
-def _warn_of_new_fields(schema: Schema, described: Description | None) -> None:
+def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> None:
     """Warn of required fields that no writer has had. A table without rows gives no other sign of them."""
     if described is None:
         return
@@ -112,7 +112,7 @@ def _warn_of_new_fields(schema: Schema, described: Description | None) -> None:
 
 
 async def _faults_of_rows(
-    db: AsyncTransactionClient, schema: Schema, past: Past, repair: MigrationStep | None, pace: Pace
+    db: AsyncTransactionClient, schema: StoredSchema, past: Past, repair: MigrationStep | None, pace: Pace
 ) -> str:
     """Describe the rows that prevent an adoption. Warn of those that only have to be corrected until `finish`."""
     now = (await db.current_timestamp()).datetime
@@ -145,7 +145,7 @@ def _least_demand(repair: MigrationStep | None) -> Demand:
 # --- the catalog row and the description ------------------------------------------------------------------------------
 
 
-def _differences(schema: Schema, past: Past) -> Iterator[str]:
+def _differences(schema: StoredSchema, past: Past) -> Iterator[str]:
     row, described = past
     yield from _of_keys(schema, row)
     yield from _of_links(schema, row)
@@ -157,7 +157,7 @@ def _differences(schema: Schema, past: Past) -> Iterator[str]:
         yield f"it leaves out the field {name!r}"
 
 
-def _of_keys(schema: Schema, row: CatalogRow) -> Iterator[str]:
+def _of_keys(schema: StoredSchema, row: CatalogRow) -> Iterator[str]:
     declaration = shared_rows(schema).catalog.declaration
     compare = functools.partial(difference, has_field=schema.fields.__contains__, renamed=row.renamed)
     if row.rows and (change := compare(row.rows, declaration.rows)):
@@ -174,11 +174,11 @@ def _of_keys(schema: Schema, row: CatalogRow) -> Iterator[str]:
         yield f"the text keys of its index {name!r} belong to table {row.foreign[name]!r}"
 
 
-def _has_code(form: Form) -> bool:
+def _has_code(form: IndexForm) -> bool:
     return bool(form.get("partial") or form.get("computed"))
 
 
-def _of_links(schema: Schema, row: CatalogRow) -> Iterator[str]:
+def _of_links(schema: StoredSchema, row: CatalogRow) -> Iterator[str]:
     declared = [link_of(schema, ref) for ref in schema.refs]
     for link in row.links_of(schema.place):
         own = link.among(declared)
@@ -189,7 +189,7 @@ def _of_links(schema: Schema, row: CatalogRow) -> Iterator[str]:
             yield f"the reference of {link.name!r} has on_delete={link.on_delete!r} in the store"
 
 
-def _of_description(schema: Schema, described: Description) -> Iterator[str]:
+def _of_description(schema: StoredSchema, described: Description) -> Iterator[str]:
     fields = _fields_for(schema, described)
     if described.codec != schema.codec:
         yield f"the rows have the codec {described.codec!r}"
@@ -207,7 +207,7 @@ def _of_description(schema: Schema, described: Description) -> Iterator[str]:
             yield f"the field {name!r} has the type {described.type_text(stored)} in the store, and {reason}"
 
 
-def _fields_for(schema: Schema, described: Description) -> dict[str, Field]:
+def _fields_for(schema: StoredSchema, described: Description) -> dict[str, Field]:
     """Return the fields of a schema by their names in a description."""
     own = {name: field for field in schema.fields.values() for name in field.stored_names}
     return {name: own[field.stored_name] for name, field in described.fields.items() if field.stored_name in own}
@@ -222,7 +222,7 @@ class EarlierRows:
     The values must also meet the `demand`, unless the row has expired by `now`. Nobody could correct such a row.
     """
 
-    def __init__(self, schema: Schema, past: Past, demand: Demand, now: datetime.datetime | None = None) -> None:
+    def __init__(self, schema: StoredSchema, past: Past, demand: Demand, now: datetime.datetime | None = None) -> None:
         row, described = past
         self._schema = schema
         self._rows = shared_rows(schema)

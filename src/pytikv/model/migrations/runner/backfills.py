@@ -30,7 +30,7 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.writing.stepwise import StepwiseChange
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas.fields import Record, definitions_in
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record, kind_of
 from pytikv.model.schemas.values import typed
 from pytikv.model.storage.dispatch import on_whole_table
@@ -79,7 +79,7 @@ def _with_fills(type_: Type, value: Any) -> Any:
 class _OnDicts:
     """Gives the generated structs of a table to a function that takes dicts."""
 
-    def __init__(self, function: Function, schema: Schema) -> None:
+    def __init__(self, function: Function, schema: StoredSchema) -> None:
         self._function = function
         self._fixed = {*schema.key_fields, schema.revision, schema.updated}
         self._filled = {name: field.type for name, field in schema.fields.items() if _has_fills(field.type)}
@@ -132,7 +132,7 @@ class BackfillJob:
         self._name = _job_name(task.job)
 
     async def run(
-        self, schema: Schema, function: Function, keeps_updated: bool, pace: Pace, on_progress: OnProgress | None
+        self, schema: StoredSchema, function: Function, keeps_updated: bool, pace: Pace, on_progress: OnProgress | None
     ) -> Progress:
         """Start or continue the job. Raises what the function raises, the errors of writes, and JobCancelled."""
         snapshot = await self._db.snapshot()

@@ -20,16 +20,16 @@ from pytikv.model.catalog.transitions import claim
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, TableRecord
 from pytikv.model.migrations.runner.scans import shared_rows
 from pytikv.model.migrations.runner.state import State
-from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.storage.place import Place
 
 
-def parent_of(schema: Schema, ref: Reference) -> Place:
+def parent_of(schema: StoredSchema, ref: Reference) -> Place:
     """Return the table that a reference leads to. It may belong to another folder, or to none."""
     return Place(ref.parent, schema.prefix if ref.parent_prefix is None else ref.parent_prefix, is_text=False)
 
 
-def link_of(schema: Schema, ref: Reference, parent: CatalogRow | None = None) -> Link:
+def link_of(schema: StoredSchema, ref: Reference, parent: CatalogRow | None = None) -> Link:
     """Return a reference as the catalog has it. Without the parent's row, it only serves to find the stored link."""
     key = parent.rows if parent else {}
     descending = tuple(part.startswith("-") for part in key.get("fields", ()))
@@ -38,7 +38,7 @@ def link_of(schema: Schema, ref: Reference, parent: CatalogRow | None = None) ->
     return Link(schema.place, ref.fields, names, target, ref.on_delete)
 
 
-def is_complete(schema: Schema, record: TableRecord, rows: Mapping[Place, CatalogRow]) -> bool:
+def is_complete(schema: StoredSchema, record: TableRecord, rows: Mapping[Place, CatalogRow]) -> bool:
     """Tell whether the catalog has exactly the indexes and references of a schema, and all are ready."""
     row = rows[schema.place]
     if row.closed:
@@ -62,7 +62,7 @@ class CatalogEdit:
     def __init__(self, txn: AsyncTransaction) -> None:
         self._txn = txn
         self._rows: dict[Place, CatalogRow] = {}
-        self._created: dict[Place, Schema] = {}
+        self._created: dict[Place, StoredSchema] = {}
 
     async def _row(self, place: Place) -> CatalogRow:
         return self._rows.get(place) or CatalogRow.decode(await self._txn.get(place.catalog_key))
@@ -95,7 +95,7 @@ class CatalogEdit:
             await self._lock_out(row, place)
         await write_schema(self._txn, row, schema)
 
-    async def _create(self, schema: Schema, declaration: Declaration, *, is_closed: bool) -> CatalogRow:
+    async def _create(self, schema: StoredSchema, declaration: Declaration, *, is_closed: bool) -> CatalogRow:
         """Start a new row. The table may have one from a query, or from before the steps that it was closed for."""
         await claim(self._txn, declaration.schema, schema.indexes)
         children = self._rows[schema.place].children
@@ -127,7 +127,7 @@ class CatalogEdit:
                 await self._link(schema, ref)
         await self._txn.batch_put({place.catalog_key: row.encode() for place, row in self._rows.items()})
 
-    async def _link(self, schema: Schema, ref: Reference) -> None:
+    async def _link(self, schema: StoredSchema, ref: Reference) -> None:
         place, now = parent_of(schema, ref), int(self._txn.start_ts)
         parent = await self._row(place)
         if not parent.rows:
@@ -152,7 +152,7 @@ def _share_forms(row: CatalogRow, declaration: Declaration) -> None:
             row.forms[name] = form
 
 
-def _replace_forms(row: CatalogRow, declaration: Declaration, schema: Schema) -> None:
+def _replace_forms(row: CatalogRow, declaration: Declaration, schema: StoredSchema) -> None:
     row.rows = {**row.rows, **declaration.rows}
     row.forms |= {name: form for name, form in declaration.forms.items() if name in row.indexes}
     renamed = [link_of(schema, ref) for ref in schema.refs]

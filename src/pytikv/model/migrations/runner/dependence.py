@@ -25,7 +25,7 @@ from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropCheck
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schemas.evolution import check_schema
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 
 
 def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collection[int]) -> Iterator[tuple[Task, int]]:
@@ -45,12 +45,12 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
         yield from _blockers_in_schemas(_schemas_in(state), due, opening)
 
 
-def schemas_after(state: State, due: Sequence[Task]) -> dict[str, Schema]:
+def schemas_after(state: State, due: Sequence[Task]) -> dict[str, StoredSchema]:
     """Return the schemas, by the names of their tables, when some tasks have run in the order of their files."""
     return _Trial(_schemas_in(state), _by_file(_steps_among(due))).schemas
 
 
-def _schemas_in(state: State) -> dict[str, Schema]:
+def _schemas_in(state: State) -> dict[str, StoredSchema]:
     return {place.name: schema_before(state, place).without_announcements() for place in state.schemas}
 
 
@@ -125,7 +125,7 @@ def _has_release(folder: Folder, state: State, task: Task) -> bool:
 
 
 def _blockers_in_schemas(
-    schemas: Mapping[str, Schema], due: Sequence[Task], opening: Collection[int]
+    schemas: Mapping[str, StoredSchema], due: Sequence[Task], opening: Collection[int]
 ) -> Iterator[tuple[Task, int]]:
     """Yield the steps that block the first file for which the order matters."""
     steps = _steps_among(due)
@@ -137,7 +137,7 @@ def _blockers_in_schemas(
             return
 
 
-def _needed_by(schemas: Mapping[str, Schema], steps: Sequence[Task], file: int) -> list[Task]:
+def _needed_by(schemas: Mapping[str, StoredSchema], steps: Sequence[Task], file: int) -> list[Task]:
     """Return the last step that must be finished before a file is applied, after any drops that it needs too."""
     wanted = _Trial(schemas, _by_file(steps))
 
@@ -164,7 +164,7 @@ class _Trial:
     A store that skips steps may have faults in any order, so they only count in a comparison.
     """
 
-    def __init__(self, schemas: Mapping[str, Schema], deployments: Iterable[Sequence[Task]]) -> None:
+    def __init__(self, schemas: Mapping[str, StoredSchema], deployments: Iterable[Sequence[Task]]) -> None:
         self.schemas = dict(schemas)
         self.faults: set[tuple[str, str]] = set()
         for tasks in deployments:
@@ -211,7 +211,7 @@ class _Trial:
         elif table in self.schemas:
             self._change(task, self.schemas[table])
 
-    def _change(self, task: Task, schema: Schema) -> None:
+    def _change(self, task: Task, schema: StoredSchema) -> None:
         step = step_for(schema, task)
         if step.deletes == "table":
             del self.schemas[schema.name]

@@ -13,7 +13,7 @@ from pytikv.model.description.stored_form import decode, fields_in
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError
 from pytikv.model.schemas.fields import Field, Record, by_name, records_in
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.types import Type, is_record, map_records
 from pytikv.model.schemas.values import REQUIRED, fault_of
 
@@ -23,7 +23,7 @@ _EARLIER_DEFAULT: Final = "that field needs its earlier default as missing="
 class EarlierDefaults:
     """Compares the missing values of a schema with the defaults of the classes that have written the table."""
 
-    def __init__(self, schema: Schema, row: CatalogRow, described: Description | None) -> None:
+    def __init__(self, schema: StoredSchema, row: CatalogRow, described: Description | None) -> None:
         # A class that was never applied may have added a field.
         forms = filter(None, (one.get("description") for one in row.stored_facts.get("classes", ())))
         unapplied = [decode(json.dumps(form).encode(), schema.place).description for form in forms]

@@ -22,7 +22,7 @@ from pytikv.model.migrations.steps.data import Run
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schemas import stored_form
 from pytikv.model.schemas.evolution import check_schema
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.place import Place
 
 K = TypeVar("K")
@@ -64,7 +64,7 @@ def work_of(state: State, task: Task) -> RowWork:
     return step_for(schema, task).work(schema)
 
 
-def step_for(schema: Schema, task: Task) -> MigrationStep:
+def step_for(schema: StoredSchema, task: Task) -> MigrationStep:
     """Return the step of a task, with the names that its fields have in a schema."""
     assert task.step is not None
     return task.step.in_names_of(schema)
@@ -87,7 +87,7 @@ def begun(folder: Folder, state: State, task: Task, now: int) -> State:
     return state
 
 
-def schema_before(state: State, place: Place) -> Schema:
+def schema_before(state: State, place: Place) -> StoredSchema:
     """Return the schema of a table without its running step."""
     running = state.records[place].running
     return state.schemas[place] if running is None else stored_form.decode(running.schema_before.encode(), place)

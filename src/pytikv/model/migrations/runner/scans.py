@@ -15,14 +15,14 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
-from pytikv.jobs.parts import Label, Part
+from pytikv.jobs.parts import JobPart, Label
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.binding import rows_of
 from pytikv.model.migrations.runner.members import nested_records, surplus_in
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas import stored_form
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.place import Place
@@ -49,7 +49,7 @@ class Scan(TableJob):
     def __init__(
         self,
         db: AsyncTransactionClient,
-        schema: Schema,
+        schema: StoredSchema,
         make_test: Callable[[], RowTest],
         pace: Pace,
         on_progress: OnProgress | None,
@@ -66,7 +66,7 @@ class Scan(TableJob):
         place, rows = self._schema.place, self._layout.ranges(None)
         faults: list[str] = []
 
-        async def finish(job: Job, parts: list[Part]) -> None:
+        async def finish(job: Job, parts: list[JobPart]) -> None:
             # The rows may have been corrected during an interruption.
             doubted = [part for part in parts if part.counts.get("changed")]
             spans = sorted(span for part in doubted for span in Within(rows, part.start, part.end))
@@ -116,7 +116,9 @@ class Scan(TableJob):
 class Purge(TableJob):
     """Deletes the values of dropped fields. No program reads them, so revisions and `updated` stay as they are."""
 
-    def __init__(self, db: AsyncTransactionClient, schema: Schema, pace: Pace, on_progress: OnProgress | None) -> None:
+    def __init__(
+        self, db: AsyncTransactionClient, schema: StoredSchema, pace: Pace, on_progress: OnProgress | None
+    ) -> None:
         super().__init__(db, shared_rows(schema), pace, on_progress)
         self._dropped = {one.stored_name for one in schema.dropped}
         self._nested = {
@@ -164,7 +166,7 @@ class Purge(TableJob):
 # Share the rows of a schema, which take milliseconds to make. A test suite applies the same folder for each test.
 
 
-def shared_rows(schema: Schema) -> Rows[Any]:
+def shared_rows(schema: StoredSchema) -> Rows[Any]:
     """Like `rows_of`, with one object for equal schemas."""
     return _rows_at(schema.place, stored_form.encode(schema))
 

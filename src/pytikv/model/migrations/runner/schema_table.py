@@ -6,12 +6,12 @@ from typing import Any
 
 from pytikv.model.managed.binding import rows_of
 from pytikv.model.queries.per_table import Queries
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.table import Table
 
 
 class _SchemaTable(Table[Any]):
-    def __init__(self, schema: Schema, keeps_updated: bool) -> None:
+    def __init__(self, schema: StoredSchema, keeps_updated: bool) -> None:
         self._arguments = (schema, keeps_updated)
         self.rows = rows_of(schema, keeps_updated=keeps_updated)
         self.schema = self.rows.schema
@@ -27,6 +27,6 @@ class _SchemaTable(Table[Any]):
         return f"table {self.name!r}", self.rows.catalog.rules.digest()
 
 
-def table_of(schema: Schema, keeps_updated: bool = False) -> Table[Any]:
+def table_of(schema: StoredSchema, keeps_updated: bool = False) -> Table[Any]:
     """Return a table with the `rows_of` a schema. It can be pickled, and does not count as a declaration."""
     return _SchemaTable(schema, keeps_updated)

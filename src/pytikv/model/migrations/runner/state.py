@@ -8,7 +8,7 @@ from typing import Any
 
 from pytikv.model.migrations.runner.records import FolderRecord, TableRecord, file_of
 from pytikv.model.migrations.runner.tasks import Folder, Task
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.place import Place
 
 
@@ -29,7 +29,7 @@ class State:
 
     folder: FolderRecord
     records: Mapping[Place, TableRecord]
-    schemas: Mapping[Place, Schema]
+    schemas: Mapping[Place, StoredSchema]
     restored: int = 0
     existing: frozenset[Place] = frozenset()
     incomplete: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
@@ -97,7 +97,7 @@ class State:
         """Return a state in which a table's record has other attributes."""
         return self.replace(records={**self.records, place: self.records[place].replace(**changes)})
 
-    def with_schema(self, schema: Schema) -> State:
+    def with_schema(self, schema: StoredSchema) -> State:
         """Return a state in which a table has this schema."""
         if self.schemas.get(schema.place) == schema:
             return self

@@ -29,7 +29,7 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
@@ -114,7 +114,7 @@ async def _unreadable_rows(db: AsyncTransactionClient, state: State, tasks: Sequ
 class _ReadableRows:
     """A `RowTest`: one field has its type, unless the row has expired. No read returns such a row."""
 
-    def __init__(self, schema: Schema, field: str, now: datetime.datetime) -> None:
+    def __init__(self, schema: StoredSchema, field: str, now: datetime.datetime) -> None:
         self._constraints = Constraints(schema.replace(checks={}), [field])
         self._stored = shared_rows(schema).stored
         self._expires = schema.expires
@@ -142,7 +142,7 @@ _SAMPLE_BYTES: Final = 256 << 10
 _PAGE_ROWS: Final = 100
 
 
-def misfit(table: AnyTable, schemas: Mapping[Place, Schema]) -> str:
+def misfit(table: AnyTable, schemas: Mapping[Place, StoredSchema]) -> str:
     """Return why a table would not work with its schema, or an empty text."""
     if table.schema.place not in schemas:
         return f"table {table.schema.name!r}: it was dropped"

@@ -30,7 +30,7 @@ from pytikv.model.migrations.steps.base import RowWork
 from pytikv.model.migrations.steps.data import Backfill
 from pytikv.model.migrations.steps.references import AddReference
 from pytikv.model.migrations.steps.rules import AddIndex
-from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.tuples import prefix_range
@@ -45,7 +45,7 @@ from pytikv.transfer.escape import escape
 NO_ROWS: Final = Progress(0, 0, None)
 
 
-def _constraints_of(schema: Schema) -> RowTest:
+def _constraints_of(schema: StoredSchema) -> RowTest:
     check = Constraints(schema).check_stored
     return lambda row: check(row.values)
 
@@ -186,7 +186,7 @@ class Work:
             )
         return link_of(self._schema, ref, parent)
 
-    async def _keep_only(self, schema: Schema) -> Progress:
+    async def _keep_only(self, schema: StoredSchema) -> Progress:
         """Take the links and indexes out of use that a schema does not have, and delete their entries."""
         row, progress = await self._catalog_row(schema.place), NO_ROWS
         kept = [link_of(schema, ref) for ref in schema.refs]

@@ -17,7 +17,7 @@ import json
 from collections.abc import Mapping
 from typing import Any, ClassVar, Literal, NamedTuple, Self
 
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import Source
 from pytikv.model.storage.table_schema import check_name
 
@@ -67,7 +67,7 @@ class MigrationStep(abc.ABC):
     narrowed_field = ""
     """The field of the row in which its release cannot read all values that were allowed, once it is `placed`."""
 
-    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+    def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
         """Return a copy that knows its file. `schemas` are what the steps before it have made."""
         return self._with(migration=migration)
 
@@ -76,7 +76,7 @@ class MigrationStep(abc.ABC):
         vars(step).update(attributes)
         return step
 
-    def in_names_of(self, schema: Schema) -> Self:
+    def in_names_of(self, schema: StoredSchema) -> Self:
         """Return the step for a schema in which later files have renamed its fields while it waited."""
         return self
 
@@ -91,7 +91,7 @@ class MigrationStep(abc.ABC):
         return self.deletes in ("field", "table")
 
     @abc.abstractmethod
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         """Return what it needs if the table has this schema."""
 
     @property
@@ -109,21 +109,21 @@ class MigrationStep(abc.ABC):
     def content(self) -> Any:
         """Return its arguments, other than the tables, as JSON."""
 
-    def check(self, schema: Schema) -> None:  # noqa: B027 (most steps have nothing to add)
+    def check(self, schema: StoredSchema) -> None:  # noqa: B027 (most steps have nothing to add)
         """Raise SchemaError for a mistake in the files that `apply` tolerates, because a store may skip a step."""
 
-    def check_waiting(self, schema: Schema) -> None:  # noqa: B027 (likewise)
+    def check_waiting(self, schema: StoredSchema) -> None:  # noqa: B027 (likewise)
         """Raise SchemaError if the release with this step could not work under a schema that announces it."""
 
-    def announce(self, schema: Schema) -> Schema:
+    def announce(self, schema: StoredSchema) -> StoredSchema:
         """Return the schema while the step waits."""
         return schema
 
-    def enforce(self, schema: Schema) -> Schema:
+    def enforce(self, schema: StoredSchema) -> StoredSchema:
         """Return the schema while the rows are checked."""
         return schema
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         """Return the schema after the step. Raises SchemaError."""
         return schema
 

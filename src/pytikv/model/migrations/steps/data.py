@@ -11,7 +11,7 @@ from pytikv.jobs.source_modules import source_of
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.definitions import field_names
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.table_schema import check_name
 
 OWN_FILE: Final = (
@@ -69,7 +69,7 @@ class Backfill(DataStep):
         self.table = table
         self.keep_updated = keep_updated
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.BACKFILL
 
     def __str__(self) -> str:
@@ -85,7 +85,7 @@ class Run(DataStep):
     def __init__(self, function: Callable[..., object], tables: str | Sequence[str]) -> None:
         super().__init__(function, field_names(tables))
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.CALL
 
     def is_recorded_as(self, text: str) -> bool:
@@ -110,7 +110,7 @@ class Cancel(MigrationStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.NONE
 
     def cancels(self, earlier: MigrationStep) -> bool:

@@ -15,7 +15,7 @@ from pytikv.model.schemas import paths, rules
 from pytikv.model.schemas.evolution import conversion_reason
 from pytikv.model.schemas.fields import Dropped, Field, Record, records_in
 from pytikv.model.schemas.hints import with_implied_missing
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.subtypes import conflict, includes, joined, renames_members
 from pytikv.model.schemas.text import field_options, type_source, type_text
@@ -38,7 +38,7 @@ class FieldStep(SchemaStep):
     def touches(self) -> frozenset[Subject]:
         return self._subjects("field", self.path[0])
 
-    def in_names_of(self, schema: Schema) -> Self:
+    def in_names_of(self, schema: StoredSchema) -> Self:
         if self._names_present_field:
             path = paths.present_names(schema.record, self.path)
         else:
@@ -52,40 +52,40 @@ class FieldStep(SchemaStep):
     def _call(self, *arguments: Source, **keywords: Source) -> Source:
         return call(type(self).__name__, literal(self.table), literal(self.name), *arguments, **keywords)
 
-    def _records(self, schema: Schema) -> list[Record]:
+    def _records(self, schema: StoredSchema) -> list[Record]:
         """Return the records around the field. The last is its own."""
         with _naming(schema):
             return paths.records_along(schema.record, self.path[:-1])
 
-    def field_in(self, schema: Schema) -> Field:
+    def field_in(self, schema: StoredSchema) -> Field:
         """Return the field. Raises SchemaError."""
         with _naming(schema):
             return paths.field_in(self._records(schema)[-1], self.path[-1])
 
-    def _exists(self, schema: Schema) -> bool:
+    def _exists(self, schema: StoredSchema) -> bool:
         try:
             self.field_in(schema)
         except SchemaError:
             return False
         return True
 
-    def _with_record(self, schema: Schema, record: Record) -> Schema:
+    def _with_record(self, schema: StoredSchema, record: Record) -> StoredSchema:
         return schema.with_record(paths.with_record_at(schema.record, self.path[:-1], record))
 
-    def _with_field(self, schema: Schema, field: Field, **changes: Any) -> Schema:
+    def _with_field(self, schema: StoredSchema, field: Field, **changes: Any) -> StoredSchema:
         record = self._records(schema)[-1].with_field(self.path[-1], dataclasses.replace(field, **changes))
         return self._with_record(schema, record)
 
 
 @contextlib.contextmanager
-def _naming(schema: Schema) -> Iterator[None]:
+def _naming(schema: StoredSchema) -> Iterator[None]:
     try:
         yield
     except paths.NoSuchFieldError as error:
         raise schema.error(str(error)) from None
 
 
-def check_free(schema: Schema, record: Record, name: str) -> None:
+def check_free(schema: StoredSchema, record: Record, name: str) -> None:
     """Raise SchemaError if a field of a record answers to a name."""
     if record.find(name):
         raise schema.error(f"the name {name!r} is taken. It is free after the `finish` that drops or renames its field")
@@ -123,14 +123,14 @@ class AddField(FieldStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.NONE if self.enforce(schema) == schema else RowWork.SCAN
 
-    def enforce(self, schema: Schema) -> Schema:
+    def enforce(self, schema: StoredSchema) -> StoredSchema:
         # Rows may already have the field as an extra one, with any type.
         return self.apply(schema) if schema.has_extras else schema
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         if self.cancelled and self._exists(schema):
             kept = self.field_in(schema)
             return self._with_field(schema, kept, missing=kept.missing or self.field.missing, fill=())
@@ -140,7 +140,7 @@ class AddField(FieldStep):
         stored_name = records[-1].free_stored_name(self.field.stored_name)
         return self._with_field(schema, self.field, type=type_, stored_name=stored_name)
 
-    def check(self, schema: Schema) -> None:
+    def check(self, schema: StoredSchema) -> None:
         check_free(schema, self._records(schema)[-1], self.field.name)
         try:
             json.dumps(self.field.missing, allow_nan=schema.codec != "json")
@@ -195,7 +195,7 @@ class AlterField(FieldStep):
         self.type = definitions.checked_type(type)
         self.may_be_absent = may_be_absent
 
-    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+    def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
         step = super().placed(migration, schemas)
         step.replaced = self.field_in(schemas[self.table]).type
         step.narrows = includes(step.replaced, self.type)
@@ -207,42 +207,42 @@ class AlterField(FieldStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.NONE if self.enforce(schema) == schema else RowWork.SCAN
 
-    def _type_in(self, schema: Schema) -> Type:
+    def _type_in(self, schema: StoredSchema) -> Type:
         known = {record.name: record.type for record in records_in(self.field_in(schema).type)}
         return definitions.with_records(self.type, known, [record.name for record in self._records(schema)])
 
-    def check(self, schema: Schema) -> None:
+    def check(self, schema: StoredSchema) -> None:
         field = self.field_in(schema)
         for name in {one.name for one in records_in(self.type)} & {one.name for one in records_in(field.type)}:
             raise schema.error(f'write Record("{name}"), and change its fields by steps on "{self.name}.FIELD"')
         if reason := conversion_reason(schema, self.path, field.type, self._type_in(schema)):
             raise schema.error(reason)
 
-    def check_waiting(self, schema: Schema) -> None:
+    def check_waiting(self, schema: StoredSchema) -> None:
         if self._exists(schema) and (reason := conflict(self.field_in(schema).type, self.type)):
             raise schema.error(f"the new release could neither read nor write {self.name!r}: {reason}")
 
-    def announce(self, schema: Schema) -> Schema:
+    def announce(self, schema: StoredSchema) -> StoredSchema:
         # An earlier step of `after` may add the field.
         if not self._exists(schema):
             return schema
         return self._with_field(schema, self.field_in(schema), announced=outline(self.type))
 
-    def enforce(self, schema: Schema) -> Schema:
+    def enforce(self, schema: StoredSchema) -> StoredSchema:
         field, type_ = self.field_in(schema), self._type_in(schema)
         if includes(type_, field.type) and (self.may_be_absent or not field.may_be_absent):
             return schema
         wide = self._with_field(schema, field, type=joined(field.type, type_))
         return self._with_writable(wide, self.apply(schema).fields[self.path[0]].type)
 
-    def _with_writable(self, schema: Schema, type_: Type | None) -> Schema:
+    def _with_writable(self, schema: StoredSchema, type_: Type | None) -> StoredSchema:
         outer = dataclasses.replace(schema.fields[self.path[0]], writable=type_)
         return schema.with_record(schema.record.with_field(outer.name, outer))
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         field = paths.retyped(self.field_in(schema), self._type_in(schema))
         # `writable` cannot say that a row must have the field, so only a nested field stops being absent.
         may_be_absent = self.may_be_absent or (field.may_be_absent and len(self.path) == 1)
@@ -289,14 +289,14 @@ class SetMissing(FieldStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.NONE
 
-    def check(self, schema: Schema) -> None:
+    def check(self, schema: StoredSchema) -> None:
         if not self.field_in(schema).is_required:
             raise schema.error(f"rows may lack {self.name!r}, so this would change their values: use a Backfill")
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         field = self.field_in(schema)
         # A later file may have cancelled the step that makes it required.
         if not field.is_required:
@@ -327,7 +327,7 @@ class DropField(FieldStep):
         super().__init__(table, name)
         self.fill = fill
 
-    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+    def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
         step = super().placed(migration, schemas)
         step.dropped = self.field_in(schemas[self.table])
         return step
@@ -336,16 +336,16 @@ class DropField(FieldStep):
     def deletes(self) -> Deletion:
         return "field"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.WAIT
 
-    def check_fill(self, schema: Schema) -> None:
+    def check_fill(self, schema: StoredSchema) -> None:
         """Raise SchemaError if a class without the field cannot add rows under a schema that announces the step."""
         field = self.field_in(schema)
         if field.is_required and not field.fill:
             raise SchemaError("it is required, so give fill=, the value for the rows that the new release inserts")
 
-    def check_waiting(self, schema: Schema) -> None:
+    def check_waiting(self, schema: StoredSchema) -> None:
         if not self._exists(schema):
             return
         self.check_fill(schema)
@@ -358,18 +358,18 @@ class DropField(FieldStep):
         if paths.is_read(schema.record, self.path, columns):
             raise schema.error(f"a rule on {self.name!r} would refuse the rows that the new release inserts")
 
-    def announce(self, schema: Schema) -> Schema:
+    def announce(self, schema: StoredSchema) -> StoredSchema:
         if not self._exists(schema):
             return schema
         field = self.field_in(schema)
         fill = definitions.checked_value(field, "fill", self.fill)
         return self._with_field(schema, field, fill=fill, is_dropping=True)
 
-    def enforce(self, schema: Schema) -> Schema:
+    def enforce(self, schema: StoredSchema) -> StoredSchema:
         # Until its lease ends, a program with the field would read a default in a row that has lost the value.
         return self._with_field(schema, self.field_in(schema), is_closed=True)
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         field = self.field_in(schema)
         dropped = [Dropped(field.name, one, field.group) for one in (field.stored_name, *field.older_stored_names)]
         return self._with_record(schema, self._records(schema)[-1].with_field(field.name, None).with_dropped(*dropped))

@@ -9,17 +9,17 @@ from typing import Any, Self
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
 from pytikv.model.migrations.steps.data import Run
-from pytikv.model.schemas.schema import Reference, Schema
+from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.stored_form import reference_json
 from pytikv.model.schemas.text import names_source, reference_arguments
 
 
-def _with_ending(schema: Schema, ref: Reference) -> Schema:
+def _with_ending(schema: StoredSchema, ref: Reference) -> StoredSchema:
     return schema if ref.on_delete == "restrict" else schema.with_announced("ending_refs", ref)
 
 
-def _without_reference(schema: Schema, fields: tuple[str, ...]) -> Schema:
+def _without_reference(schema: StoredSchema, fields: tuple[str, ...]) -> StoredSchema:
     for ref in schema.announced.ending_refs:
         if ref.fields == fields:
             schema = schema.without_announced("ending_refs", ref)
@@ -41,14 +41,14 @@ class AddReference(SchemaStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.LINK
 
     @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("field", *self.fields)
 
-    def in_names_of(self, schema: Schema) -> Self:
+    def in_names_of(self, schema: StoredSchema) -> Self:
         fields = tuple(map(schema.present_name, self.fields))
         return self._with(fields=fields, reference=self.reference._replace(fields=fields))
 
@@ -56,18 +56,18 @@ class AddReference(SchemaStep):
         # The deletes of a `Run` would follow the other rule.
         return isinstance(function, Run)
 
-    def announce(self, schema: Schema) -> Schema:
+    def announce(self, schema: StoredSchema) -> StoredSchema:
         for ref in schema.refs:
             # A release that moves the children to another parent still wants the old rule for the old parent.
             if ref != self.reference and ref._replace(on_delete=self.reference.on_delete) == self.reference:
                 schema = _with_ending(schema, ref)
         return schema.with_announced("refs", self.reference)
 
-    def enforce(self, schema: Schema) -> Schema:
+    def enforce(self, schema: StoredSchema) -> StoredSchema:
         # Deletes follow the replaced rule until the catalog row has the new one, so it is still ending.
         return functools.reduce(_with_ending, schema.announced.ending_refs, self.apply(schema))
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         schema = _without_reference(schema, self.fields).without_announced("refs", self.reference)
         return schema.replace(refs=tuple(sorted([*schema.refs, self.reference])))
 
@@ -101,10 +101,10 @@ class DropReference(SchemaStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.REMOVE
 
-    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+    def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
         step, schema = super().placed(migration, schemas), schemas[self.table]
         step.dropped = next(ref for ref in schema.refs if ref.fields == self.fields)
         indexes = [name for name, index in schema.indexes.items() if index.fields[: len(self.fields)] == self.fields]
@@ -117,24 +117,24 @@ class DropReference(SchemaStep):
     def touches(self) -> frozenset[Subject]:
         return self._subjects("field", *self.fields)
 
-    def in_names_of(self, schema: Schema) -> Self:
+    def in_names_of(self, schema: StoredSchema) -> Self:
         return self._with(fields=tuple(map(schema.present_name, self.fields)))
 
     def prepares(self, function: MigrationStep) -> bool:
         # The deletes of a `Run` would follow the other rule.
         return isinstance(function, Run)
 
-    def check(self, schema: Schema) -> None:
+    def check(self, schema: StoredSchema) -> None:
         if self.apply(schema) == schema:
             raise schema.error(f"it has no reference of {', '.join(self.fields)}")
 
-    def announce(self, schema: Schema) -> Schema:
+    def announce(self, schema: StoredSchema) -> StoredSchema:
         for ref in schema.refs:
             if ref.fields == self.fields:
                 schema = _with_ending(schema, ref)
         return schema
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         return _without_reference(schema, self.fields)
 
     def cancels(self, earlier: MigrationStep) -> bool:

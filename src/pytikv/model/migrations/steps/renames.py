@@ -9,7 +9,7 @@ from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, Subject
 from pytikv.model.migrations.steps.fields import AlterField, FieldStep, SetMissing, check_free
 from pytikv.model.schemas import paths
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import Source, literal
 from pytikv.model.schemas.types import ANY
 
@@ -25,7 +25,7 @@ class RenameField(FieldStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.NONE
 
     @property
@@ -34,7 +34,7 @@ class RenameField(FieldStep):
             return super().touches
         return self._subjects("field", self.name, self.new_name)
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         field = self.field_in(schema)
         # After a rollback, a field may get back the name that it still answers to.
         if self.new_name not in field.former_names:
@@ -83,10 +83,10 @@ class DropName(FieldStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.NONE
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         record, old = self._records(schema)[-1], self.path[-1]
         field = record.find(old)
         if field is None or field.name == old:

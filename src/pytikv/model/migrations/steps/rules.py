@@ -12,7 +12,7 @@ from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork,
 from pytikv.model.queries.language.rules import expression_of, index_as_data
 from pytikv.model.records.terms import Term
 from pytikv.model.schemas import paths, rules
-from pytikv.model.schemas.schema import Schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.text import expression_source, index_arguments
 from pytikv.model.storage.table_schema import NAME, Index, IndexSchema, Part, index_name
@@ -53,7 +53,7 @@ def _without(named: Mapping[str, T], name: str) -> dict[str, T]:
     return {key: value for key, value in named.items() if key != name}
 
 
-def _present_term(schema: Schema, term: Term) -> Term:
+def _present_term(schema: StoredSchema, term: Term) -> Term:
     return rules.moved(term, lambda path: paths.resolved(schema.record, path) or path)
 
 
@@ -69,7 +69,7 @@ class AddIndex(SchemaStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.BUILD
 
     @property
@@ -77,17 +77,17 @@ class AddIndex(SchemaStep):
         fields = [path[0] for path in rules.index_paths(self.index)]
         return self._subjects("index", self.index.name) | self._subjects("field", *fields)
 
-    def in_names_of(self, schema: Schema) -> Self:
+    def in_names_of(self, schema: StoredSchema) -> Self:
         return self._with(index=self.index.with_terms(functools.partial(_present_term, schema)))
 
-    def check(self, schema: Schema) -> None:
+    def check(self, schema: StoredSchema) -> None:
         if self.index.name in schema.indexes:
             raise schema.error(f"it has an index {self.index.name!r} already: give the new one another name")
 
-    def enforce(self, schema: Schema) -> Schema:
+    def enforce(self, schema: StoredSchema) -> StoredSchema:
         return self.apply(schema)
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         return schema.replace(indexes={**schema.indexes, self.index.name: self.index})
 
     def cancels(self, earlier: MigrationStep) -> bool:
@@ -116,7 +116,7 @@ class DropIndex(SchemaStep):
         super().__init__(table)
         self.name = name
 
-    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+    def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
         step = super().placed(migration, schemas)
         step.dropped = schemas[self.table].indexes[self.name]
         step.frees = AddIndex(self.table, step.dropped).touches
@@ -126,18 +126,18 @@ class DropIndex(SchemaStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.REMOVE
 
     @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("index", self.name)
 
-    def check(self, schema: Schema) -> None:
+    def check(self, schema: StoredSchema) -> None:
         if self.name not in schema.indexes:
             raise schema.error(f"it has no index {self.name!r}")
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         return schema.replace(indexes=_without(schema.indexes, self.name))
 
     def cancels(self, earlier: MigrationStep) -> bool:
@@ -169,26 +169,26 @@ class AddCheck(SchemaStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.NONE if self.enforce(schema) == schema else RowWork.SCAN
 
     @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("check", self.name) | self._subjects("field", *self.condition.fields)
 
-    def in_names_of(self, schema: Schema) -> Self:
+    def in_names_of(self, schema: StoredSchema) -> Self:
         return self._with(condition=self.condition.with_terms(functools.partial(_present_term, schema)))
 
-    def announce(self, schema: Schema) -> Schema:
+    def announce(self, schema: StoredSchema) -> StoredSchema:
         return schema.with_announced("checks", self.condition)
 
-    def enforce(self, schema: Schema) -> Schema:
+    def enforce(self, schema: StoredSchema) -> StoredSchema:
         checks = {**schema.checks, self.name: self.condition}
         if schema.checks.get(self.name, self.condition) != self.condition:
             checks.setdefault(self._replaced, schema.checks[self.name])
         return schema.replace(checks=checks)
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         schema = _with_check_dropped(self.enforce(schema), self._replaced)
         return schema.without_announced("checks", self.condition)
 
@@ -207,7 +207,7 @@ class AddCheck(SchemaStep):
         return f"add the check {self.name} of {self.table}"
 
 
-def _with_check_dropped(schema: Schema, name: str) -> Schema:
+def _with_check_dropped(schema: StoredSchema, name: str) -> StoredSchema:
     if name not in schema.checks:
         return schema
     dropped = tuple(sorted({*schema.dropped_checks, schema.checks[name]}, key=repr))
@@ -224,7 +224,7 @@ class DropCheck(SchemaStep):
         super().__init__(table)
         self.name = name
 
-    def placed(self, migration: str, schemas: Mapping[str, Schema]) -> Self:
+    def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
         step = super().placed(migration, schemas)
         opposite = AddCheck(self.table, self.name, schemas[self.table].checks[self.name])
         step.opposite, step.frees = opposite, opposite.touches
@@ -234,18 +234,18 @@ class DropCheck(SchemaStep):
     def deletes(self) -> Deletion:
         return "nothing"
 
-    def work(self, schema: Schema) -> RowWork:
+    def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.NONE
 
     @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("check", self.name)
 
-    def check(self, schema: Schema) -> None:
+    def check(self, schema: StoredSchema) -> None:
         if self.name not in schema.checks:
             raise schema.error(f"it has no check {self.name!r}")
 
-    def apply(self, schema: Schema) -> Schema:
+    def apply(self, schema: StoredSchema) -> StoredSchema:
         return _with_check_dropped(schema, self.name)
 
     def cancels(self, earlier: MigrationStep) -> bool:

@@ -140,7 +140,11 @@ def checked_group_order(types: FieldTypes[Any], given: Sequence[object]) -> tupl
 
 
 def order_of_groups(
-    types: FieldTypes[Any], query: Query, groups: Sequence[Part], totals: Collection[str], own: tuple[Part, ...] | None
+    types: FieldTypes[Any],
+    query: Query,
+    groups: Sequence[Part],
+    totals: Collection[str],
+    own: tuple[Part, ...] | None,
 ) -> tuple[Part, ...]:
     """Return the groups' `own` order, or else that of their query. Raises InvalidArgument for an unknown name."""
     by_field = {part.field: part for part in groups}

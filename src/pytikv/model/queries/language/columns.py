@@ -35,7 +35,7 @@ from pytikv.model.records.paths import Path, hint_of
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import FUNCTIONS, Term
 from pytikv.model.records.values import Subject, ValueType, names_of, owner_of
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.settings.strictness import warn_caller
 
 R = TypeVar("R")
@@ -456,7 +456,7 @@ def checked_text(kind: ValueType, text: object) -> str | bytes:
 class FieldTypes(Generic[R]):
     """The types of the fields and properties of one table, or of a class without a `schema`. Threads may share it."""
 
-    def __init__(self, schema: TableSchema | None, records: Records[R]) -> None:
+    def __init__(self, schema: DeclaredTable | None, records: Records[R]) -> None:
         indexes = schema.indexes.values() if schema else ()
         key_fields = schema.key_fields if schema else ()
         self.terms = frozenset(name for one in indexes for name in one.fields if not Term.parse(name).is_field)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pytikv.model.queries.language.conditions import Condition, separated
 from pytikv.model.records.terms import Term
-from pytikv.model.storage.table_schema import Part, TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable, Part
 
 
 class QueryWarning(UserWarning):
@@ -86,7 +86,7 @@ class Query(NamedTuple):
         """Whether it is a write with a limit, which takes any rows if no path has the order of the key."""
         return self.changes_rows and self.limit is not None and not (self.order or self.offset or self.takes_any_rows)
 
-    def may_exclude_rows(self, schema: TableSchema) -> bool:
+    def may_exclude_rows(self, schema: DeclaredTable) -> bool:
         """Tell whether the query has a condition that is not true by its form. A named partial index is one."""
         index = None if self.named is None else schema.indexes.get(self.named)
         if self.where is not None or (index is not None and index.where is not None):

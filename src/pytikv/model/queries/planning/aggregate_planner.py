@@ -18,7 +18,7 @@ from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.key_ranges import KEPT_BY_KEYS
 from pytikv.model.queries.planning.optimizer import Optimizer
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import ValueType
 from pytikv.model.rows.by_key import Rows
@@ -45,7 +45,7 @@ class AggregatePlanner(Generic[R]):
         rows: Rows[R],
         types: FieldTypes[R],
         planner: Optimizer[R],
-        plan: Plan,
+        plan: QueryPlan,
         query: Query,
         fields: tuple[str, ...],
         each: str | None = None,
@@ -70,7 +70,7 @@ class AggregatePlanner(Generic[R]):
         """Return the type of the values that are needed of a field."""
         return self._types.of_element(field) if field == self._each else self._types.of(field)
 
-    def is_as_narrow(self, plan: Plan) -> bool:
+    def is_as_narrow(self, plan: QueryPlan) -> bool:
         """Tell whether a plan searches all conditions that the query's own plan searches."""
         own = self._plan
         if plan.choices is not None:
@@ -85,7 +85,7 @@ class AggregatePlanner(Generic[R]):
 
     # --- all rows -----------------------------------------------------------------------------------------------------
 
-    def best(self) -> Plan:
+    def best(self) -> QueryPlan:
         """Return a plan that reads no rows if there is one. Its last fallback is the query's own plan."""
         best = self._plan
         if best.choices is not None:
@@ -101,7 +101,7 @@ class AggregatePlanner(Generic[R]):
             best = _before(plan, best)
         return best
 
-    def _by_other_indexes(self) -> Iterator[Plan]:
+    def _by_other_indexes(self) -> Iterator[QueryPlan]:
         for index in self._rows.schema.indexes.values():
             if not self._has_all_entries(index) or not {*index.fields, *index.covering}.intersection(self._fields):
                 continue
@@ -129,10 +129,10 @@ class AggregatePlanner(Generic[R]):
         read = {subject.field for condition in query.conditions for subject in condition.subjects()}
         return self._each is None or read.isdisjoint([self._each, Term.parse(self._each).field])
 
-    def _is_covered(self, plan: Plan) -> bool:
+    def _is_covered(self, plan: QueryPlan) -> bool:
         return projection_of(self._rows, plan, self.query).from_entries
 
-    def is_direct(self, plan: Plan) -> bool:
+    def is_direct(self, plan: QueryPlan) -> bool:
         """Tell whether each entry in the ranges of a plan counts once, and has all fields."""
         index = plan.index
         if index is None or plan.choices is not None or self.query.is_sliced:
@@ -143,7 +143,7 @@ class AggregatePlanner(Generic[R]):
             return False
         return projection_of(self._rows, plan, self.query._replace(fields=())).keys_only
 
-    def _is_held(self, plan: Plan, field: str) -> bool:
+    def _is_held(self, plan: QueryPlan, field: str) -> bool:
         return field != self._each and field in plan.facts.held and field in self._rows.records.fields
 
     def is_in_key(self, index: IndexSchema, field: str) -> bool:
@@ -161,7 +161,7 @@ class AggregatePlanner(Generic[R]):
 
     # --- one row ------------------------------------------------------------------------------------------------------
 
-    def ends(self, aggregates: Sequence[Aggregate]) -> list[tuple[Plan, Query]] | None:
+    def ends(self, aggregates: Sequence[Aggregate]) -> list[tuple[QueryPlan, Query]] | None:
         """Return a plan and a query for the one row that decides each aggregate. None unless all have such a row."""
         found = []
         for aggregate in aggregates:
@@ -195,7 +195,7 @@ class AggregatePlanner(Generic[R]):
         return self._reading(query, (field,))
 
 
-def _before(plan: Plan, fallback: Plan) -> Plan:
+def _before(plan: QueryPlan, fallback: QueryPlan) -> QueryPlan:
     return dataclasses.replace(plan, fallback=lambda: fallback)
 
 
@@ -220,7 +220,7 @@ class Projection(NamedTuple):
 RECORDS: Final = Projection(None)
 
 
-def projection_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bool = True) -> Projection:
+def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entries: bool = True) -> Projection:
     """Return what a query must read. `trusts_entries` is false if the reader may see entries that no row has."""
     if query.fields is None:
         return RECORDS
@@ -251,7 +251,7 @@ def projection_of(rows: Rows[R], plan: Plan, query: Query, *, trusts_entries: bo
     return Projection(_unique(fields + index.fields))
 
 
-def _are_exact(rows: Rows[R], plan: Plan, fields: tuple[str, ...]) -> bool:
+def _are_exact(rows: Rows[R], plan: QueryPlan, fields: tuple[str, ...]) -> bool:
     """Tell whether some fields, and those by which a plan finds its rows, are stored as the records have them."""
     if rows.has_exact_fields:
         return True
@@ -268,7 +268,7 @@ def needed_groups(rows: Rows[R], projection: Projection) -> list[str]:
     return [group for group in rows.groups_of(projection.fields) if group is not None]
 
 
-def may_drop_rows(rows: Rows[R], plan: Plan, query: Query) -> bool:
+def may_drop_rows(rows: Rows[R], plan: QueryPlan, query: Query) -> bool:
     """Tell whether the ranges of a plan may hold rows or entries that are not part of the result."""
     has_conditions = bool(plan.filters) or query.where is not None
     return has_conditions or plan.has_repeats or rows.schema.expires is not None

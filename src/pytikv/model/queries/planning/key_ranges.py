@@ -21,7 +21,7 @@ from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.queries.language.subqueries import Row, RowIn
 from pytikv.model.queries.language.values import equal_numbers, wider_bounds
 from pytikv.model.queries.planning.access_paths import AccessPath, Ties
-from pytikv.model.queries.planning.plans import IndexFacts, Plan, can_encode
+from pytikv.model.queries.planning.plans import IndexFacts, QueryPlan, can_encode
 from pytikv.model.queries.planning.positions import rank_of_value
 from pytikv.model.queries.planning.searches import FILTER, PartialIndexes, Search
 from pytikv.model.records.fields import has_records
@@ -88,7 +88,7 @@ class PlanBuilder(Generic[R]):
         covered = [name for name in index.covering if name in fields and not has_records(fields[name].hint)]
         return frozenset({*covered, *(one.subject.field for one in kept)}).difference([index.each])
 
-    def along(self, request: Request, path: AccessPath) -> Plan:
+    def along(self, request: Request, path: AccessPath) -> QueryPlan:
         """Put the values of a query into a path. Raises TooManyRanges, and RowError for a value that no key has."""
         query, searches, asks_subqueries, _, _ = request
         layout, index = self._layout, path.index
@@ -96,7 +96,7 @@ class PlanBuilder(Generic[R]):
         served = list(map(searches.__getitem__, path.searched))
         ranges, points = self._one_range(path, served) if path.has_one_value else self._ranges(request, path, served)
         is_reversed = query.reverse != path.is_backward
-        plan = Plan(
+        plan = QueryPlan(
             layout,
             path,
             index,
@@ -156,7 +156,7 @@ class PlanBuilder(Generic[R]):
         has_small_entries = path.index is not None and not path.index.covering
         return has_small_entries and not (path.ends_in_range or path.merged or self._layout.schema.shards)
 
-    def _merge(self, request: Request, path: AccessPath, plan: Plan, ranges: _Ranges) -> None:
+    def _merge(self, request: Request, path: AccessPath, plan: QueryPlan, ranges: _Ranges) -> None:
         """Make one group of the ranges of a plan."""
         # With a subquery, a cursor may stand in another range even if only one is left.
         if len(ranges) == 1 and not plan.has_subqueries:
@@ -170,7 +170,7 @@ class PlanBuilder(Generic[R]):
         plan.ignored = {start: len(ignored) for (start, _), (ignored, _) in zip(ascending, merged, strict=True)}
 
     def _ranges(self, request: Request, path: AccessPath, served: list[Search]) -> tuple[_Ranges, frozenset[bytes]]:
-        """Return the ranges of some searches, and `Plan.points`."""
+        """Return the ranges of some searches, and `QueryPlan.points`."""
         lists = list(map(_values_of, served[:-1] if path.ends_in_range else served))
         if self._is_text:
             # None has no text, so no key has it.
@@ -343,7 +343,7 @@ class PartRanges:
 # --- one number in several classes ------------------------------------------------------------------------------------
 
 
-def ties_across_classes(plan: Plan) -> Ties | None:
+def ties_across_classes(plan: QueryPlan) -> Ties | None:
     """Return `Ties` that ignore the class of a searched number, or None if that is unnecessary or impossible.
 
         index on (day, value), then the key     mon 1 #4   mon 1 #9   mon 1.0 #2   tue 1 #3
@@ -368,7 +368,7 @@ def ties_across_classes(plan: Plan) -> Ties | None:
     return ties._replace(skipped=len(skipped))
 
 
-def skipped_forms(plan: Plan, ties: Ties) -> set[bytes]:
+def skipped_forms(plan: QueryPlan, ties: Ties) -> set[bytes]:
     """Return every encoding of the skipped key parts that matches the query."""
     assert plan.index is not None
     parts = plan.index.parts[ties.parts : ties.parts + ties.skipped]

@@ -36,7 +36,7 @@ from pytikv.model.queries.planning.plans import (
     AfterSubqueries,
     CheapestOf,
     Node,
-    Plan,
+    QueryPlan,
     Tree,
     UnionOf,
     cheapest_of,
@@ -69,7 +69,7 @@ class Optimizer(Generic[R]):
         self._planner = planner
         self._key_fields = frozenset(key_fields)
 
-    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, may_be_asked: bool = False) -> Plan:
+    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, may_be_asked: bool = False) -> QueryPlan:
         """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
         if not query.is_select or query.anchor:
             return self._planner.plan(query)
@@ -102,23 +102,23 @@ class Optimizer(Generic[R]):
     def _can_search(self, query: Query) -> bool:
         return any(map(_searches, self._options(_Task(query, _NOTHING))))
 
-    def _with_named_index(self, query: Query) -> Plan:
+    def _with_named_index(self, query: Query) -> QueryPlan:
         """Plan a query with `using`, which leaves only the choice between reading and asking its subqueries."""
         plan = self._planner.plan(query)
         if plan.pending is not None and not _asking_changes_order(query, plan) and self._has_choices(query, plan):
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, True)
         return plan
 
-    def _with_results(self, query: Query, left_out: frozenset[str], results: Results) -> Plan:
+    def _with_results(self, query: Query, left_out: frozenset[str], results: Results) -> QueryPlan:
         return _whatever_the_values(self.plan, with_results(query, results), left_out)
 
-    def _without(self, query: Query, left_out: frozenset[str], index: str) -> Plan | None:
+    def _without(self, query: Query, left_out: frozenset[str], index: str) -> QueryPlan | None:
         try:
             return self.plan(query, left_out | {index})
         except RowError:
             return None
 
-    def _has_choices(self, query: Query, plan: Plan) -> bool:
+    def _has_choices(self, query: Query, plan: QueryPlan) -> bool:
         is_plain = PLAIN.issuperset(map(type, query.conditions))
         if is_plain and not (plan.has_alternatives or query.has_results):
             return False
@@ -158,7 +158,7 @@ class Optimizer(Generic[R]):
             return Tree(root, None, {})
         return self._in_order(query, root)
 
-    def _tree_along(self, query: Query, fixed: Plan, path: AccessPath) -> Tree:
+    def _tree_along(self, query: Query, fixed: QueryPlan, path: AccessPath) -> Tree:
         plan = fixed if path is fixed.path else self._planner.along(Request(query, fixed.searches), path)
         return self._in_order(query, plan)
 
@@ -219,7 +219,7 @@ class Optimizer(Generic[R]):
             task = task._replace(query=with_lists_joined(task.query))
         return self._with_unions(task, self._planner.candidates(task.query, task.left_out), task.query.conditions)
 
-    def _with_unions(self, task: _Task, plans: Sequence[Plan], conditions: Sequence[Condition]) -> list[Node]:
+    def _with_unions(self, task: _Task, plans: Sequence[QueryPlan], conditions: Sequence[Condition]) -> list[Node]:
         """Return `plans`, and a union for each of the `conditions` that can be searched as a union."""
         if task.query.named is not None:
             return list(plans)
@@ -279,7 +279,9 @@ def _parts_of(term: Condition) -> Sequence[Condition]:
     return term.parts if isinstance(term, AllOf) else (term,)
 
 
-def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Query, left_out: frozenset[str]) -> Plan:
+def _whatever_the_values(
+    plan: Callable[[Query, frozenset[str]], QueryPlan], query: Query, left_out: frozenset[str]
+) -> QueryPlan:
     """Plan a query that has the results of its subqueries.
 
     The query was accepted before the results were known. So if they have too many values for a key or an index, the
@@ -291,7 +293,7 @@ def _whatever_the_values(plan: Callable[[Query, frozenset[str]], Plan], query: Q
         return plan(query._replace(scan=True), left_out)
 
 
-def _asking_changes_order(query: Query, plan: Plan) -> bool:
+def _asking_changes_order(query: Query, plan: QueryPlan) -> bool:
     """Tell whether asking the subqueries, instead of reading them whole, may change the order of the rows.
 
     An index of elements has several entries for a row, and the first one in the searched ranges sets the row's place.
@@ -312,11 +314,11 @@ def _searches(node: Node) -> bool:
             return _searches(node.preview)
         case UnionOf():
             return True
-        case Plan():
+        case QueryPlan():
             return node.path.served > 0
 
 
-def _is_few_keys(plan: Plan) -> bool:
+def _is_few_keys(plan: QueryPlan) -> bool:
     """Tell whether a plan reads so few single keys that no other plan is worth trying."""
     return len(plan.points) <= FIRST_KEYS and plan.has_only_points
 
@@ -331,10 +333,10 @@ def _is_allowed_union(query: Query, option: Node) -> bool:
 
 
 def _sorts_few(union: UnionOf) -> bool:
-    return all(gives_order(arm) or (isinstance(arm, Plan) and _names_few_rows(arm)) for arm in union.arms)
+    return all(gives_order(arm) or (isinstance(arm, QueryPlan) and _names_few_rows(arm)) for arm in union.arms)
 
 
-def _names_few_rows(plan: Plan) -> bool:
+def _names_few_rows(plan: QueryPlan) -> bool:
     """Tell whether a plan finds few enough rows, by their keys or unique values, to sort without `allow_sort`."""
     if plan.spans:
         return 0 < len(plan.points) <= FIRST_KEYS

@@ -4,7 +4,7 @@ The choice of a path depends only on the query's `Shape`, so it is made once for
 A call then only finds its shape, and encodes its values. Whatever a value can change in a plan is part of the shape, as
 None, an empty or long list, the class of a number and the partial indexes that apply, or raises in `key_ranges`.
 
-There is no I/O here. An index that is not built is left out (`Plan.fallback`), so queries go on as before when a
+There is no I/O here. An index that is not built is left out (`QueryPlan.fallback`), so queries go on as before when a
 release declares a better one.
 
 Without `order_by`, rows come in the order of their values in the key or index. With an index over elements each row
@@ -34,7 +34,7 @@ from pytikv.model.queries.language.subqueries import (
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape
 from pytikv.model.queries.planning.key_ranges import PlanBuilder, Request, TooManyRanges
 from pytikv.model.queries.planning.path_choice import PathChoice, candidate_paths
-from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, Plan, with_fallbacks
+from pytikv.model.queries.planning.plans import FIRST_KEYS, Pending, QueryPlan, with_fallbacks
 from pytikv.model.queries.planning.searches import FILTER, SINGLE, Kind, Search, further_searches, searches_of
 from pytikv.model.storage.layout import Layout
 
@@ -70,17 +70,17 @@ class Planner(Generic[R]):
         self.along = self._builder.along
         self.warn_of_scan = self._partial.warn_of_scan
 
-    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> Plan:
+    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> QueryPlan:
         """Return the plan for the path that looks best. Raises RowError: no suitable index, or too many ranges."""
         if subqueries_in(query):
             return self._with_pending(query, functools.partial(self._best, left_out))
         return self._best(left_out, query, False)
 
-    def whole_table(self, query: Query) -> Plan:
+    def whole_table(self, query: Query) -> QueryPlan:
         """Return the plan that checks every row of the table, and sorts if the query needs an order."""
         path = AccessPath(None, self._layout.schema.key, 0, False, needs_sort=query.needs_order)
 
-        def plan_of(query: Query, asks_subqueries: bool) -> Plan:
+        def plan_of(query: Query, asks_subqueries: bool) -> QueryPlan:
             request = self._request(query, asks_subqueries)
             plan = self._builder.along(request, path)
             plan.shape = self._shape(request)
@@ -88,7 +88,7 @@ class Planner(Generic[R]):
 
         return self._with_pending(query, plan_of)
 
-    def _with_pending(self, query: Query, plan_of: Callable[[Query, bool], Plan]) -> Plan:
+    def _with_pending(self, query: Query, plan_of: Callable[[Query, bool], QueryPlan]) -> QueryPlan:
         """Make a plan with `plan_of`, and set its `pending` to the subqueries that can be read whole.
 
         `plan_of` gets a query, and whether that query has subqueries left that must be asked.
@@ -97,7 +97,7 @@ class Planner(Generic[R]):
         if not subqueries:
             return plan_of(query, False)
 
-        def plan_with(results: Results) -> Plan:
+        def plan_with(results: Results) -> QueryPlan:
             return plan_of(with_results(query, results), len(readable) < len(subqueries))
 
         # The path does not depend on the values, so a query without a path is refused before anything is read.
@@ -111,7 +111,7 @@ class Planner(Generic[R]):
         searches = searches_of(query.conditions, self._types, trusts_types=self._is_text)
         return Request(query, searches, asks_subqueries, left_out)
 
-    def candidates(self, query: Query, left_out: frozenset[str], one_of: frozenset[str] = _NOTHING) -> list[Plan]:
+    def candidates(self, query: Query, left_out: frozenset[str], one_of: frozenset[str] = _NOTHING) -> list[QueryPlan]:
         """Return a plan for each path that may be the cheapest. The plans ask all remaining subqueries.
 
         With `one_of`, each path must search one of these fields.
@@ -133,7 +133,7 @@ class Planner(Generic[R]):
             return []
         return further_searches(query.conditions, self._types, trusts_types=self._is_text)
 
-    def _candidate_plans(self, request: Request, one_of: frozenset[str]) -> list[Plan]:
+    def _candidate_plans(self, request: Request, one_of: frozenset[str]) -> list[QueryPlan]:
         plans = []
         shape = self._shape(request)._replace(one_of=one_of)
         for path in (self._compiled.get(shape) or self._compile(shape)).candidates:
@@ -171,20 +171,20 @@ class Planner(Generic[R]):
         single = {field: search.values[0] for field, search in searches if search.kind in SINGLE}
         return {field: value for field, value in single.items() if field not in self._types.by_element}
 
-    def _best(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> Plan:
+    def _best(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> QueryPlan:
         plan = self._with_fewest_ranges(self._request(query, asks_subqueries, left_out))
         if query.named is None and plan.index is not None:
             plan.fallback = functools.partial(self._without, left_out | {plan.index.name}, query, asks_subqueries)
         return plan
 
-    def _without(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> Plan | None:
+    def _without(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> QueryPlan | None:
         """Return the plan that a query would have if some indexes were not declared."""
         try:
             return self._best(left_out, query, asks_subqueries)
         except RowError:
             return None
 
-    def _with_fewest_ranges(self, request: Request) -> Plan:
+    def _with_fewest_ranges(self, request: Request) -> QueryPlan:
         try:
             return self._within_limit(request)
         except TooManyRanges:
@@ -197,7 +197,7 @@ class Planner(Generic[R]):
         # The query was accepted before its subqueries were read, so their values must not make it fail.
         return self._with_fewest_ranges(request._replace(query=request.query._replace(scan=True)))
 
-    def _within_limit(self, request: Request) -> Plan:
+    def _within_limit(self, request: Request) -> QueryPlan:
         try:
             return self._plan(request, self._shape(request))
         except TooManyRanges as error:
@@ -208,7 +208,7 @@ class Planner(Generic[R]):
                 text = f"{error}: pass fewer values. As a filter: {as_filter}"
                 raise TooManyRanges(text, table=error.table) from None
 
-    def plans_for_cursor(self, query: Query, best: Plan) -> Iterator[Plan]:
+    def plans_for_cursor(self, query: Query, best: QueryPlan) -> Iterator[QueryPlan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
         yield from with_fallbacks(best)
         if query.is_select:
@@ -233,7 +233,7 @@ class Planner(Generic[R]):
                 shape = shape._replace(left_out=shape.left_out | {earlier.index.name})
                 yield (earlier := self._plan(request, shape))
 
-    def _plans_with_fewer_values(self, query: Query, best: Plan) -> Iterator[Plan]:
+    def _plans_with_fewer_values(self, query: Query, best: QueryPlan) -> Iterator[QueryPlan]:
         """Yield the plan that an earlier page may have used, when the subqueries returned fewer values."""
         if best.has_subqueries and best.pending is None:
             query = query._replace(conditions=tuple(best.conditions), has_results=True)
@@ -241,7 +241,7 @@ class Planner(Generic[R]):
             with contextlib.suppress(RowError):
                 yield self._within_limit(request._replace(is_wide=True))
 
-    def _narrowed_plans(self, best: Plan) -> Iterator[Plan]:
+    def _narrowed_plans(self, best: QueryPlan) -> Iterator[QueryPlan]:
         """Yield the plans by which version 0.3 sorted a few rows, although another path gave their order."""
         for plan in with_fallbacks(best):
             if plan.shape is None or plan.sort is not None or plan.pending is not None:
@@ -286,7 +286,7 @@ class Planner(Generic[R]):
         optional -= types.by_element
         return frozenset(field for field in optional if field not in searches or searches[field].finds_none())
 
-    def _plan(self, request: Request, shape: Shape) -> Plan:
+    def _plan(self, request: Request, shape: Shape) -> QueryPlan:
         compiled = self._compiled.get(shape) or self._compile(shape)
         # An error is not kept, because each caller must get one of its own.
         path = compiled.fixed or PathChoice(self._layout, self._records, shape).best(prefers_keys=self._has_points)

@@ -1,7 +1,7 @@
 """Plans, and the trees that combine them. No I/O.
 
-A `Plan` has the ranges of one access path, and the conditions to check for each row. If a query has several ways to its
-rows, these form a tree whose leaves are plans:
+A `QueryPlan` has the ranges of one access path, and the conditions to check for each row. If a query has several ways
+to its rows, these form a tree whose leaves are plans:
 
     CheapestOf                  select((c.owner == 7) | (c.editor == 7), status="open")
       Plan  index 'status'
@@ -39,20 +39,20 @@ class IndexFacts(NamedTuple):
     held: frozenset[str] = frozenset()
     """The fields that can be read from its entries."""
     identity: str = "None"
-    """Its part of `Plan.identity`."""
+    """Its part of `QueryPlan.identity`."""
 
 
 class Pending(NamedTuple):
     """The subqueries that a plan waits for, and the function that plans again with their results."""
 
     subqueries: Sequence[Use]
-    plan_with: Callable[[Results], Plan]
+    plan_with: Callable[[Results], QueryPlan]
     changes_rows: bool
     """As in the `Query` that has the subqueries."""
 
 
 @dataclasses.dataclass(slots=True)
-class Plan:
+class QueryPlan:
     """How to run a query. A *position* is a stored key of its ranges, without the head."""
 
     layout: Layout
@@ -90,14 +90,14 @@ class Plan:
     """Whether the ranges are those of single values with small entries, which one scan may read together."""
     pending: Pending | None = None
     """If this is set, the plan only shows the path. Its ranges and filters lack the values of the subqueries."""
-    fallback: Callable[[], Plan | None] = dataclasses.field(default=lambda: None, compare=False)
+    fallback: Callable[[], QueryPlan | None] = dataclasses.field(default=lambda: None, compare=False)
     """Returns the next best plan, for when the index is not built. None if there is no other plan."""
     shape: Shape | None = dataclasses.field(default=None, compare=False)
     has_alternatives: bool = False
     """Whether another path may be cheaper."""
     choices: Callable[[frozenset[str]], Tree | None] | None = dataclasses.field(default=None, compare=False)
     """If this is set, the plan itself does not run. The function gets the indexes to avoid, and returns the `Tree`."""
-    single_choice: Callable[[Plan, AccessPath], Tree] | None = dataclasses.field(default=None, compare=False)
+    single_choice: Callable[[QueryPlan, AccessPath], Tree] | None = dataclasses.field(default=None, compare=False)
     """Gets this plan and a path of its shape, and returns the tree of only that path. Raises RowError."""
     is_stand_in: bool = False
     """Whether only `choices` can find the rows. The plan, which would read the whole table, then serves for cursors."""
@@ -120,7 +120,7 @@ class Plan:
         """Whether each range is a single key."""
         return sum(map(len, self.spans)) == len(self.points)
 
-    def in_layout(self, layout: Layout) -> Plan:
+    def in_layout(self, layout: Layout) -> QueryPlan:
         """Return the plan for a layout that may store its index under another name, as a managed table can."""
         if layout is self.layout or self.index is None:
             return self
@@ -256,7 +256,7 @@ class Plan:
             return self.layout.encoding.leading_size(self.index, position, self.merged)
         return self.ignored[start]
 
-    def within(self, low: bytes, high: bytes) -> Plan:
+    def within(self, low: bytes, high: bytes) -> QueryPlan:
         """Return the plan for those positions in which the bytes that the order uses are in a half-open range."""
         groups, ignored = [], {}
         for group in self.spans:
@@ -312,7 +312,7 @@ class Plan:
         return Span(span.head, max(span.start, own + used + (b"" if own > ignored else b"\0")), span.end)
 
 
-def with_fallbacks(plan: Plan | None) -> Iterator[Plan]:
+def with_fallbacks(plan: QueryPlan | None) -> Iterator[QueryPlan]:
     """Yield a plan and the next best ones, which run instead while its index is not built."""
     while plan is not None:
         yield plan
@@ -352,7 +352,7 @@ class AfterSubqueries(NamedTuple):
     """Whether `subqueries` has all that can be read. Once they are read, no other option can be cheaper."""
 
 
-Node: TypeAlias = Plan | CheapestOf | UnionOf | AfterSubqueries
+Node: TypeAlias = QueryPlan | CheapestOf | UnionOf | AfterSubqueries
 
 
 class Tree(NamedTuple):
@@ -381,7 +381,7 @@ def gives_order(node: Node) -> bool:
             return all(map(gives_order, node.arms))
         case AfterSubqueries():
             return gives_order(node.preview)
-        case Plan():
+        case QueryPlan():
             return node.sort is None
 
 
@@ -394,7 +394,7 @@ def described(node: Node, *, is_pending: bool = False) -> str:
             return "the union of " + _listed(node.arms, is_pending)
         case AfterSubqueries():
             return described(node.preview, is_pending=True)
-        case Plan():
+        case QueryPlan():
             return node.describe(is_pending=is_pending)
 
 

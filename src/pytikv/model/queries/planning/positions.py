@@ -23,7 +23,7 @@ from typing import Final
 
 from pytikv._dates import datetime
 from pytikv.model.errors import RowError
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.planning.searches import FILTER, SINGLE
 from pytikv.model.storage.key_encoding import End
 from pytikv.model.storage.layout import Layout
@@ -36,7 +36,7 @@ _AFTER_ALL: Final = b"\xff"
 """No encoded part and no text begins with this byte."""
 
 
-def mark_at(plan: Plan, position: bytes, order: Sequence[Part]) -> Mark:
+def mark_at(plan: QueryPlan, position: bytes, order: Sequence[Part]) -> Mark:
     """Return the values of the order and of the key that a position of a plan has."""
     if plan.sort is not None:
         return mark_of_rank(plan.layout, plan.sort, position)
@@ -99,7 +99,7 @@ def _encoded_key(layout: Layout, mark: Mark) -> bytes | None:
     return layout.encoded_key([mark[field] for field in fields])
 
 
-def position_of(plan: Plan, mark: Mark, order: Sequence[Part]) -> bytes | None:
+def position_of(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bytes | None:
     """Translate a mark into a position of a plan, to continue after it. None if that needs a key the mark lacks."""
     layout, index = plan.layout, plan.index
     if plan.sort is not None:
@@ -122,12 +122,12 @@ def position_of(plan: Plan, mark: Mark, order: Sequence[Part]) -> bytes | None:
     return layout.encoding.position_of(index, values, None if is_exclusive else encoded_key)
 
 
-def _omits_key(plan: Plan, mark: Mark, order: Sequence[Part]) -> bool:
+def _omits_key(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bool:
     """Tell whether the position of a mark lacks the row's key, as in a unique index unless a value is None."""
     return plan.index is not None and plan.index.is_unique and None not in _known_values(plan, mark, order).values()
 
 
-def plan_near(plan: Plan, mark: Mark, order: Sequence[Part], *, is_arm: bool) -> Plan | None:
+def plan_near(plan: QueryPlan, mark: Mark, order: Sequence[Part], *, is_arm: bool) -> QueryPlan | None:
     """Return a part of a plan with all rows that follow a mark, and perhaps earlier ones. None: it needs no such part.
 
     A mark has no position in an arm of a union that fixes a field of the order or of the key to another value. Nor
@@ -174,7 +174,7 @@ def _until_unique(fields: Sequence[str], key_fields: Set[str]) -> Sequence[str]:
     return next((fields[:count] for count in range(len(fields)) if key_fields <= set(fields[:count])), fields)
 
 
-def _leading_values(plan: Plan, mark: Mark, fields: Sequence[str]) -> tuple[list[object], int]:
+def _leading_values(plan: QueryPlan, mark: Mark, fields: Sequence[str]) -> tuple[list[object], int]:
     """Return the values that a stored key begins with if it equals a mark in some fields, and how many it has of these.
 
     The fields are the first ones by which the rows of the plan are sorted.
@@ -201,7 +201,7 @@ def _leading_values(plan: Plan, mark: Mark, fields: Sequence[str]) -> tuple[list
     return values[:size], count
 
 
-def _from_values(plan: Plan, leading: Sequence[object], *, skips_equal: bool) -> Plan:
+def _from_values(plan: QueryPlan, leading: Sequence[object], *, skips_equal: bool) -> QueryPlan:
     """Return a plan without the rows that come before those whose stored keys begin with some values."""
     if not leading:
         return plan
@@ -216,7 +216,7 @@ def _from_values(plan: Plan, leading: Sequence[object], *, skips_equal: bool) ->
     return plan.within((end if skips_equal else start)[cut:], _AFTER_ALL)
 
 
-def _known_values(plan: Plan, mark: Mark, order: Sequence[Part]) -> dict[str, object]:
+def _known_values(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> dict[str, object]:
     """Return the values of an index that the row of a mark is known to have."""
     assert plan.index is not None
     ordered = {part.field for part in order}

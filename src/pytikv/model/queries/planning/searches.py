@@ -19,7 +19,7 @@ from pytikv.model.queries.language.values import equal_numbers
 from pytikv.model.records.classes import Records
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import ValueType
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.settings.strictness import warn_caller
 
 R = TypeVar("R")
@@ -236,7 +236,7 @@ class PartialIndexes:
     not be in the index with that condition, and a row of the index with `a == None` need not meet it in a query.
     """
 
-    def __init__(self, schema: TableSchema, records: Records[Any]) -> None:
+    def __init__(self, schema: DeclaredTable, records: Records[Any]) -> None:
         self.conditions = {name: index.condition for name, index in schema.indexes.items() if index.condition}
         terms = {term for condition in self.conditions.values() for term in condition.terms}
         self.fields = frozenset(term.field for term in terms)

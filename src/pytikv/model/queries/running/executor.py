@@ -17,7 +17,7 @@ from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use
 from pytikv.model.queries.planning.aggregate_planner import projection_of
-from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, Plan, Tree, UnionOf
+from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, QueryPlan, Tree, UnionOf
 from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, plan_near, position_of, rank_of
 from pytikv.model.queries.running.index_scan import Demand, IndexScan, trusts_entries
 from pytikv.model.queries.running.loading import END, RowBatch
@@ -31,8 +31,8 @@ from pytikv.model.queries.running.steps import (
     Fields,
     Matching,
     OnePage,
+    QueryStep,
     RowErrors,
-    Step,
     all_rows,
     call_in_trial,
 )
@@ -67,7 +67,7 @@ class RowPages(Generic[R]):
         self,
         txn: Reader,
         rows: Rows[R],
-        plan: Plan,
+        plan: QueryPlan,
         query: Query = _ALL_ROWS,
         *,
         after: bytes | None = None,
@@ -92,7 +92,7 @@ class RowPages(Generic[R]):
         self._reads = reads
         self._errors = RowErrors()
         self._tree: Tree | None = None
-        self._step: Step | None = None
+        self._step: QueryStep | None = None
         self._usage: Usage | None = None
 
     @property
@@ -114,7 +114,7 @@ class RowPages(Generic[R]):
         return pairs[-1][0] if pairs else None
 
     @property
-    def main_plan(self) -> Plan:
+    def main_plan(self) -> QueryPlan:
         """The plan that has given the most rows of the result."""
         run = max(self.runs, key=lambda one: (one.is_used, one.rows_found), default=None)
         return self.plan if run is None else run.plan
@@ -270,7 +270,7 @@ class RowPages(Generic[R]):
 
     # --- the beginning ------------------------------------------------------------------------------------------------
 
-    async def _begin(self, *, counts: bool = False) -> Step:
+    async def _begin(self, *, counts: bool = False) -> QueryStep:
         """Settle on a plan, and make its steps."""
         rows = self._rows.bindings.known(self.txn)
         if rows is None:
@@ -349,7 +349,7 @@ class RowPages(Generic[R]):
         for job in call.jobs or ():
             await job()
 
-    async def _make_steps(self, counts: bool) -> Step:
+    async def _make_steps(self, counts: bool) -> QueryStep:
         rows, plan, tree, query, after = self._rows, self.plan, self._tree, self._query, self._after
         wanted = None if self._left is None else self._to_skip + self._left
 
@@ -366,7 +366,7 @@ class RowPages(Generic[R]):
         self._step = step
         return step
 
-    def _finder(self, fields: Fields, demand: Demand, after: bytes | None) -> Step:
+    def _finder(self, fields: Fields, demand: Demand, after: bytes | None) -> QueryStep:
         """Return the step that finds the rows which meet all conditions."""
         query, tree, function = self._query, self._tree, self._query.where
         if function is not None:
@@ -374,7 +374,7 @@ class RowPages(Generic[R]):
         elif fields != query.fields:
             query = query._replace(fields=fields)
 
-        step: Step
+        step: QueryStep
         if tree is None:
             step = run = IndexScan(self.reads, self._rows, self.plan, query, demand, after, self._errors)
             self.runs = (run,)
@@ -388,7 +388,7 @@ class RowPages(Generic[R]):
         return Dropping(step, Matching(function, self._rows.records, fields, demand.rows, self._errors))
 
 
-def _pairs_are_rows(txn: Reader, rows: Rows[R], plan: Plan, query: Query) -> bool:
+def _pairs_are_rows(txn: Reader, rows: Rows[R], plan: QueryPlan, query: Query) -> bool:
     """Tell whether it is known without reading the rows that each stored pair of a plan is one of the result."""
     return projection_of(rows, plan, query._replace(fields=()), trusts_entries=trusts_entries(txn)).keys_only
 
@@ -402,7 +402,7 @@ class _StepBuilder(Generic[R]):
     def __init__(
         self,
         rows: Rows[R],
-        fixed: Plan,
+        fixed: QueryPlan,
         tree: Tree,
         query: Query,
         demand: Demand,
@@ -426,7 +426,7 @@ class _StepBuilder(Generic[R]):
         if after is not None and tree.order is not None:
             self._mark = {**tree.constants, **mark_at(fixed, after, tree.order)}
 
-    def step(self, node: Node, reads: Reads, *, is_arm: bool = False) -> Step:
+    def step(self, node: Node, reads: Reads, *, is_arm: bool = False) -> QueryStep:
         """Return the step for a node. `is_arm`: it is within a union, and so has only some of the rows."""
         match node:
             case CheapestOf():
@@ -443,10 +443,10 @@ class _StepBuilder(Generic[R]):
             case AfterSubqueries():
                 make = functools.partial(self._after_subqueries, node, reads, is_arm)
                 return Deferred(make, is_sure=node.is_complete)
-            case Plan():
+            case QueryPlan():
                 return self._path(node, reads, is_arm)
 
-    async def _after_subqueries(self, node: AfterSubqueries, reads: Reads, is_arm: bool) -> Step:
+    async def _after_subqueries(self, node: AfterSubqueries, reads: Reads, is_arm: bool) -> QueryStep:
         unread: list[SchemaError] = []
         results = await read_whole(reads, node.subqueries, self._query.changes_rows, unread)
         rest = node.node_with(results)
@@ -455,7 +455,7 @@ class _StepBuilder(Generic[R]):
         self.results.update(results)
         return self.step(rest, reads, is_arm=is_arm)
 
-    def _path(self, plan: Plan, reads: Reads, is_arm: bool) -> Step:
+    def _path(self, plan: QueryPlan, reads: Reads, is_arm: bool) -> QueryStep:
         order, mark = self._order, self._mark
         if order is None:
             # Only a query with `using` has a position without an order, and all its plans read the same index.
@@ -477,7 +477,7 @@ class _StepBuilder(Generic[R]):
             return Sort(run, self._rows.records, sorting)
         return RereadingSort(run, self._rows.records, sorting, reads.meter)
 
-    def _run(self, plan: Plan, reads: Reads, query: Query, demand: Demand, after: bytes | None) -> IndexScan[R]:
+    def _run(self, plan: QueryPlan, reads: Reads, query: Query, demand: Demand, after: bytes | None) -> IndexScan[R]:
         plan = plan.in_layout(self._rows.layout)
         self.runs.append(IndexScan(reads, self._rows, plan, query, demand, after, self._errors))
         return self.runs[-1]
@@ -486,7 +486,7 @@ class _StepBuilder(Generic[R]):
 # --- the final plan: its subqueries are read, and indexes that are not built are skipped ------------------------------
 
 
-async def with_subqueries(txn: Reader, plan: Plan, reads: Reads | None = None) -> Plan:
+async def with_subqueries(txn: Reader, plan: QueryPlan, reads: Reads | None = None) -> QueryPlan:
     """Return a plan with the results of its subqueries, unless its `choices` decide whether to read them."""
     if plan.pending is None or plan.choices is not None:
         return plan
@@ -494,7 +494,9 @@ async def with_subqueries(txn: Reader, plan: Plan, reads: Reads | None = None) -
     return plan_with(await read_whole(reads or Reads(txn), subqueries, changes_rows))
 
 
-async def prepared(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool, reads: Reads | None = None) -> Plan:
+async def prepared(
+    txn: Reader, rows: Rows[R], plan: QueryPlan, *, is_resumed: bool, reads: Reads | None = None
+) -> QueryPlan:
     """Return the plan to run. `is_resumed`: the query begins at a position. Raises SchemaError."""
     if plan.pending is not None:
         plan = await with_subqueries(txn, plan, reads)
@@ -511,7 +513,7 @@ async def prepared(txn: Reader, rows: Rows[R], plan: Plan, *, is_resumed: bool, 
     return plan.in_layout(rows.layout)
 
 
-async def _usable_plan(txn: Reader, rows: Rows[R], plan: Plan) -> Plan:
+async def _usable_plan(txn: Reader, rows: Rows[R], plan: QueryPlan) -> QueryPlan:
     """Return a plan, or the best other one if its index is not built. Raises SchemaError if there is no other."""
     try:
         return await _usable(txn, rows, plan, asks_again=False)
@@ -520,7 +522,7 @@ async def _usable_plan(txn: Reader, rows: Rows[R], plan: Plan) -> Plan:
         return await _usable(txn, rows, plan, asks_again=True)
 
 
-async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -> Plan:
+async def _usable(txn: Reader, rows: Rows[R], plan: QueryPlan, *, asks_again: bool) -> QueryPlan:
     errors: list[SchemaError] = []
     while plan.index is not None:
         try:
@@ -536,7 +538,7 @@ async def _usable(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -
     return plan
 
 
-async def tree_of(txn: Reader, rows: Rows[R], plan: Plan) -> Tree | None:
+async def tree_of(txn: Reader, rows: Rows[R], plan: QueryPlan) -> Tree | None:
     """Return the choices of a prepared plan that need only built indexes. None if the plan itself must run.
 
     Raises SchemaError if the plan cannot run by itself and all its choices need an index that is not built.
@@ -555,7 +557,7 @@ async def tree_of(txn: Reader, rows: Rows[R], plan: Plan) -> Tree | None:
     return tree
 
 
-async def _unbuilt(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) -> dict[str, SchemaError]:
+async def _unbuilt(txn: Reader, rows: Rows[R], plan: QueryPlan, *, asks_again: bool) -> dict[str, SchemaError]:
     """Return the error for each index that a query might use, but that is not built."""
     assert plan.shape is not None
     fields = {*plan.searches, *(part.field for part in plan.shape.order), *rows.schema.key_fields}
@@ -569,7 +571,7 @@ async def _unbuilt(txn: Reader, rows: Rows[R], plan: Plan, *, asks_again: bool) 
     return errors
 
 
-def _may_serve(index: IndexSchema, fields: Collection[str], plan: Plan) -> bool:
+def _may_serve(index: IndexSchema, fields: Collection[str], plan: QueryPlan) -> bool:
     if not index.has_expressions:
         return index.where is None and index.parts[0].field in fields
     read = [subject.field for condition in plan.conditions for subject in condition.subjects()]

@@ -17,7 +17,7 @@ from pytikv.model.queries.language.columns import FieldTypes, has_elements
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.aggregate_planner import AggregatePlanner
 from pytikv.model.queries.planning.optimizer import Optimizer
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.accumulation import Accumulation, ColumnPage, Totals, elements_of, elements_or_values
 from pytikv.model.queries.running.executor import RowPages, prepared, tree_of, with_subqueries
 from pytikv.model.queries.running.index_scan import trusts_entries
@@ -64,7 +64,7 @@ class Grouping(Generic[R]):
         fields = query.fields or ()
         return [{field: row[field] for field in fields} for row in rows[query.offset :][: query.limit]]
 
-    def plan_of_distinct(self, query: Query) -> Plan:
+    def plan_of_distinct(self, query: Query) -> QueryPlan:
         """Return the plan by which `distinct` reads. Raises the errors that do not depend on the rows."""
         totals, query = self._totals_of_distinct(query), query.before_distinct()
         plan = self._optimizer.plan(query)
@@ -97,7 +97,7 @@ class Grouping(Generic[R]):
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
-    async def _begin(self, txn: Reader, query: Query, totals: Totals, each: str | None = None) -> Plan:
+    async def _begin(self, txn: Reader, query: Query, totals: Totals, each: str | None = None) -> QueryPlan:
         plan = self._optimizer.plan(query)
         if plan.pending is None and (last := await self._rows.bindings.outdated(txn)) is not None:
             self._rows = last
@@ -106,7 +106,9 @@ class Grouping(Generic[R]):
         self._rows = await self._rows.on(txn)
         return await with_subqueries(txn, plan)
 
-    def _probable_pages(self, txn: Reader, plan: Plan, planner: AggregatePlanner[R], totals: Totals) -> RowPages[R]:
+    def _probable_pages(
+        self, txn: Reader, plan: QueryPlan, planner: AggregatePlanner[R], totals: Totals
+    ) -> RowPages[R]:
         """Return the query that runs first if all indexes are built."""
         query = planner.query
         if not totals.groups and (ends := planner.ends(list(totals.aggregates.values()))):
@@ -115,12 +117,12 @@ class Grouping(Generic[R]):
             plan = planner.best()
         return RowPages(txn, self._rows, plan, query, reads_all=True)
 
-    def _planner(self, plan: Plan, query: Query, totals: Totals, each: str | None = None) -> AggregatePlanner[R]:
+    def _planner(self, plan: QueryPlan, query: Query, totals: Totals, each: str | None = None) -> AggregatePlanner[R]:
         return AggregatePlanner(self._rows, self._types, self._optimizer, plan, query, totals.fields(), each)
 
     async def _prepared_ends(
         self, txn: Reader, planner: AggregatePlanner[R], totals: Totals
-    ) -> list[tuple[Plan, Query]] | None:
+    ) -> list[tuple[QueryPlan, Query]] | None:
         """Like `AggregatePlanner.ends`, but None if an index that they need is not built."""
         ends = planner.ends(list(totals.aggregates.values()))
         if ends is None:
@@ -135,7 +137,9 @@ class Grouping(Generic[R]):
             return None
         return ends if all(planner.is_as_narrow(plan) for plan, _ in ends) else None
 
-    async def _accumulated(self, txn: Reader, plan: Plan, planner: AggregatePlanner[R], totals: Totals) -> Accumulation:
+    async def _accumulated(
+        self, txn: Reader, plan: QueryPlan, planner: AggregatePlanner[R], totals: Totals
+    ) -> Accumulation:
         """Read all rows of a query, whose own plan is `plan`."""
         if plan.choices is not None:
             plan = planner.best()
@@ -145,7 +149,7 @@ class Grouping(Generic[R]):
                 return await self._of_entries(txn, plan, planner, totals)
         return await self._of_rows(txn, plan, planner.query, totals)
 
-    async def _of_rows(self, txn: Reader, plan: Plan, query: Query, totals: Totals) -> Accumulation:
+    async def _of_rows(self, txn: Reader, plan: QueryPlan, query: Query, totals: Totals) -> Accumulation:
         pages = RowPages(txn, self._rows, plan, query, reads_all=True)
         step, fields = Accumulation(self._rows.records, totals), totals.fields()
         get = reader_of_fields(self._rows.records, query.fields)
@@ -160,7 +164,9 @@ class Grouping(Generic[R]):
             step.add(ColumnPage(await noted(pages, pages.count()), {}))
         return step
 
-    async def _of_entries(self, txn: Reader, plan: Plan, planner: AggregatePlanner[R], totals: Totals) -> Accumulation:
+    async def _of_entries(
+        self, txn: Reader, plan: QueryPlan, planner: AggregatePlanner[R], totals: Totals
+    ) -> Accumulation:
         pages = RowPages(txn, self._rows, plan, planner.query._replace(fields=()), reads_all=True)
         index = plan.index
         assert index is not None

@@ -27,7 +27,7 @@ from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.queries.language.subqueries import subqueries_of
 from pytikv.model.queries.planning.aggregate_planner import RECORDS, may_drop_rows, needed_groups, projection_of
-from pytikv.model.queries.planning.plans import FIRST_KEYS, Plan
+from pytikv.model.queries.planning.plans import FIRST_KEYS, QueryPlan
 from pytikv.model.queries.running.loading import END, Loader, RowBatch, rereads_rows
 from pytikv.model.queries.running.ranges import FIRST_PAGE, KeysAlong, StoredPages, open_pages
 from pytikv.model.queries.running.reads import Meter, Reads
@@ -78,7 +78,7 @@ class Demand(NamedTuple):
         return self.rows is None and self.reads_all
 
 
-def paging_for(plan: Plan, demand: Demand, *, keys_only: bool, meter: Meter | None) -> tuple[Paging, int]:
+def paging_for(plan: QueryPlan, demand: Demand, *, keys_only: bool, meter: Meter | None) -> tuple[Paging, int]:
     """Return the paging of a plan's scans, and the number of pairs to work on first.
 
     A caller that iterates may stop early, so its pages begin small and then double. A caller that takes every row
@@ -115,7 +115,7 @@ class IndexScan(Generic[R]):
         self,
         reads: Reads,
         rows: Rows[R],
-        plan: Plan,
+        plan: QueryPlan,
         query: Query,
         demand: Demand,
         after: bytes | None,
@@ -365,7 +365,7 @@ class Filter:
     __slots__ = ("_asking", "_errors", "_filters", "_plan", "_read", "_semi_join")
 
     def __init__(
-        self, reads: Reads, records: Records[Any], plan: Plan, query: Query, fields: Fields, errors: RowErrors
+        self, reads: Reads, records: Records[Any], plan: QueryPlan, query: Query, fields: Fields, errors: RowErrors
     ) -> None:
         self._filters = watched(plan.filters, records, query, strict=is_strict(reads.txn))
         self._asking: Sequence[Condition] = ()

@@ -21,7 +21,7 @@ from pytikv._dates import datetime
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.aggregate_planner import Projection, needed_groups
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.usage import Usage
 from pytikv.model.rows.by_key import Rows
@@ -44,7 +44,7 @@ class RowBatch:
 
     pairs: Sequence[Found]
     rows: Sequence[object]
-    plan: Plan | None = None
+    plan: QueryPlan | None = None
     usage: Usage | None = None
     keys: Sequence[bytes] | None = None
     ranks: Sequence[bytes] | None = None
@@ -87,7 +87,7 @@ def rereads_rows(txn: Reader, rows: Rows[R], projection: Projection) -> bool:
     return bool(rows.schema.groups) and reads_newest(txn) and bool(needed_groups(rows, projection))
 
 
-def keys_of_rows(plan: Plan, pairs: Sequence[Found]) -> Sequence[bytes]:
+def keys_of_rows(plan: QueryPlan, pairs: Sequence[Found]) -> Sequence[bytes]:
     """Return the keys of the rows of some stored pairs."""
     if plan.index is None or not pairs:
         return [plan.layout.encoded_of_row(row_key) for row_key, _ in pairs]
@@ -99,7 +99,7 @@ class Loader(Generic[R]):
 
     __slots__ = ("_at_hand", "_firsts", "_own", "_plan", "_projection", "_read", "_rows", "_txn")
 
-    def __init__(self, txn: Reader, rows: Rows[R], plan: Plan, projection: Projection, reads: Reads) -> None:
+    def __init__(self, txn: Reader, rows: Rows[R], plan: QueryPlan, projection: Projection, reads: Reads) -> None:
         self._at_hand = reads.along
         """The groups that were read together with their main values."""
         self._txn = txn

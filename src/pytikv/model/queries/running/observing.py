@@ -15,10 +15,10 @@ from typing import Any, Final, Protocol, TypeVar
 from pytikv.client.txn.for_tables.access import Reader, is_observed
 from pytikv.model.queries.planning.access_paths import Shape
 from pytikv.model.queries.planning.path_choice import PathChoice
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import recorded
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.observe.tables import table_of
 from pytikv.observe.telemetry import current_record
 
@@ -38,7 +38,7 @@ _MAX_FORMS: Final = 1000
 _logged: Final[weakref.WeakKeyDictionary[Rows[Any], set[tuple[object, ...]]]] = weakref.WeakKeyDictionary()
 
 
-def report_waste(rows: Rows[Any], plan: Plan, read: int, returned: int) -> None:
+def report_waste(rows: Rows[Any], plan: QueryPlan, read: int, returned: int) -> None:
     """Log a warning if a path has read a hundred times the rows that the query has returned."""
     shape = plan.shape
     if shape is None or read < max(MIN_WASTE, _RATIO * returned):
@@ -66,7 +66,7 @@ class RunningQuery(Protocol):
     """What is reported of a query; see `RowPages`."""
 
     txn: Reader
-    schema: TableSchema
+    schema: DeclaredTable
     rows_returned: int
 
     @property
@@ -75,7 +75,7 @@ class RunningQuery(Protocol):
         ...
 
     @property
-    def main_plan(self) -> Plan:
+    def main_plan(self) -> QueryPlan:
         """The plan that has given the most rows."""
         ...
 

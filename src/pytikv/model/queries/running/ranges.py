@@ -18,7 +18,7 @@ from typing import Final, Protocol
 from pytikv.client.pages import LARGE_PAGE_BYTES, Pages, Paging, Pair, ScanSpec
 from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model.queries.planning.access_paths import MAX_ENTRIES, Density, values_in
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
@@ -77,7 +77,7 @@ class OpenRange:
         return sum([len(key) + len(value) for key, value in self._page[len(self._page) - self.last_fetched :]])
 
     def rank(self) -> tuple[bytes, bytes]:
-        """Return `Plan.rank` of the next pair."""
+        """Return `QueryPlan.rank` of the next pair."""
         if not self._at:
             # A merge takes single pairs, which is quickest from a list.
             self._page = list(self._page)
@@ -232,7 +232,7 @@ class StoredPages(Protocol):
 
 
 def open_pages(
-    reads: Reads, keys_only: bool, along: KeysAlong | None, plan: Plan, after: bytes | None, paging: Paging
+    reads: Reads, keys_only: bool, along: KeysAlong | None, plan: QueryPlan, after: bytes | None, paging: Paging
 ) -> StoredPages:
     """Return the pairs of a plan that follow the position `after`. Nothing is sent yet."""
     groups = plan.following(after)
@@ -269,7 +269,7 @@ class _Waves:
     """The `StoredPages` of some groups of ranges."""
 
     def __init__(
-        self, reads: Reads, keys_only: bool, along: KeysAlong | None, plan: Plan, groups: _Groups, paging: Paging
+        self, reads: Reads, keys_only: bool, along: KeysAlong | None, plan: QueryPlan, groups: _Groups, paging: Paging
     ) -> None:
         self._reads = reads
         self._read_along = reads.along

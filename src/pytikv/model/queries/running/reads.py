@@ -18,10 +18,10 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.client.txn.for_tables.access import (
     ParallelReads,
-    Part,
     Reader,
     ReadsAhead,
     Unused,
+    ValuePart,
     batch_get_as_of,
     reads_single_keys,
 )
@@ -131,7 +131,7 @@ class Reads:
             other.read = self._bind(other.parallel)
         return other
 
-    def for_part(self, part: Part, *, scans_rows: bool) -> Reads:
+    def for_part(self, part: ValuePart, *, scans_rows: bool) -> Reads:
         """Return reads of a serializable transaction that use only a part of each row's values.
 
         `scans_rows`: whether the query's ranges hold rows. Entries of an index count whole.

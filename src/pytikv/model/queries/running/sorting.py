@@ -18,7 +18,7 @@ from pytikv.model.queries.planning.positions import rank_of, rank_of_value
 from pytikv.model.queries.running.index_scan import MAX_FETCHED, IndexScan
 from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.reads import Meter, PausedCall, Reads, paused_reads, send_together
-from pytikv.model.queries.running.steps import Estimate, Fields, Step, in_form, reader_of_fields
+from pytikv.model.queries.running.steps import Estimate, Fields, QueryStep, in_form, reader_of_fields
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.table_schema import Part
 from pytikv.model.storage.walk import Found
@@ -97,7 +97,7 @@ class Sort:
 
     def __init__(
         self,
-        inner: Step,
+        inner: QueryStep,
         records: Records[Any],
         sorting: Sorting,
         part_to_hold: Callable[[RowBatch], RowBatch] = lambda page: page,
@@ -115,7 +115,7 @@ class Sort:
         return self._inner.estimate()._replace(rows_held=len(self._kept))
 
     async def next_page(self) -> RowBatch:
-        """See `Step`. Raises RowError if there are too many rows, or a value has no order."""
+        """See `QueryStep`. Raises RowError if there are too many rows, or a value has no order."""
         if self.is_done:
             return END
         page = page_of(await self.sorted_rows())
@@ -173,7 +173,7 @@ def _rank_without_key(row: RankedRow) -> bytes:
 class _Arm:
     """One arm, and in a merge the rows that wait for their turn."""
 
-    def __init__(self, step: Step) -> None:
+    def __init__(self, step: QueryStep) -> None:
         self.step = step
         self.run = PausedCall(step.next_page)
         self.waiting: list[RankedRow] = []
@@ -193,7 +193,12 @@ class Union:
     """
 
     def __init__(
-        self, reads: Reads, arms: Sequence[Callable[[Reads], Step]], order: Sequence[Part] | None, *, breaks_ties: bool
+        self,
+        reads: Reads,
+        arms: Sequence[Callable[[Reads], QueryStep]],
+        order: Sequence[Part] | None,
+        *,
+        breaks_ties: bool,
     ) -> None:
         self._sort_key: Callable[[RankedRow], bytes] = _rank if breaks_ties else _rank_without_key
         self._reads = reads

@@ -44,7 +44,7 @@ class Estimate(NamedTuple):
     """The rows that it keeps in memory to sort them."""
 
 
-class Step(Protocol):
+class QueryStep(Protocol):
     """A source of rows, for one consumer."""
 
     @property
@@ -125,7 +125,7 @@ def raise_final(reads: Reads, error: Exception) -> NoReturn:
 class Dropping:
     """Returns those rows of each page of a step that `keep` returns."""
 
-    def __init__(self, inner: Step, keep: Callable[[RowBatch], RowBatch]) -> None:
+    def __init__(self, inner: QueryStep, keep: Callable[[RowBatch], RowBatch]) -> None:
         self._inner = inner
         self._keep = keep
         self.estimate = inner.estimate
@@ -169,10 +169,10 @@ class Matching:
 class Deferred:
     """A step that can be made only after some reads. With `is_sure`, no other option is cheaper once it is made."""
 
-    def __init__(self, make: Callable[[], Awaitable[Step]], *, is_sure: bool) -> None:
+    def __init__(self, make: Callable[[], Awaitable[QueryStep]], *, is_sure: bool) -> None:
         self._make = make
         self._is_sure = is_sure
-        self._inner: Step | None = None
+        self._inner: QueryStep | None = None
 
     @property
     def is_done(self) -> bool:
@@ -204,7 +204,7 @@ class OnePage:
         return Estimate(rows_left=0)
 
 
-async def all_rows(step: Step, wanted: int | None) -> RowBatch:
+async def all_rows(step: QueryStep, wanted: int | None) -> RowBatch:
     """Return the rows of a single path as one page, until it has `wanted` rows."""
     whole = END
     while (wanted is None or len(whole.rows) < wanted) and not step.is_done and (page := await step.next_page()).rows:

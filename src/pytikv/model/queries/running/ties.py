@@ -18,7 +18,7 @@ from typing import Final
 from pytikv.client.pages import Paging
 from pytikv.model.queries.planning.access_paths import Ties
 from pytikv.model.queries.planning.key_ranges import skipped_forms
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.ranges import FIRST_PAGE, StoredPages
 from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import Span
@@ -27,13 +27,13 @@ from pytikv.model.storage.walk import Found
 _LONG_RUN: Final = 512
 _END: Final = b"\xff"
 
-Open = Callable[[Plan, bytes | None, Paging], StoredPages]
+Open = Callable[[QueryPlan, bytes | None, Paging], StoredPages]
 
 
 class TiesByKey:
     """The `StoredPages` of a plan with `ties`. `open_pages` reads a plan as it is stored."""
 
-    def __init__(self, open_pages: Open, plan: Plan, ties: Ties, after: bytes | None, paging: Paging) -> None:
+    def __init__(self, open_pages: Open, plan: QueryPlan, ties: Ties, after: bytes | None, paging: Paging) -> None:
         self._open_pages = open_pages
         self._plan = plan
         self._ties = ties
@@ -46,7 +46,7 @@ class TiesByKey:
         self._run: list[tuple[bytes, Found]] = []
         """The pairs of the current run so far, each with the bytes that sort like its row's key."""
         self._bounds: Range = (b"", b"")
-        """The range of the current run, for `Plan.within`."""
+        """The range of the current run, for `QueryPlan.within`."""
         self._after = after
         """The position up to which an earlier page has returned the current run."""
         self._turned: StoredPages | None = None
@@ -113,13 +113,13 @@ class TiesByKey:
         self._long_run = min(_LONG_RUN, 2 * self._long_run)
 
 
-def following_with_ties(plan: Plan, ties: Ties, position: bytes) -> list[list[Span]]:
-    """Like `Plan.following`, for a plan with ties: the rest of the position's run, and all later runs."""
+def following_with_ties(plan: QueryPlan, ties: Ties, position: bytes) -> list[list[Span]]:
+    """Like `QueryPlan.following`, for a plan with ties: the rest of the position's run, and all later runs."""
     bounds, _ = _split(plan, ties, position)
     return _turned(plan, ties, bounds).following(position) + _from_run(plan, bounds, includes_run=False).spans
 
 
-def _split(plan: Plan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
+def _split(plan: QueryPlan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
     """Return the range of a position's run, and the bytes that sort like its row's key."""
     size = plan.layout.encoding.leading_size(plan.index, position, ties.parts)
     shared, rest = position[plan.ignored_at(position) : size], position[size:]
@@ -130,7 +130,7 @@ def _split(plan: Plan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
     return (shared, end), position if plan.index is None else rest
 
 
-def _turned(plan: Plan, ties: Ties, bounds: Range) -> Plan:
+def _turned(plan: QueryPlan, ties: Ties, bounds: Range) -> QueryPlan:
     """Return the plan that reads a run in the order of the keys."""
     if ties.skipped:
         return _merged_classes(plan, ties, bounds[0])
@@ -143,7 +143,7 @@ def _turned(plan: Plan, ties: Ties, bounds: Range) -> Plan:
     return turned
 
 
-def _merged_classes(plan: Plan, ties: Ties, shared: bytes) -> Plan:
+def _merged_classes(plan: QueryPlan, ties: Ties, shared: bytes) -> QueryPlan:
     """Return a plan that reads the run with the prefix `shared` by merging one range per number class."""
     starts = [shared + form for form in sorted(skipped_forms(plan, ties))]
     spans = [span for start in starts for group in plan.within(start, start + _END).spans for span in group]
@@ -152,7 +152,7 @@ def _merged_classes(plan: Plan, ties: Ties, shared: bytes) -> Plan:
     return dataclasses.replace(plan, spans=[spans], ignored=ignored, merged=merged, reverse=ties.reverse, _ranges=None)
 
 
-def _from_run(plan: Plan, bounds: Range, *, includes_run: bool) -> Plan:
+def _from_run(plan: QueryPlan, bounds: Range, *, includes_run: bool) -> QueryPlan:
     """Return the plan for what follows a run."""
     low, high = bounds
     if plan.reverse:

@@ -33,12 +33,12 @@ from pytikv.model.queries.language.conditions import AllOf
 from pytikv.model.queries.language.leaves import Between, OneOf
 from pytikv.model.queries.language.subqueries import Use, innermost_first
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape
-from pytikv.model.queries.planning.plans import FIRST_KEYS, AfterSubqueries, CheapestOf, Node, Plan, UnionOf
+from pytikv.model.queries.planning.plans import FIRST_KEYS, AfterSubqueries, CheapestOf, Node, QueryPlan, UnionOf
 from pytikv.model.queries.planning.searches import Search
 from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.reads import Meter, PausedCall, Reads, paused_reads, send_cheapest
 from pytikv.model.queries.running.sorting import after_rank, ranks_of
-from pytikv.model.queries.running.steps import MAX_HELD, Estimate, Step, raise_final
+from pytikv.model.queries.running.steps import MAX_HELD, Estimate, QueryStep, raise_final
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.table_schema import Part
 
@@ -156,7 +156,7 @@ class History:
         for seen, option in zip(self._values, options, strict=True):
             if len(seen) < _MAX_VALUES and (values := _searched_values(option)):
                 seen.add(hash(repr(values)))
-            is_unique = isinstance(option, Plan) and option.has_one_row()
+            is_unique = isinstance(option, QueryPlan) and option.has_one_row()
             found.append(_MAX_VALUES if is_unique else len(seen))
         return found
 
@@ -223,7 +223,7 @@ class Histories:
                 self.last.clear()
             history = self._by_form[form] = History(len(options))
         if is_outermost:
-            paths = [one.path if isinstance(one, Plan) and one.shape == shape else None for one in options]
+            paths = [one.path if isinstance(one, QueryPlan) and one.shape == shape else None for one in options]
             self.last[shape] = LastTrial(history, paths)
         return history
 
@@ -237,7 +237,7 @@ def histories_of(rows: Rows[Any]) -> Histories:
 
 
 def _name_of(option: Node) -> object:
-    return option.index_name if isinstance(option, Plan) else type(option)
+    return option.index_name if isinstance(option, QueryPlan) else type(option)
 
 
 def _searched_values(option: Node) -> list[object]:
@@ -249,7 +249,7 @@ def _searched_values(option: Node) -> list[object]:
             queries = [use.query() for use in innermost_first(option.subqueries, Use.inner)]
             lists = [one.values for query in queries for one in query.conditions if isinstance(one, OneOf)]
             return [value for values in lists for value in _sample_of(values)]
-        case Plan():
+        case QueryPlan():
             return _values_in(option.searches, option.path)
 
 
@@ -278,7 +278,7 @@ def _sample_of(values: Collection[object]) -> list[object]:
 class _Option:
     """An option that has started: its step, the paused call of that step, and what it has cost and found."""
 
-    def __init__(self, place: int, step: Step, meter: Meter) -> None:
+    def __init__(self, place: int, step: QueryStep, meter: Meter) -> None:
         self.place = place
         self.step = step
         self.meter = meter
@@ -295,7 +295,7 @@ class Trial:
         self,
         reads: Reads,
         nodes: Sequence[Node],
-        make_step: Callable[[Node, Reads], Step],
+        make_step: Callable[[Node, Reads], QueryStep],
         order: Sequence[Part] | None,
         history: History,
     ) -> None:
@@ -423,7 +423,7 @@ class Trial:
     def _replace_failed(self, option: _Option) -> None:
         """Go on without an option. If it was the last one, those that have lost or not started begin anew."""
         # The first plan is the one that the query would take without a trial.
-        is_first_plan = option.place == 0 and isinstance(self._nodes[0], Plan)
+        is_first_plan = option.place == 0 and isinstance(self._nodes[0], QueryPlan)
         is_short = option.step.estimate().rows_left is not None
         if isinstance(self._errors[option.place], RowError) and (is_first_plan or is_short):
             self._cost_limit = option.call.cost + _FALLBACK_BYTES

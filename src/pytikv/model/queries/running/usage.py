@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from pytikv.client.txn.for_tables.access import CountedPage, Progress, Unused, existence
 from pytikv.model.queries.planning.aggregate_planner import Projection
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.ties import following_with_ties
 from pytikv.model.rows.by_key import Rows
@@ -40,7 +40,7 @@ class Usage:
 
     __slots__ = ("_page", "_progress", "_returned", "plan")
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: QueryPlan) -> None:
         self.plan = plan
         self._page: Sequence[Found] = ()
         """The last stored pairs that were taken. Empty if all reads count."""

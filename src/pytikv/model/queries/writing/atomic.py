@@ -21,7 +21,7 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results
 from pytikv.model.queries.planning.aggregate_planner import may_drop_rows
 from pytikv.model.queries.planning.optimizer import Optimizer
-from pytikv.model.queries.planning.plans import Plan
+from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.executor import RowPages, with_subqueries
 from pytikv.model.queries.running.index_scan import MAX_FETCHED, watched
 from pytikv.model.queries.running.observing import noted
@@ -139,7 +139,7 @@ class AtomicChange(Generic[R]):
             if not is_accepted:
                 raise judge.outdated(key)
 
-    def _named_keys(self, plan: Plan) -> list[bytes] | None:
+    def _named_keys(self, plan: QueryPlan) -> list[bytes] | None:
         """Return the encoded keys of the rows if the query names each by its whole key."""
         if plan.index is not None or plan.pending is not None or not plan.has_only_points:
             return None
@@ -196,7 +196,9 @@ class Judge(Generic[R]):
     A subquery that the plan has not read yet is asked about the records, unless `results` has its values.
     """
 
-    def __init__(self, rows: Rows[R], plan: Plan, query: Query, txn: Reader, results: Results | None = None) -> None:
+    def __init__(
+        self, rows: Rows[R], plan: QueryPlan, query: Query, txn: Reader, results: Results | None = None
+    ) -> None:
         self._rows = rows
         self._plan = plan
         conditions = plan.conditions if plan.pending is None else query.conditions
@@ -279,6 +281,6 @@ class Judge(Generic[R]):
         )
 
 
-def entries_in(plan: Plan, row: NewRow[R]) -> list[bytes]:
+def entries_in(plan: QueryPlan, row: NewRow[R]) -> list[bytes]:
     """Return the keys of those entries of an updated row that lie in the ranges of a plan."""
     return [entry.key for entry in row.entries if plan.holds(entry.key)]

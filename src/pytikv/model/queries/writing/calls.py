@@ -75,7 +75,6 @@ class Writes:
         job: str | None,
         once: bool,
     ) -> object:
-        """See `Select.backfill`."""
         if not callable(function):
             raise WrongType(f"backfill takes a function that returns the changes for a record, not {shown(function)}")
         if self._query.fields is not None:
@@ -83,7 +82,6 @@ class Writes:
         return self._in_steps("backfill", db, function, pace, report, job, once)
 
     def delete_in_steps(self, db: object, pace: Pace, report: OnProgress | None, job: str | None, once: bool) -> object:
-        """See `Select.delete_in_steps`."""
         self._require_condition("delete_in_steps")
         return self._in_steps("delete_in_steps", db, None, pace, report, job, once)
 

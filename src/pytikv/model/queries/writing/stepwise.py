@@ -39,7 +39,7 @@ from pytikv.model.queries.language.leaves import one_of
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import InQuery, Use, subqueries_in, subqueries_of
 from pytikv.model.queries.per_table import Queries
-from pytikv.model.queries.planning.plans import Plan, with_fallbacks
+from pytikv.model.queries.planning.plans import QueryPlan, with_fallbacks
 from pytikv.model.queries.running.executor import prepared
 from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.running.ranges import StoredPages, open_pages
@@ -53,7 +53,7 @@ from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import EncodedKey, Span
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.table_schema import TableSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, StepSpans
 
 R = TypeVar("R")
@@ -65,7 +65,7 @@ _COLUMN: Final = re.compile(r"\bc\.(\w+)")
 class StepwiseChange(Generic[R]):
     """One job. `function` returns the changes for a record. Without it, the rows are deleted."""
 
-    def __init__(self, rows: Rows[R], plan: Plan, query: Query, function: Callable[[R], object] | None) -> None:
+    def __init__(self, rows: Rows[R], plan: QueryPlan, query: Query, function: Callable[[R], object] | None) -> None:
         self._rows = rows
         self._plan = plan
         """The plan that judges the rows."""
@@ -90,7 +90,7 @@ class StepwiseChange(Generic[R]):
         self._plan = next(plans, None) or planner.plan(self._candidates._replace(named=path))
         self._walked = self._plan if state["_walked"] == path else self._all_rows()
 
-    def _all_rows(self) -> Plan:
+    def _all_rows(self) -> QueryPlan:
         return Queries(self._rows, b"").planner.plan(Query())
 
     async def run(
@@ -377,8 +377,8 @@ def _excludes_children(query: Query, link: Link) -> bool:
     return False
 
 
-def _schema_of(condition: InQuery) -> TableSchema:
-    schema: TableSchema = cast("Any", condition.source)._queries.rows.schema
+def _schema_of(condition: InQuery) -> DeclaredTable:
+    schema: DeclaredTable = cast("Any", condition.source)._queries.rows.schema
     return schema
 
 

@@ -23,7 +23,7 @@ from pytikv.server.pd.http.call import Call, Page, PageError, bad_request, go_nu
 from pytikv.server.pd.http.regions import find_region
 from pytikv.server.pd.http.stores import known_store
 from pytikv.server.pd.region_service import split_regions
-from pytikv.server.pd.scheduling.orders import Order, Step
+from pytikv.server.pd.scheduling.orders import Order, OrderKind
 from pytikv.server.pd.scheduling.scheduler import Wish
 from pytikv.server.pd.state.regions import RegionInfo
 
@@ -40,7 +40,7 @@ def _coordinator(call: Call) -> Coordinator:
 
 
 def _kinds(order: Order) -> set[str]:
-    kind = "leader" if order.step is Step.TRANSFER else "region"
+    kind = "leader" if order.step is OrderKind.TRANSFER else "region"
     return {"admin", kind} if order.why.startswith("admin-") else {kind}
 
 
@@ -118,7 +118,7 @@ def _transfer_leader(call: Call, coordinator: Coordinator, region: RegionInfo, w
         raise PageError(500, f"region has no voter in store {store_id}")
     if region.leader is not None and region.leader.store_id == store_id:
         raise PageError(500, "no operator step is built")
-    coordinator.request(Order(region.meta.id, Step.TRANSFER, "admin-transfer-leader", store_id, peer.id))
+    coordinator.request(Order(region.meta.id, OrderKind.TRANSFER, "admin-transfer-leader", store_id, peer.id))
 
 
 def _split_region(call: Call, coordinator: Coordinator, region: RegionInfo, wanted: Mapping[str, Any]) -> None:
@@ -134,7 +134,7 @@ def _split_region(call: Call, coordinator: Coordinator, region: RegionInfo, want
         except PageError:
             raise PageError(500, f"split key {text} is not in hex format") from None
     version = region.meta.region_epoch.version
-    coordinator.request(Order(region.meta.id, Step.SPLIT, "admin-split-region", version=version, keys=tuple(keys)))
+    coordinator.request(Order(region.meta.id, OrderKind.SPLIT, "admin-split-region", version=version, keys=tuple(keys)))
 
 
 def _scatter_region(call: Call, coordinator: Coordinator, region: RegionInfo, wanted: Mapping[str, Any]) -> None:
@@ -162,7 +162,7 @@ def _add_peer(call: Call, coordinator: Coordinator, region: RegionInfo, wanted: 
 def _add_learner(call: Call, coordinator: Coordinator, region: RegionInfo, wanted: Mapping[str, Any]) -> None:
     store_id = _id(wanted, "store_id", "invalid store id to transfer peer to")
     _check_target(call, region, store_id)
-    coordinator.request(Order(region.meta.id, Step.ADD_LEARNER, "admin-add-learner", store_id))
+    coordinator.request(Order(region.meta.id, OrderKind.ADD_LEARNER, "admin-add-learner", store_id))
 
 
 def _remove_peer(call: Call, coordinator: Coordinator, region: RegionInfo, wanted: Mapping[str, Any]) -> None:

@@ -15,7 +15,7 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.state.regions import RegionInfo
 
 
-class Step(enum.Enum):
+class OrderKind(enum.Enum):
     """What a leader must do."""
 
     ADD_LEARNER = "add learner"
@@ -25,7 +25,11 @@ class Step(enum.Enum):
     SPLIT = "split region"
 
 
-_CHANGES = {Step.ADD_LEARNER: eraftpb.AddLearnerNode, Step.PROMOTE: eraftpb.AddNode, Step.REMOVE: eraftpb.RemoveNode}
+_CHANGES = {
+    OrderKind.ADD_LEARNER: eraftpb.AddLearnerNode,
+    OrderKind.PROMOTE: eraftpb.AddNode,
+    OrderKind.REMOVE: eraftpb.RemoveNode,
+}
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -33,7 +37,7 @@ class Order:
     """A step for one region. `why` is PD's name for the operator. `peer_id` is 0 for a new learner."""
 
     region_id: int
-    step: Step
+    step: OrderKind
     why: str
     store_id: int = 0
     peer_id: int = 0
@@ -43,14 +47,14 @@ class Order:
 
     def is_done(self, region: RegionInfo) -> bool:
         """Return whether a report shows that the order was executed."""
-        if self.step is Step.TRANSFER:
+        if self.step is OrderKind.TRANSFER:
             return region.leader is not None and region.leader.store_id == self.store_id
-        if self.step is Step.SPLIT:
+        if self.step is OrderKind.SPLIT:
             return region.meta.region_epoch.version > self.version
         peer = next((peer for peer in region.meta.peers if peer.store_id == self.store_id), None)
-        if self.step is Step.REMOVE:
+        if self.step is OrderKind.REMOVE:
             return peer is None or peer.id != self.peer_id
-        return peer is not None and (self.step is Step.ADD_LEARNER or peer.role == metapb.Voter)
+        return peer is not None and (self.step is OrderKind.ADD_LEARNER or peer.role == metapb.Voter)
 
     def message(self, region: RegionInfo, cluster_id: int) -> pdpb.RegionHeartbeatResponse:
         """Return the message for the region's leader."""
@@ -60,13 +64,13 @@ class Order:
             region_epoch=region.meta.region_epoch,
             target_peer=region.leader,
         )
-        if self.step is Step.SPLIT:
+        if self.step is OrderKind.SPLIT:
             policy = pdpb.USEKEY if self.keys else pdpb.APPROXIMATE
             answer.split_region.CopyFrom(pdpb.SplitRegion(policy=policy, keys=self.keys))
             return answer
-        role = metapb.Learner if self.step is Step.ADD_LEARNER else metapb.Voter
+        role = metapb.Learner if self.step is OrderKind.ADD_LEARNER else metapb.Voter
         peer = metapb.Peer(id=self.peer_id, store_id=self.store_id, role=role)
-        if self.step is Step.TRANSFER:
+        if self.step is OrderKind.TRANSFER:
             answer.transfer_leader.CopyFrom(pdpb.TransferLeader(peer=peer, peers=[peer]))
         else:
             answer.change_peer.CopyFrom(pdpb.ChangePeer(peer=peer, change_type=_CHANGES[self.step]))

@@ -22,7 +22,7 @@ from pytikv.server.pd.scheduling.cluster_view import (
     StoreView,
     weight_mib,
 )
-from pytikv.server.pd.scheduling.orders import Order, Step
+from pytikv.server.pd.scheduling.orders import Order, OrderKind
 from pytikv.server.pd.state.regions import RegionInfo
 
 RETRY_S: Final = 10.0
@@ -120,7 +120,7 @@ class Scheduler:
         for region_id, pending in self._sent.items():
             region, order = known.get(region_id), pending.order
             leader = None if region is None else region.leader
-            if order.step is Step.TRANSFER and leader is not None:
+            if order.step is OrderKind.TRANSFER and leader is not None:
                 for store_id, change in ((leader.store_id, -1), (order.store_id, 1)):
                     if store_id in view.stores:
                         view.stores[store_id].leaders += change
@@ -144,7 +144,7 @@ class Scheduler:
 
     def _balance(self, free: Sequence[RegionInfo], moving: int, view: ClusterView) -> list[Order]:
         schedule = view.schedule
-        moves = sum(pending.order.step is Step.TRANSFER for pending in self._sent.values())
+        moves = sum(pending.order.step is OrderKind.TRANSFER for pending in self._sent.values())
         orders = list(itertools.islice(evict_leaders(free, view), schedule.leader_limit))
         if BALANCE_LEADERS in view.active:
             busy = {order.region_id for order in orders}
@@ -227,7 +227,7 @@ def _transfer(region: RegionInfo, successor: metapb.Peer, view: ClusterView, why
     assert region.leader is not None
     view.stores[region.leader.store_id].leaders -= 1
     view.stores[successor.store_id].leaders += 1
-    return Order(region.meta.id, Step.TRANSFER, why, successor.store_id, successor.id)
+    return Order(region.meta.id, OrderKind.TRANSFER, why, successor.store_id, successor.id)
 
 
 def balance_replicas(regions: Sequence[RegionInfo], busy: Collection[int], view: ClusterView) -> Iterator[Order]:
@@ -245,7 +245,7 @@ def balance_replicas(regions: Sequence[RegionInfo], busy: Collection[int], view:
         if target is not None and fullest is not None and _is_better(region, target, fullest, stores, view):
             target.add(region)
             fullest.remove(region)
-            yield Order(region.meta.id, Step.ADD_LEARNER, "balance-region-scheduler", target.id)
+            yield Order(region.meta.id, OrderKind.ADD_LEARNER, "balance-region-scheduler", target.id)
 
 
 def _is_better(
@@ -304,7 +304,7 @@ def wish_step(region: RegionInfo, wish: Wish, view: ClusterView) -> Order | None
         return _learner_step(region, learner, view) if is_wished else _remove(region, learner, wish.why)
     missing = sorted(wish.stores - {peer.store_id for peer in peers})
     if missing and len(peers) <= len(wish.stores):
-        return Order(wish.region_id, Step.ADD_LEARNER, wish.why, missing[0])
+        return Order(wish.region_id, OrderKind.ADD_LEARNER, wish.why, missing[0])
     surplus = next((peer for peer in peers if peer.store_id not in wish.stores), None)
     if surplus is None:
         return None
@@ -332,7 +332,7 @@ def replica_step(region: RegionInfo, view: ClusterView) -> Order | None:
             return None
         target.add(region)
         why = "make-up-replica" if len(peers) < view.schedule.max_replicas else "replace-down-replica"
-        return Order(region.meta.id, Step.ADD_LEARNER, why, target.id)
+        return Order(region.meta.id, OrderKind.ADD_LEARNER, why, target.id)
     if len(peers) > view.schedule.max_replicas:
         return _removal(region, view)
     return None
@@ -343,11 +343,11 @@ def _learner_step(region: RegionInfo, learner: metapb.Peer, view: ClusterView) -
         return _remove(region, learner, _LOST_LEARNER)
     if _is_behind(region, learner):
         return None
-    return Order(region.meta.id, Step.PROMOTE, "promote-learner", learner.store_id, learner.id)
+    return Order(region.meta.id, OrderKind.PROMOTE, "promote-learner", learner.store_id, learner.id)
 
 
 def _remove(region: RegionInfo, peer: metapb.Peer, why: str) -> Order:
-    return Order(region.meta.id, Step.REMOVE, why, peer.store_id, peer.id)
+    return Order(region.meta.id, OrderKind.REMOVE, why, peer.store_id, peer.id)
 
 
 def _is_behind(region: RegionInfo, peer: metapb.Peer) -> bool:
@@ -376,7 +376,7 @@ def _removal(region: RegionInfo, view: ClusterView) -> Order | None:
 
 
 def _to_leader(region: RegionInfo, peer: metapb.Peer, why: str) -> Order:
-    return Order(region.meta.id, Step.TRANSFER, why, peer.store_id, peer.id)
+    return Order(region.meta.id, OrderKind.TRANSFER, why, peer.store_id, peer.id)
 
 
 def _leads(region: RegionInfo, peer: metapb.Peer) -> bool:
