@@ -8,7 +8,7 @@ import pytest
 
 import pytikv
 from pytikv.errors import InvalidArgument
-from pytikv.introspection.module_versions import IMPORT_LOG
+from pytikv.introspection.import_log import IMPORT_LOG
 from pytikv.jobs.worker import Release
 from tests.jobs.orders import Order, orders
 

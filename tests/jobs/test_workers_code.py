@@ -13,7 +13,7 @@ from unittest import mock
 import pytest
 
 from pytikv.errors import InvalidArgument
-from pytikv.introspection.module_versions import IMPORT_LOG, ImportLog
+from pytikv.introspection.import_log import IMPORT_LOG, ImportLog
 from pytikv.jobs.worker import Release
 from pytikv.model import Index
 from tests.jobs.order_jobs import backfill, filled, place, raise_by_files, served

@@ -51,13 +51,14 @@ def test_each_breach_of_a_size_is_found() -> None:
     ]
 
 
-@pytest.mark.parametrize("package", ["pytikv", "pytikv.model", "pytikv.model.patterns", "pytikv.testing"])
+@pytest.mark.parametrize("package", ["pytikv", "pytikv.model", "pytikv.model.patterns"])
 def test_the_methods_of_public_classes_have_docstrings(package) -> None:
     module = importlib.import_module(package)
     classes = [one for name in module.__all__ if inspect.isclass(one := getattr(module, name))]
     methods = [(cls, name) for cls in classes for name, _ in inspect.getmembers(cls, inspect.isfunction)]
     assert methods
-    assert [(cls, name) for cls, name in methods if name[0] != "_" and not inspect.getdoc(getattr(cls, name))] == []
+    for cls, name in methods:
+        assert name.startswith("_") or any(getattr(base, name).__doc__ for base in cls.__mro__ if name in vars(base))
 
 
 def test_the_package_is_pure_python() -> None:

@@ -27,8 +27,6 @@ from pytikv._interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.current import Ambient, current_ambient, deadline, end_of_call, seconds_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Paging, Pair, Span
-from pytikv.client.requests.by_region import Piece, RegionMap
-from pytikv.client.requests.call import Call
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
@@ -257,27 +255,3 @@ async def _run(
     finally:
         result.set_result(None)
         sent.set_result(None)
-
-
-# --- pieces -----------------------------------------------------------------------------------------------------------
-# Divides a scan's range by regions, in either direction. Keys are in wire form.
-
-
-async def first_piece(
-    regions: RegionMap, start_key: bytes, end_key: bytes, call: Call, *, reverse: bool = False
-) -> Piece:
-    """Return the part of a range that lies in its first region; with `reverse`, in its last."""
-    if reverse:
-        region = await regions.find_below(end_key, call)
-        return Piece(region, max(start_key, regions.border(region.start_key)), end_key)
-    region = await regions.find(start_key, call)
-    border = regions.border(region.end_key)
-    return Piece(region, start_key, border if border and (not end_key or border < end_key) else end_key)
-
-
-def after_piece(span: Span, piece: Piece, reverse: bool) -> Span | None:
-    """Return what is left of `span` after `piece`, its part in the first region. None: nothing is left."""
-    low, high = span
-    if reverse:
-        return None if piece.start_key == low else (low, piece.start_key)
-    return None if piece.end_key == high else (piece.end_key, high)

@@ -57,7 +57,7 @@ from pytikv.server.mvcc.errors import MvccError
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.tso import BoundReached
-from pytikv.server.services.on_loop import answer_of
+from pytikv.server.services.lock_waits import answer_of
 from pytikv.server.storage.actions.model import Mutation, TransactionProperties
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.txn_storage import TxnStorage

@@ -12,7 +12,7 @@ from importlib.util import module_from_spec
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pytikv.introspection.module_versions import IMPORT_LOG
+from pytikv.introspection.import_log import IMPORT_LOG
 
 _ATTRIBUTE: Final = "__pytikv_source__"
 

@@ -38,10 +38,10 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.introspection.frames import clear_own_frames, is_interrupt, may_be_sent
 from pytikv.rt.clock import monotonic, wall_time
+from pytikv.rt.connecting import open_connection
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop, Rest, is_needed
 from pytikv.rt.interface import Extend, Future, SharedFutureLike, StreamProtocol
-from pytikv.rt.names import open_connection
 from pytikv.rt.polling import CallScope, SocketLoop
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopFuture, LoopTask, LoopTimer

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pytikv.model import Index, Not, Prefix, RowError, Table
-from pytikv.model.queries.planning.aggregate_planner import Projection, may_drop_rows, needed_groups, projection_of
+from pytikv.model.queries.planning.projection import Projection, may_drop_rows, needed_groups, projection_of
 from pytikv.model.queries.planning.searches import searches_of
 from tests.support.table_parts import inner_table
 

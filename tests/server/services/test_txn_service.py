@@ -18,7 +18,7 @@ from pytikv.server.gc_worker import GcWorker
 from pytikv.server.pd.services import pd_routes
 from pytikv.server.services.batch_commands import BatchCommands
 from pytikv.server.services.errors import Blocking, Durable, Queued, Waits
-from pytikv.server.services.on_loop import LockWaits
+from pytikv.server.services.lock_waits import LockWaits
 from pytikv.server.services.tikv import AsyncKvService
 from pytikv.server.splits import SplitChecker, SplitLimits
 from pytikv.server.storage.api_version import ApiVersion

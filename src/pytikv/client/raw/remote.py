@@ -24,6 +24,7 @@ from pytikv.client.arguments import refused_family
 from pytikv.client.connections import rpcs
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, PageSize, Span, after_key, fewer
+from pytikv.client.pieces import after_piece, first_piece
 from pytikv.client.raw.backend import Ttl, Write, cut_writes
 from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.regions.features import Feature
@@ -32,7 +33,6 @@ from pytikv.client.requests.by_region import ItemT, KeyOf, Piece, Send, halves, 
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.requests.sender import Call, RegionStale
-from pytikv.client.scanning import after_piece, first_piece
 from pytikv.codec.api import ABOVE_ALL, MAX_KEY_SIZE, KeyCodec
 from pytikv.codec.columns import Columns, decode_batch, decode_columns
 from pytikv.codec.hot_raw import UNUSUAL, decode_get, encode_delete, encode_get, encode_pairs, encode_put

@@ -5,7 +5,7 @@ requests of a later version crash it. The client therefore goes by the versions 
 region's leader while a request is retried, so a feature counts as missing if any store lacks it. A store of unknown
 version counts as the oldest.
 
-docs/reference/versions.md has a row for each `Feature`.
+`request_forms` says which requests use a feature. docs/reference/versions.md has a row for each `Feature`.
 
 Source: the release tags of TiKV (src/storage/txn/commands/mod.rs, src/server/service/kv.rs) and their kvproto.
 """
@@ -15,17 +15,15 @@ from __future__ import annotations
 import enum
 import functools
 import re
-from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
 
-from pytikv.client.connections import rpcs
 from pytikv.client.regions.replica_selector import is_tiflash
-from pytikv.client.regions.stores import StoreCache
 from pytikv.errors import UnsupportedByServer
-from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 if TYPE_CHECKING:
-    from pytikv.client.regions.stores import CachedStore
+    from pytikv.client.regions.stores import CachedStore, StoreCache
+
 
 OLDEST_TESTED: Final = "6.5"
 """The oldest line of TiKV on which tests have run."""
@@ -159,85 +157,3 @@ def _release(version: str) -> _Release:
     """Return the three numbers of a version. An unknown version has none, so it sorts before all others."""
     found = re.match(r"v?(\d+)\.(\d+)\.(\d+)", version)
     return () if found is None else tuple(map(int, found.groups()))
-
-
-# --- request forms ----------------------------------------------------------------------------------------------------
-# The forms of transactional requests that need a `Feature`, and what the client does if a store lacks it.
-#
-# A request is sent in such a form only once all stores are known to have the feature. An older store might crash, or do
-# something else than the request means. An unknown value of an enum fails all requests on the same BatchCommands
-# stream.
-#
-# Fields that a store may skip without harm are not listed. tests/support/older_tikv.py names them, and fails a test in
-# which any other request of a later version reaches an older store.
-
-
-class Form(NamedTuple):
-    """A form of a request that needs a feature."""
-
-    feature: Feature
-    is_used: Callable[[Any], bool]
-    optional_field: str = ""
-    """The field to clear if a store lacks the feature. Empty if the request cannot do without the feature."""
-    is_fatal: bool = False
-    """Whether the form crashes an older store. PD is then asked each time, in case a store was downgraded."""
-
-
-def _always(request: object) -> bool:
-    return True
-
-
-def _has_no_keys(request: kvrpcpb.PessimisticRollbackRequest) -> bool:
-    return not request.keys
-
-
-def _forces_lock(request: kvrpcpb.PessimisticLockRequest) -> bool:
-    return request.wake_up_mode == kvrpcpb.WakeUpModeForceLock
-
-
-def _locks_only_if_exists(request: kvrpcpb.PessimisticLockRequest) -> bool:
-    return request.lock_only_if_exists
-
-
-def _takes_shared_lock(request: kvrpcpb.PessimisticLockRequest) -> bool:
-    return any(mutation.op == kvrpcpb.SharedPessimisticLock for mutation in request.mutations)
-
-
-def _prewrites_shared_lock(request: kvrpcpb.PrewriteRequest) -> bool:
-    # Only pessimistic transactions have shared locks, so the others skip the loop.
-    return request.for_update_ts != 0 and any(mutation.op == kvrpcpb.SharedLock for mutation in request.mutations)
-
-
-def _checks_constraint(request: kvrpcpb.PrewriteRequest) -> bool:
-    return request.for_update_ts != 0 and kvrpcpb.PrewriteRequest.DO_CONSTRAINT_CHECK in request.pessimistic_actions
-
-
-FORMS: Final[dict[str, Sequence[Form]]] = {
-    rpcs.KV_PESSIMISTIC_LOCK.name: (
-        Form(Feature.SHARED_LOCKS, _takes_shared_lock),
-        Form(Feature.FORCE_LOCK, _forces_lock, optional_field="wake_up_mode"),
-        Form(Feature.ONLY_IF_EXISTS, _locks_only_if_exists, optional_field="lock_only_if_exists"),
-    ),
-    rpcs.KV_PREWRITE.name: (
-        Form(Feature.SHARED_LOCKS, _prewrites_shared_lock),
-        Form(Feature.CONSTRAINT_CHECK, _checks_constraint),
-    ),
-    # Before 7.6, the scheduler panics: "write lock is expected" in src/storage/txn/scheduler.rs.
-    rpcs.KV_PESSIMISTIC_ROLLBACK.name: (Form(Feature.REGION_ROLLBACK, _has_no_keys, is_fatal=True),),
-    rpcs.KV_FLUSH.name: (Form(Feature.PIPELINED, _always),),
-    rpcs.KV_BUFFER_BATCH_GET.name: (Form(Feature.PIPELINED, _always),),
-}
-"""The forms of each RPC, by its name."""
-
-
-async def fit_to_stores(request: Any, forms: Sequence[Form], stores: StoreCache, deadline: float) -> None:
-    """Let a request do without the features that a store lacks. Raises UnsupportedByServer if it needs one of them."""
-    for form in forms:
-        if not form.is_used(request):
-            continue
-        if form.is_fatal:
-            await stores.refresh_all(deadline)
-        if not form.optional_field:
-            await form.feature.require(stores, deadline)
-        elif form.feature.missing_at(stores) is not None:
-            request.ClearField(form.optional_field)

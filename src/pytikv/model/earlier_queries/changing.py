@@ -35,8 +35,8 @@ from pytikv.jobs.ledgers import MemoryLedger
 from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.turns import Turn
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.aggregate_planner import may_drop_rows
 from pytikv.model.queries.planning.plans import QueryPlan
+from pytikv.model.queries.planning.projection import may_drop_rows
 from pytikv.model.queries.running.executor import RowPages
 from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.writing.atomic import Judge, entries_in

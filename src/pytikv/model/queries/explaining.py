@@ -6,8 +6,8 @@ from typing import TypeVar
 
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.planning.aggregate_planner import Projection, projection_of
 from pytikv.model.queries.planning.plans import QueryPlan, described
+from pytikv.model.queries.planning.projection import Projection, projection_of
 from pytikv.model.queries.running.executor import Finish, RowPages
 from pytikv.model.rows.by_key import Rows
 

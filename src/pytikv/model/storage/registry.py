@@ -7,7 +7,7 @@ import weakref
 from collections.abc import Collection
 from typing import Final
 
-from pytikv.introspection.module_versions import IMPORT_LOG
+from pytikv.introspection.import_log import IMPORT_LOG
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import DeclaredTable

@@ -23,7 +23,7 @@ from pytikv.server.pd_client import CALL_ERRORS
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Transport
 from pytikv.server.requests import replying
-from pytikv.server.services.on_loop import LockWaits
+from pytikv.server.services.lock_waits import LockWaits
 from pytikv.server.storage.deadlock import Detector
 from pytikv.server.storage.lock_waiting import MAX_WAIT_S, Deadlocked, WaiterState
 from pytikv.server.storage.txn_waits import Done, Waiting

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Generic, TypeVar
 
-from pytikv._interrupts import pass_interrupt
 from pytikv.errors import StorageError
 from pytikv.rt.interface import Future, Runtime
-from pytikv.rt.shared import SharedFuture
-from pytikv.server.engine.interface import Engine
-from pytikv.server.metrics.counters import StoreMetrics
+from pytikv.server.services.durable import Gate
 from pytikv.server.services.errors import Blocking, Durable, Queued, Result, Unfinished, not_durable_body
 from pytikv.server.services.kv_service import KvService
-from pytikv.server.storage.txn_waits import Done, Waiting
+from pytikv.server.services.lock_waits import LockWaits
 from pytikv.wire.errors import RpcError
 from pytikv.wire.server import CallInfo, Unary
 
@@ -111,147 +108,3 @@ class ServiceOnLoop(ABC, Generic[U]):
                 raise
 
         return Unary(handle)
-
-
-# --- durable ----------------------------------------------------------------------------------------------------------
-# Delays responses until their writes are durable, with one flush for all writes of a turn of the loop.
-#
-# The first response of a turn starts the flusher, which runs after the turn, so that the flush covers all of its
-# writes. Responses that arrive during a flush wait for the next flush. A failed flush fails all of them, and all later
-# responses, because the engine is then read-only.
-
-Tell = Callable[[StorageError | None], None]
-"""Receives None when a write is durable, or the reason why it is not."""
-
-
-class Gate(Protocol):
-    """Holds responses back until their writes are durable."""
-
-    def when_durable(self, ticket: int, tell: Tell, /) -> None:
-        """Call `tell` with the outcome of the write with `ticket`, in a later turn of the loop."""
-        ...
-
-
-class DurableGate:
-    """The flusher of one store. Used by one event loop. The limits of connections also limit its queue."""
-
-    def __init__(self, rt: Runtime, engine: Engine, on_durable: Callable[[int], None], metrics: StoreMetrics) -> None:
-        """`on_durable(ticket)` is called before the responses leave."""
-        self._metrics = metrics
-        self._rt = rt
-        self._engine = engine
-        self._on_durable = on_durable
-        self._waiting: list[tuple[int, float, Tell]] = []
-        self._is_flushing = False
-
-    def when_durable(self, ticket: int, callback: Tell) -> None:
-        """Call `callback(None)` later, when the change with `ticket` is durable, or `callback(error)`."""
-        self._waiting.append((ticket, self._rt.now(), callback))
-        if not self._is_flushing:
-            self._is_flushing = True
-            self._rt.spawn(self._flush_all(), name="durable-gate")
-
-    async def _flush_all(self) -> None:
-        try:
-            while self._waiting:
-                waiting, self._waiting = self._waiting, []
-                error = await self._flush(max(ticket for ticket, _, _ in waiting))
-                now = self._rt.now()
-                writes = self._metrics.writes
-                for _, since, callback in waiting:
-                    if error is None:
-                        writes.observe(now - since)
-                    else:
-                        self._metrics.failed_writes += 1
-                    callback(error)
-        finally:
-            self._is_flushing = False
-
-    async def _flush(self, ticket: int) -> StorageError | None:
-        if self._engine.durable_ticket < ticket:
-            try:
-                await self._rt.run_blocking(self._engine.flush)
-            except StorageError as error:
-                return error
-        self._on_durable(self._engine.durable_ticket)
-        return None
-
-
-# --- lock waits -------------------------------------------------------------------------------------------------------
-# Lock requests that wait on an event loop: their deadlines, and the delayed wake-ups of other waiters.
-#
-# A wait ends when any thread reports the result, or at its deadline. The storage schedules delayed wake-ups with
-# `call_later`, from any thread. One task runs them while there are waiters; when there are none, the remaining wake-ups
-# are dropped.
-
-_RESUMING_S: Final = 10.0
-"""How long a request may take that is resumed in another thread at its deadline."""
-
-
-async def answer_of(rt: Runtime, waiting: Waiting, deadline: float) -> Done:
-    """Wait for the response to a lock request. At `deadline`, end the wait, so that the request gets a response.
-
-    This may take longer if the request is being resumed at that moment. Cancelling the caller cancels the request.
-    """
-    try:
-        try:
-            return await rt.wait(waiting.answer, deadline)
-        except TimeoutError:
-            pass_interrupt()
-            waiting.expire()
-            return await rt.wait(waiting.answer, rt.now() + _RESUMING_S)
-    except BaseException:
-        waiting.cancel()
-        raise
-
-
-class LockWaits:
-    """The lock waits of one store on one event loop. Its owner gives `call_later` to `TxnRunner.use_timers`."""
-
-    def __init__(self, rt: Runtime) -> None:
-        self._rt = rt
-        self._waiting = 0
-        self._is_running = False
-        self._later: list[tuple[float, Callable[[], None]]] = []
-        self._wake: SharedFuture[None] = SharedFuture()
-
-    async def finish(self, waiting: Waiting) -> Done:
-        """Wait for the response to a request. Cancelling the caller cancels the request."""
-        self._waiting += 1
-        if not self._is_running:
-            self._is_running = True
-            self._rt.spawn(self._run(), name="lock-waits")
-        try:
-            return await answer_of(self._rt, waiting, self._rt.now() + waiting.deadline_s)
-        finally:
-            self._waiting -= 1
-            if not self._waiting:
-                self._wake.set_result(None)
-
-    def call_later(self, seconds: float, callback: Callable[[], None]) -> None:
-        """Call `callback` on the loop in `seconds`, if there are still waiters then. Thread-safe."""
-        self._later.append((self._rt.now() + seconds, callback))
-        self._wake.set_result(None)
-
-    async def _run(self) -> None:
-        try:
-            while self._waiting:
-                due = min((when for when, _ in self._later), default=None)
-                try:
-                    # The end of the last wait also wakes this task.
-                    await self._rt.wait(self._wake, due)
-                except TimeoutError:
-                    pass_interrupt()
-                else:
-                    self._wake = SharedFuture()
-                self._call_due()
-        finally:
-            self._later.clear()
-            self._is_running = False
-
-    def _call_due(self) -> None:
-        now = self._rt.now()
-        due = [entry for entry in list(self._later) if entry[0] <= now]
-        for entry in due:
-            self._later.remove(entry)
-            entry[1]()

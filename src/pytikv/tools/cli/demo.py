@@ -106,9 +106,7 @@ def demo(
         target = f"{_MEMORY}demo"
     if svg is not None:
         compare = True
-        from pytikv.tools.bench import charts
-
-        charts.require()
+        _require_charts()
     plan = DemoPlan(
         rows=rows, days=None if everything else days, jobs=jobs, buyers=buyers, seats=seats, compare=compare
     )
@@ -332,6 +330,12 @@ def _level(buyers_a_flight: int) -> str:
     if buyers_a_flight == 1:
         return "  one flight per buyer"
     return f"  {buyers_a_flight} buyers per flight"
+
+
+def _require_charts() -> None:
+    from pytikv.tools.bench import charts
+
+    charts.require()
 
 
 def _drawing(sales: list[SaleReport]) -> str:

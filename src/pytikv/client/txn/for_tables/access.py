@@ -31,7 +31,7 @@ from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
 from pytikv.client.txn.serializable.read_log import Progress as Progress
 from pytikv.client.txn.serializable.read_log import Unused as Unused
-from pytikv.client.txn.serializable.stretches import ValuePart
+from pytikv.client.txn.serializable.stretches import ValuePart as ValuePart
 from pytikv.client.txn.serializable.stretches import existence as existence
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.state.buffer import MUST_NOT_EXIST

@@ -21,8 +21,9 @@ from typing import Any
 from pytikv.calls.current import end_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Pair, ScanSpec, Span, after_key, fewer
+from pytikv.client.pieces import after_piece
 from pytikv.client.requests.call import Call, RegionStale
-from pytikv.client.scanning import Scan, after_piece
+from pytikv.client.scanning import Scan
 from pytikv.client.txn.backend.interface import RequestContext
 from pytikv.client.txn.gc.visibility import current_long_read
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, hides_records

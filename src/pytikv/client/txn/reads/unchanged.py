@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from pytikv.client.pieces import after_piece
 from pytikv.client.requests.call import RegionStale
-from pytikv.client.scanning import after_piece
 from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.codec.columns import Columns
 from pytikv.errors import UnsupportedByServer

@@ -24,15 +24,16 @@ from pytikv.client.connections import backoff, rpcs
 from pytikv.client.connections.rpc_errors import fatal_error, is_transient, lost_write
 from pytikv.client.connections.rpcs import Rpc
 from pytikv.client.connections.shared_loads import SharedLoads
-from pytikv.client.regions.features import FORMS, Feature, fit_to_stores
+from pytikv.client.pieces import first_piece
+from pytikv.client.regions.features import Feature
 from pytikv.client.regions.replica_selector import is_tiflash
+from pytikv.client.regions.request_forms import FORMS, fit_to_stores
 from pytikv.client.regions.stores import CachedStore
 from pytikv.client.requests.call import Call
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.contexts import NO_EXTRA, PRIORITIES, Extra
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.resilience.guard import Refused
-from pytikv.client.scanning import first_piece
 from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, STOP_SAFE_TIMESTAMP, GcBarrier, RequestContext
 from pytikv.client.txn.backend.shared_state import Shared, new_shared
 from pytikv.client.txn.gc.pd_gc import PdGc

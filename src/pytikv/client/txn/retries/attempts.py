@@ -42,7 +42,7 @@ from pytikv.client.txn.retries.policy import (
     turn_advice,
 )
 from pytikv.client.txn.retries.turns import Place
-from pytikv.client.txn.serializable.decisions import must_wait
+from pytikv.client.txn.serializable.conflicts import must_wait
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
 from pytikv.client.txn.state.lifecycle import FAILED

@@ -28,7 +28,7 @@ from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.lines import Lines, Ticket
 from pytikv.client.txn.serializable.anchors import Anchors, anchor_for, anchor_of, are_alike, changed_ranges
-from pytikv.client.txn.serializable.decisions import shown_range
+from pytikv.client.txn.serializable.conflicts import shown_range
 from pytikv.client.txn.serializable.stretches import Range, Stretch
 from pytikv.errors import KeyLocked, LockTimeout, ReadConflict, WriteConflict, format_key
 from pytikv.observe.key_owners import Owner, owner_of, shown_owner

@@ -29,7 +29,7 @@ from pytikv.client.txn.backend.interface import RequestContext, TxnBackend
 from pytikv.client.txn.options import TxnOptions, at_leaders
 from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.client.txn.serializable import decisions
+from pytikv.client.txn.serializable import conflicts
 from pytikv.client.txn.serializable.decisions import Wave, lock_to_yield_to, may_take_long, patience_s
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Digest, Parts, Range, Seen, Stretch, is_as_seen
@@ -117,7 +117,7 @@ class ReadCheck:
         for key, seen in keys:
             value = found.get(key)
             if value != seen and not is_as_seen(seen, value):
-                raise decisions.key_changed(key, self._read_ts)
+                raise conflicts.key_changed(key, self._read_ts)
 
     async def _check_stretch(self, reader: SnapshotReader, stretch: Stretch) -> None:
         compare = partial(self._compare_stretch, stretch)
@@ -140,7 +140,7 @@ class ReadCheck:
         await run_bounded(self._backend.rt, [partial(read, at) for at in range(len(ranges))], self._concurrency())
         stored = parts[0] if len(parts) == 1 else list(itertools.chain.from_iterable(parts))
         if not stretch.is_same(stored):
-            raise decisions.range_changed(stretch, stretch.first_change(stored), self._read_ts)
+            raise conflicts.range_changed(stretch, stretch.first_change(stored), self._read_ts)
 
     async def _by_region(self, stretch: Stretch) -> list[Range]:
         """Divide a stretch at the known borders of regions, because a scan would ask them one after another."""
@@ -157,7 +157,7 @@ class ReadCheck:
         lock = lock_to_yield_to(locks, self._own_id, is_patience_over=is_patience_over)
         if lock is not None:
             key = self._backend.codec.decode_key(lock.key)
-            raise decisions.key_is_changing(key, self._read_ts, lock.lock_version)
+            raise conflicts.key_is_changing(key, self._read_ts, lock.lock_version)
 
 
 # --- either way -------------------------------------------------------------------------------------------------------

@@ -23,7 +23,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Final, NamedTuple, TypeVar, overload
 
 from pytikv.client.pages import Pair
-from pytikv.client.txn.serializable.decisions import key_expired
+from pytikv.client.txn.serializable.conflicts import key_expired
 from pytikv.client.txn.serializable.stretches import (
     PAIR_BYTES,
     Digest,

@@ -18,7 +18,8 @@ from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions, at_leaders
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.serializable.anchors import Anchors
 from pytikv.client.txn.serializable.check import ReadCheck, check_now
-from pytikv.client.txn.serializable.decisions import Guard, must_wait, unguarded, waves
+from pytikv.client.txn.serializable.conflicts import must_wait
+from pytikv.client.txn.serializable.decisions import Guard, unguarded, waves
 from pytikv.client.txn.serializable.expiring import NotExpired
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Seen, Stretch, is_as_seen

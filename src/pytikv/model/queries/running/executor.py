@@ -16,9 +16,9 @@ from pytikv.client.txn.for_tables.access import Reader, ReadsAhead, can_read_ahe
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use
-from pytikv.model.queries.planning.aggregate_planner import projection_of
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, QueryPlan, Tree, UnionOf
 from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, plan_near, position_of, rank_of
+from pytikv.model.queries.planning.projection import projection_of
 from pytikv.model.queries.running.index_scan import Demand, IndexScan, trusts_entries
 from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.observing import MIN_WASTE, report_waste

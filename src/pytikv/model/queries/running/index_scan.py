@@ -26,8 +26,8 @@ from pytikv.model.queries.language.leaves import Leaf, Partial
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.queries.language.subqueries import subqueries_of
-from pytikv.model.queries.planning.aggregate_planner import RECORDS, may_drop_rows, needed_groups, projection_of
 from pytikv.model.queries.planning.plans import FIRST_KEYS, QueryPlan
+from pytikv.model.queries.planning.projection import RECORDS, may_drop_rows, needed_groups, projection_of
 from pytikv.model.queries.running.loading import END, Loader, RowBatch, rereads_rows
 from pytikv.model.queries.running.ranges import FIRST_PAGE, KeysAlong, StoredPages, open_pages
 from pytikv.model.queries.running.reads import Meter, Reads

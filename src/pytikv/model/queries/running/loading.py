@@ -20,8 +20,8 @@ from typing import Any, Final, Generic, TypeVar, cast
 from pytikv._dates import datetime
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.model.errors import RowError
-from pytikv.model.queries.planning.aggregate_planner import Projection, needed_groups
 from pytikv.model.queries.planning.plans import QueryPlan
+from pytikv.model.queries.planning.projection import Projection, needed_groups
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.usage import Usage
 from pytikv.model.rows.by_key import Rows

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from pytikv.client.txn.for_tables.access import CountedPage, Progress, Unused, existence
-from pytikv.model.queries.planning.aggregate_planner import Projection
 from pytikv.model.queries.planning.plans import QueryPlan
+from pytikv.model.queries.planning.projection import Projection
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.ties import following_with_ties
 from pytikv.model.rows.by_key import Rows

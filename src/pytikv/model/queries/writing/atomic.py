@@ -19,9 +19,9 @@ from pytikv.model.queries.language.conditions import AllOf, Condition
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Results
-from pytikv.model.queries.planning.aggregate_planner import may_drop_rows
 from pytikv.model.queries.planning.optimizer import Optimizer
 from pytikv.model.queries.planning.plans import QueryPlan
+from pytikv.model.queries.planning.projection import may_drop_rows
 from pytikv.model.queries.running.executor import RowPages, with_subqueries
 from pytikv.model.queries.running.index_scan import MAX_FETCHED, watched
 from pytikv.model.queries.running.observing import noted

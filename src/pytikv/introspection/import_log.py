@@ -1,0 +1,111 @@
+"""Remember what the files of the program's modules contained when they were imported. Python itself does not.
+
+A deployment may replace the files of a running process. The log is an entry of `sys.meta_path` that finds no module, so
+it changes no import. It leaves out Python's own modules, and notes only the time for an installed package.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.machinery
+import itertools
+import os
+import sys
+import time
+from collections.abc import Sequence
+from io import FileIO
+from typing import Final, NamedTuple
+
+# The program's tests may mock `time.time` and `open`, and must not see calls from an import.
+_wall_time: Final = time.time
+_FILE_CLOCK_LAG_S: Final = 0.02
+"""The times of files come from a coarse clock."""
+
+
+class Imported(NamedTuple):
+    """The file of a module at its import. `replaces`: the process had imported another version before."""
+
+    path: str
+    source: bytes
+    serial: int = 0
+    replaces: bool = False
+
+
+def is_installed(path: object) -> bool:
+    """Tell whether a file or folder belongs to an installed package."""
+    return "site-packages" in str(path) or "dist-packages" in str(path)
+
+
+def _age_of_process_s() -> float | None:
+    """Return None if neither Linux nor psutil, which comes with Dask, tells. Source: proc_pid_stat(5), field 22."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError, LookupError, ValueError), open("/proc/self/stat", "rb") as file:
+            # The kernel rounds down, and no Python imports a module within its first tick.
+            ticks = int(file.read().rpartition(b")")[2].split()[19]) + 1
+            return time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
+    psutil = sys.modules.get("psutil")
+    return None if psutil is None else time.time() - float(psutil.Process().create_time())
+
+
+class ImportLog:
+    """The sources of the modules that this process has imported."""
+
+    def __init__(self) -> None:
+        self._imported: dict[str, Imported] = {}
+        self._package_imported_at: dict[str, float] = {}
+        self._serials = itertools.count(1)
+        self._began_at = time.time()
+        self._process_began_at = self._began_at - (_age_of_process_s() or 0)
+
+    def start(self) -> None:
+        """Log all later imports."""
+        if self not in sys.meta_path:
+            sys.meta_path.insert(0, self)
+
+    def find_spec(self, fullname: str, path: Sequence[str] | None = None, target: object = None) -> None:
+        """Read the file that is about to be imported, and leave the import to the other finders."""
+        package = fullname.partition(".")[0]
+        if package in sys.stdlib_module_names or package == "pytikv" or is_installed(path):
+            return
+        if package not in sys.modules and package not in self._package_imported_at:
+            self._package_imported_at[package] = _wall_time() - _FILE_CLOCK_LAG_S
+        # No failure of the log may break the import.
+        with contextlib.suppress(Exception):
+            spec = importlib.machinery.PathFinder.find_spec(fullname, path)
+            if spec and spec.origin and spec.origin.endswith(".py") and not is_installed(spec.origin):
+                with FileIO(spec.origin) as file:
+                    self.add(fullname, spec.origin, file.read())
+
+    def add(self, name: str, path: str, source: bytes) -> None:
+        """Note that a module is about to run."""
+        earlier = self._imported.get(name)
+        replaces = name in sys.modules if earlier is None else (earlier.replaces or earlier.source != source)
+        self._imported[name] = Imported(path, source, next(self._serials), replaces)
+
+    def get(self, name: str, path: str) -> Imported | None:
+        """Return what a module was imported from, or None if that is unknown."""
+        known = self._imported.get(name)
+        if known is not None and known.path == path:
+            return known
+        with contextlib.suppress(OSError), open(path, "rb") as file:
+            source, status = file.read(), os.fstat(file.fileno())
+            earliest = self._package_imported_at.get(name.partition(".")[0], self._process_began_at)
+            # The file has not changed since the earliest moment at which it can have been imported.
+            if self._changed_at(status) < earliest:
+                known = self._imported[name] = Imported(path, source)
+                return known
+        return None
+
+    def _changed_at(self, status: os.stat_result) -> float:
+        """Return when the contents of a file have last changed."""
+        if os.name != "posix":
+            # On Windows, the ctime is that of the file's creation.
+            return max(status.st_mtime, status.st_ctime)
+        # An entrypoint that runs `chown` and then `exec` changes the ctime within the life of this process.
+        if status.st_ctime < self._began_at:
+            return min(status.st_mtime, status.st_ctime)
+        # An archive can give a file any mtime.
+        return status.st_ctime
+
+
+IMPORT_LOG: Final = ImportLog()

@@ -1,0 +1,87 @@
+"""Decide how little of each row a query may read. No I/O.
+
+The rows of a query are the records that `get` returns. A shortcut (keys only, index entries only, some fields only) is
+taken only where it is known to give the same result. Otherwise the records are read.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple, TypeVar
+
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import QueryPlan
+from pytikv.model.rows.by_key import Rows
+
+R = TypeVar("R")
+
+
+class Projection(NamedTuple):
+    """What a query reads of each row."""
+
+    fields: tuple[str, ...] | None
+    """None: whole records."""
+    from_entries: bool = False
+    """Whether these fields are taken from the entries of the index, without reading the rows."""
+    keys_only: bool = False
+    """Whether each stored key is a row of the result, and nothing else is wanted of it."""
+
+
+RECORDS: Final = Projection(None)
+
+
+def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entries: bool = True) -> Projection:
+    """Return what a query must read. `trusts_entries` is false if the reader may see entries that no row has."""
+    if query.fields is None:
+        return RECORDS
+    index, declared = plan.index, rows.records.fields.keys()
+    wants_nothing = not query.fields and plan.sort is None and not may_drop_rows(rows, plan, query)
+    if index is None and wants_nothing:
+        return Projection((), keys_only=True)
+
+    # A validator may change any field, and a function or a property may read any.
+    filtered = plan.filtered_fields() if plan.filters else []
+    filtered += [part.field for part in plan.sort or ()]
+    fields = (*query.fields, *filtered)
+    if query.where is not None or not declared >= set(filtered) or not _are_exact(rows, plan, fields):
+        return RECORDS
+    if index is None:
+        return Projection(_unique(fields))
+
+    # Only the record tells which of its entries in an index over elements is the first.
+    if plan.has_repeats:
+        return RECORDS
+    with_expiry = fields if rows.schema.expires is None else (*fields, rows.schema.expires)
+    if trusts_entries and plan.facts.held.issuperset(with_expiry):
+        return Projection(_unique(with_expiry), from_entries=True, keys_only=wants_nothing)
+
+    # Checking a row against its entry takes the fields of the index, and for a property or condition any field.
+    if index.where is not None or index.each is not None or rows.layout.is_computed(index):
+        return RECORDS
+    return Projection(_unique(fields + index.fields))
+
+
+def _are_exact(rows: Rows[R], plan: QueryPlan, fields: tuple[str, ...]) -> bool:
+    """Tell whether some fields, and those by which a plan finds its rows, are stored as the records have them."""
+    if rows.has_exact_fields:
+        return True
+    index, schema = plan.index, rows.schema
+    if rows.inexact_fields is None or (index is not None and (index.where or rows.layout.is_computed(index))):
+        return False
+    return rows.inexact_fields.isdisjoint([*fields, *(index.fields if index else ()), schema.expires])
+
+
+def needed_groups(rows: Rows[R], projection: Projection) -> list[str]:
+    """Return the groups that have the needed fields."""
+    if projection.fields is None:
+        return list(rows.schema.groups)
+    return [group for group in rows.groups_of(projection.fields) if group is not None]
+
+
+def may_drop_rows(rows: Rows[R], plan: QueryPlan, query: Query) -> bool:
+    """Tell whether the ranges of a plan may hold rows or entries that are not part of the result."""
+    has_conditions = bool(plan.filters) or query.where is not None
+    return has_conditions or plan.has_repeats or rows.schema.expires is not None
+
+
+def _unique(fields: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(fields))
