@@ -119,12 +119,18 @@ async def test_new_ids_need_no_read_and_never_replace_a_row(sim, taken):
 @pytest.mark.parametrize("clients", [2, 8])
 @in_simulation
 async def test_the_groups_of_several_clients_take_turns(sim, clients):
-    patterns = [GroupCommit(await sim.connect(watched=True), max_calls=20) for _ in range(clients)]
-    counted = Counted(add_one)
+    patterns = [GroupCommit(await sim.connect(), max_calls=20) for _ in range(clients)]
+    transactions = set()
+
+    async def sell(txn):
+        transactions.add(txn.start_ts)
+        return await add_one(txn)
+
+    counted = Counted(sell)
     counts = await sim.rt.gather(*(sales.run(counted) for sales in patterns for _ in range(100)))
     assert sorted(counts) == list(range(100 * clients))
     assert counted.attempts < 3 * len(counts)
-    assert sim.requests()["KvPrewrite"] < len(counts) / 5
+    assert len(transactions) < len(counts) / 5
 
 
 # --- one call that differs --------------------------------------------------------------------------------------------
@@ -170,8 +176,10 @@ async def test_a_call_that_always_conflicts_does_not_fail_the_others(sim):
     db, rival, is_over = await sim.connect(timeout=3), await sim.connect(), []
 
     async def report(txn):
-        seen = await txn.get(b"busy")
-        wanted.append(seen)
+        # A retry would lock a row at which it loses again and again, so each attempt reads another one.
+        key = b"busy %d" % txn.start_ts
+        await txn.get(key)
+        wanted.append(key)
         await sim.rt.sleep(0.04)
         return await add_one(txn)
 
@@ -179,8 +187,7 @@ async def test_a_call_that_always_conflicts_does_not_fail_the_others(sim):
         while not is_over:
             await sim.rt.sleep(0.01)
             if wanted:
-                wanted.clear()
-                await rival.run(add_one, b"busy")
+                await rival.run(add_one, wanted.pop())
 
     async def sell():
         is_over.append(await among_others(sim, db, report))
