@@ -16,7 +16,7 @@ import pytest
 from packaging.version import Version
 
 import pytikv
-from pytikv._moved import MOVED, MOVED_NAMES
+from pytikv._support.moved import MOVED, MOVED_NAMES
 from pytikv.client.txn.backend.interface import GcState
 from pytikv.model import CheckReport, Problem, RowExists, Step, Table
 from pytikv.model.bulk import LoadReport, Refused

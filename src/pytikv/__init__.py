@@ -15,8 +15,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pytikv._lazy import LazyNames
-from pytikv._moved import keep_former_paths
+from pytikv._support.lazy import LazyNames
+from pytikv._support.moved import keep_former_paths
 from pytikv._version import __version__
 from pytikv.calls.current import context, deadline
 from pytikv.calls.interceptors import Interceptor, Proceed, RpcInfo

@@ -10,7 +10,7 @@ import datetime
 import enum
 from typing import Final, NamedTuple
 
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.pickles import loads_older_pickles
 
 LOGICAL_BITS: Final = 18
 """Of a timestamp: the counter within a millisecond."""

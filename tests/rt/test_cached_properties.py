@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytikv
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 
 
 def test_two_threads_compute_a_property_at_once():
@@ -26,4 +26,4 @@ def test_two_threads_compute_a_property_at_once():
 def test_the_source_uses_no_other_cached_property():
     pattern = re.compile(r"@functools\.cached_property|from functools import .*cached_property")
     users = [path.name for path in Path(pytikv.__file__).parent.rglob("*.py") if pattern.search(path.read_text())]
-    assert users == ["_properties.py"]
+    assert users == ["properties.py"]

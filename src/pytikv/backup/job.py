@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Executor, ThreadPoolExecutor, wait
 from typing import Any, Final, NamedTuple, TypeVar
 
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.backup.format.manifests import File
 from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.spans import Kind, Span

@@ -7,7 +7,7 @@ import datetime
 from collections.abc import Iterable
 from typing import Literal
 
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.backup.spans import Kind
 from pytikv.types import Timestamp
 

@@ -26,7 +26,7 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextvars import Context, ContextVar, Token
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
-from pytikv._context_vars import reset_variable
+from pytikv._support.context_vars import reset_variable
 from pytikv.calls.context import NOBODY, CallContext
 from pytikv.calls.service_classes import Sla
 from pytikv.errors import InvalidArgument, WrongType

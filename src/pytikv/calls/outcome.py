@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from types import TracebackType
 from typing import Any, TypeVar, cast
 
-from pytikv._context_vars import reset_variable
+from pytikv._support.context_vars import reset_variable
 from pytikv.errors import Outcome, TikvError
 
 T = TypeVar("T")

@@ -13,7 +13,7 @@ import threading
 from contextvars import Context
 from typing import Any, Final, Protocol
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.current import end_of_call
 from pytikv.client.base import AsyncBase
 from pytikv.client.lifetime import CLOSED, EMBEDDED_FORKED, Closed, Connection, Forked

@@ -13,7 +13,7 @@ import io
 import json
 from typing import Any, Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.client.connections.redirected import TlsForName
 from pytikv.client.requests.cluster import Cluster
 from pytikv.codec.address import split_address

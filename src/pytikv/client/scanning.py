@@ -23,7 +23,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
-from pytikv._interrupts import ignore_timeout, pass_interrupt
+from pytikv._support.interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.current import Ambient, current_ambient, deadline, end_of_call, seconds_of_call
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Paging, Pair, Span

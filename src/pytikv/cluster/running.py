@@ -7,7 +7,7 @@ import signal
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from pytikv._signals import handling
+from pytikv._support.signals import handling
 from pytikv._version import __version__
 from pytikv.cluster.control import Control
 from pytikv.cluster.errors import ClusterError

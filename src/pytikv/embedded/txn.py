@@ -29,7 +29,7 @@ from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.current import end_of_call
 from pytikv.calls.outcome import count_writes
 from pytikv.client.connections.backoff import Backoffer, RetryRules

@@ -21,7 +21,7 @@ import types
 from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.introspection.functions import (
     UNKNOWN,
     assignment_text,

@@ -13,7 +13,7 @@ import types
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.introspection.sources import is_from_file, kept_source
 
 UNKNOWN: Final = object()

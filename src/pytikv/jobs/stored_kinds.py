@@ -7,7 +7,7 @@ import functools
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.current import deadline
 from pytikv.calls.outcome import uncounted
 from pytikv.client.txn.blocking.client import TransactionClient

@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from typing import Final, cast
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.client.connections.redirected import Locate, Redirected
 from pytikv.errors import ConfigError, ConnectionFailed, TikvError
 from pytikv.k8s.blocking import OperatorClient

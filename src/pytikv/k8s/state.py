@@ -15,7 +15,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterator, Sequence
 
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.k8s.resource import Condition, Resource
 from pytikv.k8s.v1 import PdStatus, TidbCluster, TikvStatus
 from pytikv.k8s.v2 import Cluster, Group, PDGroup, TiKVGroup

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pytikv._lazy import LazyNames
+from pytikv._support.lazy import LazyNames
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.earlier_queries.keywords import Not, Prefix
 from pytikv.model.errors import (

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pytikv._lazy import LazyNames
+from pytikv._support.lazy import LazyNames
 
 if TYPE_CHECKING:
     from pytikv.observe import metrics as metrics

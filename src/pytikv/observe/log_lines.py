@@ -33,7 +33,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import format_key
 from pytikv.observe.redaction import redacted_error
 from pytikv.observe.rpc_facts import is_store_rpc, region_of_step

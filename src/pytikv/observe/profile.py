@@ -25,7 +25,7 @@ from collections import defaultdict
 from contextvars import ContextVar
 from typing import Final
 
-from pytikv._context_vars import reset_variable
+from pytikv._support.context_vars import reset_variable
 from pytikv.observe import telemetry
 from pytikv.observe.attribution import Call, Part, Slot, attribute, move_cpu
 from pytikv.observe.few_names import FewNames

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from pytikv._pickles import loads_older_pickles, state_with_new_fields
+from pytikv._support.pickles import loads_older_pickles, state_with_new_fields
 from pytikv.observe import flame as charts
 from pytikv.observe.attribution import Part, Shares, Slot
 from pytikv.observe.text_table import Column, render

@@ -28,8 +28,8 @@ from contextvars import ContextVar
 from types import CoroutineType
 from typing import Any, Final, NamedTuple, TypeVar
 
-from pytikv._context_vars import reset_variable
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.context_vars import reset_variable
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.context import CallContext
 from pytikv.calls.current import current_ambient
 from pytikv.errors import TikvError

@@ -29,7 +29,7 @@ from __future__ import annotations
 from contextvars import Token
 from typing import Any, Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv._version import __version__
 from pytikv.calls import current as ambient
 from pytikv.errors import ConfigError, WrongType

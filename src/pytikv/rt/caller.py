@@ -13,7 +13,7 @@ Then the callbacks of `at_call_end` run, and the housekeeper takes over the conn
   A second Ctrl-C ends the wait. An interrupted `poll` keeps all connections. An interrupted direct receive may have
   lost bytes, so that transport is aborted. If Python code was interrupted, all transports of the call are aborted. The
   thread's context variables are as before the call. The same applies to exceptions of signal handlers and of other
-  threads (`pytikv._interrupts`). `gevent.Timeout` also cancels the call.
+  threads (`pytikv._support.interrupts`). `gevent.Timeout` also cancels the call.
 * Fork: in the child every use raises ClientClosed, because sockets and housekeeper belong to the parent. That includes
   the calls of other greenlets, which go on in the child under gevent.
 * Threads: any number may call at the same time. Each has its own loop, and they share the idle transports.

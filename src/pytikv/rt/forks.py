@@ -26,7 +26,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.introspection import unfinished_imports
 from pytikv.rt.clock import monotonic
 

@@ -18,7 +18,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.rt.clock import monotonic
 from pytikv.rt.forks import in_every_child
 from pytikv.rt.shared import SharedFuture

@@ -30,7 +30,7 @@ from functools import partial
 from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar, cast
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import ClientClosed
 from pytikv.rt.interface import Runtime
 from pytikv.rt.timers import LazyTimer

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.sockets import READ_BYTES, SocketTransport
 from pytikv.rt.tasks import LoopFuture

@@ -14,7 +14,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.rt.interface import Extend, SharedFutureLike, wake
 from pytikv.rt.tasks import Cancelled, Loop, LoopFuture, LoopTask
 

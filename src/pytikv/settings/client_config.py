@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import Any, Final, Literal, NamedTuple, get_args
 
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.calls.interceptors import Interceptor
 from pytikv.calls.service_classes import Sla
 from pytikv.errors import ConfigError

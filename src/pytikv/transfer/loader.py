@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 
-from pytikv._signals import handling
+from pytikv._support.signals import handling
 from pytikv.calls.outcome import settle
 from pytikv.errors import BatchError, InvalidArgument, Outcome, TikvError
 from pytikv.transfer.large import Duplicates

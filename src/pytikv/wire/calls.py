@@ -16,7 +16,7 @@ import struct
 from collections import deque
 from typing import Final, Protocol
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.rt.interface import Future, Runtime, Transport, wake
 from pytikv.wire import grpc
 from pytikv.wire.errors import RpcError, Status

@@ -15,7 +15,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.rt.interface import Future
 from pytikv.rt.tracebacks import to_keep
 from pytikv.wire import grpc

@@ -19,7 +19,7 @@ import math
 from collections import deque
 from typing import Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.rt.interface import Future, Runtime, Transport, wake
 from pytikv.rt.timers import LazyTimer
 from pytikv.rt.tls import TlsContext

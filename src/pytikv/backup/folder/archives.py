@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.documents import Paged, find_manifest, read_page, read_plan, size_problem
 from pytikv.backup.folder.encryption import Identity

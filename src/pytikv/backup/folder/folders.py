@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, Self
 import fsspec  # type: ignore[import-untyped]  # it has no annotations
 from fsspec.implementations.local import LocalFileSystem  # type: ignore[import-untyped]  # no annotations
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.connections import GuardedFileSystem, open_file_system
 from pytikv.backup.plan.requests import Location

@@ -21,7 +21,7 @@ import weakref
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.client.connections.slots import EmptySlot, NoFreeConnection, Owner, Slot, Slots, Waiter
 from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ClientClosed, ConnectionFailed

@@ -29,7 +29,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.interceptors import Interceptor, Proceed, RpcInfo
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpcs import (

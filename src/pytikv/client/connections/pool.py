@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.client.connections.connector import Address, Connector, PoolSettings
 from pytikv.client.connections.shared_channels import SharedChannels
 from pytikv.client.connections.side_channels import SideChannel

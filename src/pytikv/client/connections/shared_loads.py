@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final, TypeVar
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SingleFlight

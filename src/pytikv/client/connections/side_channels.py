@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
-from pytikv._interrupts import ignore_timeout, pass_interrupt
+from pytikv._support.interrupts import ignore_timeout, pass_interrupt
 from pytikv.client.connections.connector import Connector
 from pytikv.client.connections.tokens import TokenSource
 from pytikv.errors import ConnectionFailed, TikvError

@@ -31,7 +31,7 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.context import Secret, bearer, check_token
 from pytikv.calls.current import forget_ambient
 from pytikv.errors import ConfigError, DeadlineExceeded, InvalidArgument

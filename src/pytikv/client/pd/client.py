@@ -37,7 +37,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.current import current_context, forget_ambient
 from pytikv.calls.outcome import count_writes
 from pytikv.client.connections import backoff

@@ -14,7 +14,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from pytikv._interrupts import ignore_timeout, pass_interrupt
+from pytikv._support.interrupts import ignore_timeout, pass_interrupt
 from pytikv.client.connections.middleware import AnyPool
 from pytikv.client.connections.pool import LastTokenPool
 from pytikv.client.pd.members import Answer, other_cluster, read_answer

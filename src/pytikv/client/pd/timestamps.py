@@ -28,7 +28,7 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, BackoffKind, RetryRules
 from pytikv.client.connections.pool import ConnectionPool

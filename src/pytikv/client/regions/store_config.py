@@ -19,7 +19,7 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.interceptors import Proceed, RpcInfo
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.rpc_errors import is_transient

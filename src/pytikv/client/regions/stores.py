@@ -30,7 +30,7 @@ import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.pd.client import PdClient

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
-from pytikv._context_vars import reset_variable
+from pytikv._support.context_vars import reset_variable
 from pytikv.client.connections.backoff import Backoffer
 from pytikv.client.resilience.bulkhead import Bulkhead, QueueTimeout
 from pytikv.rt.interface import Runtime

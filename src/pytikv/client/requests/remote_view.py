@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar, overload
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.calls.current import Ambient, current_ambient, end_of_call
 from pytikv.client.connections.backoff import TIKV_RPC
 from pytikv.client.connections.middleware import AnyChannel, AnyPool

@@ -14,7 +14,7 @@ from collections.abc import Coroutine
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
-from pytikv._context_vars import reset_variable
+from pytikv._support.context_vars import reset_variable
 from pytikv.errors import Overloaded
 from pytikv.rt.interface import Runtime
 

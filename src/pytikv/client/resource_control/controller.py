@@ -27,7 +27,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from pytikv._interrupts import ignore_timeout, pass_interrupt
+from pytikv._support.interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.interceptors import Proceed, RpcInfo
 from pytikv.client.connections.pool import ConnectionPool
 from pytikv.client.pd.client import PdClient

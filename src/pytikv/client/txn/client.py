@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
-from pytikv._typing import deprecated
+from pytikv._support.typing import deprecated
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded

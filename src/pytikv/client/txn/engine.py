@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from pytikv._lazy import LazyNames
+from pytikv._support.lazy import LazyNames
 
 _HOMES: Final = {
     "Background": "pytikv.client.txn.backend.background",

@@ -16,7 +16,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Final
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.current import effective, forget_ambient
 from pytikv.client.arguments import refuse_unix_time
 from pytikv.client.requests.by_region import run_bounded

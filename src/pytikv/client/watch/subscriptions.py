@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.watch import decisions
 from pytikv.client.watch.frontier import Frontier, WatchedSpan

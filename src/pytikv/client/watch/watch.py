@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from types import TracebackType
 from typing import Any, Final, Generic, Protocol, cast
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.current import current_deadline
 from pytikv.client.arguments import check_seconds
 from pytikv.client.lifetime import Connection

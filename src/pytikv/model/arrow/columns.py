@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.errors import WrongType
 from pytikv.model.arrow.shapes import NO_ZONE, Shape, arrow_type, hint_shape, message_shape, scalar_shape
 from pytikv.model.errors import RowError, explained, shown

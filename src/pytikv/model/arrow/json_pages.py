@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as _compute
 import pyarrow.json as arrow_json
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.model.arrow.columns import Column, Columns
 from pytikv.model.arrow.shapes import INSTANT, scalar_shape, stored_choices
 from pytikv.model.files.typed_cells import allows_none

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import pyarrow as pa
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.introspection.libraries import is_root_model
 from pytikv.model.records.fields import is_repeated, message_values, protobuf_class
 from pytikv.model.records.hints import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records

@@ -21,7 +21,7 @@ import weakref
 from collections.abc import Callable
 from typing import Final
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
     Reader,

@@ -24,7 +24,7 @@ import functools
 from collections.abc import Mapping
 from typing import Generic, NamedTuple, TypeVar
 
-from pytikv._moved import pickled_in
+from pytikv._support.moved import pickled_in
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.client.txn.transaction import AsyncTransaction

@@ -23,9 +23,9 @@ import uuid
 from collections.abc import Collection, Iterable
 from typing import Final, TypeVar, cast
 
-from pytikv._dates import datetime
-from pytikv._moved import pickled_in
-from pytikv._typing import deprecated
+from pytikv._support.dates import datetime
+from pytikv._support.moved import pickled_in
+from pytikv._support.typing import deprecated
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.arguments import KeywordForm

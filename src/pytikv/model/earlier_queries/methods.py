@@ -10,8 +10,8 @@ import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
-from pytikv._properties import cached_property
-from pytikv._typing import deprecated
+from pytikv._support.properties import cached_property
+from pytikv._support.typing import deprecated
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient

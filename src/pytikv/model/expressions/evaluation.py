@@ -16,7 +16,7 @@ import operator
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from typing import Any, Final
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.model.expressions.nodes import And, Comparison, Expression, In, Not, Or, all_of, negated
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import comparable

@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
 from pytikv.model.files.members import NestedNames

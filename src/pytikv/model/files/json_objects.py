@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Generic, TypeVar
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.files.columns import EXTRAS

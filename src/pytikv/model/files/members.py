@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import is_root_model, pydantic_decorators
 from pytikv.model.files.releases import Release
 from pytikv.model.records.classes import Records

@@ -12,7 +12,7 @@ import unicodedata
 import zoneinfo
 from typing import Final, Literal, NamedTuple
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 
 Mark = Literal[".", ","]
 Order = Literal["dmy", "mdy"]

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.calls.iterators import note_committed
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import ParquetRows, frame_reader, frame_rows, is_frame, open_frame

@@ -25,7 +25,7 @@ import typing
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.files.columns import DEFAULT, EXTRAS, Cells, Column, GivenCells, RowReader

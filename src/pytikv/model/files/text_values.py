@@ -28,7 +28,7 @@ import typing
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Final
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.introspection.libraries import is_model, is_root_model
 from pytikv.model.files.notations import (
     STRICT_CONTEXT,

@@ -14,7 +14,7 @@ import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal, TypeVar, get_origin
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.model.files.columns import DEFAULT, Column, RowReader
 from pytikv.model.files.notations import Form, in_zone
 from pytikv.model.files.text_rows import AS_JSON, TextRows

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.parts import JobPart
 from pytikv.jobs.turns import Turn

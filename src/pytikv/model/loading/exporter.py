@@ -10,7 +10,7 @@ from concurrent.futures import Executor
 from pathlib import Path
 from typing import Any, Final
 
-from pytikv._pickles import loads_older_pickles, state_with_new_fields
+from pytikv._support.pickles import loads_older_pickles, state_with_new_fields
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier

@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.calls.outcome import settle
 from pytikv.errors import IncompleteWrite, TikvError
 from pytikv.model.loading.losses import DeferredFields, Losses

@@ -13,8 +13,8 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from pytikv._interrupts import pass_interrupt
-from pytikv._properties import cached_property
+from pytikv._support.interrupts import pass_interrupt
+from pytikv._support.properties import cached_property
 from pytikv.model.description.field_types import LIMITS
 from pytikv.model.managed.translation import (
     AmbiguousElementError,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.model.errors import CheckViolation, RowError
 from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.managed.constraints import Constraints

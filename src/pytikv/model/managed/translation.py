@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.model.records.renames import resolved, with_old_names
 from pytikv.model.schemas.fields import Field, Record, definitions_in
 from pytikv.model.schemas.fit import FieldFit, RecordFit

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.jobs.source_modules import ModuleSource, loading_lock
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.prefixes import has_fixed_prefixes

@@ -25,7 +25,7 @@ import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final, Self, TypeVar, cast, overload
 
-from pytikv._typing import deprecated
+from pytikv._support.typing import deprecated
 from pytikv.calls.blocks import surrounding_transactions
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_count

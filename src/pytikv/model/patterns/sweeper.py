@@ -15,7 +15,7 @@ import os
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Self
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.blocks import leave_blocks
 from pytikv.calls.current import forget_ambient
 from pytikv.client.arguments import check_seconds

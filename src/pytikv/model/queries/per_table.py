@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
 from pytikv.client.txn.for_tables.access import Reader, core_of, is_observed
 from pytikv.model.errors import CursorError, RowError, RowMissing, shown

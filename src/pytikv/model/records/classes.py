@@ -23,8 +23,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
-from pytikv._dates import datetime
-from pytikv._properties import cached_property
+from pytikv._support.dates import datetime
+from pytikv._support.properties import cached_property
 from pytikv.calls.iterators import take_all
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown

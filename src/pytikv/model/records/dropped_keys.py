@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import is_root_model, pydantic_extras, pydantic_schema
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import view_of

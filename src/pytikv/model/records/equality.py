@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, Final, NamedTuple
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.introspection.libraries import (
     PYDANTIC_EXTRAS,
     PYDANTIC_PRIVATE,

@@ -10,7 +10,7 @@ import typing
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
-from pytikv._dates import unfrozen
+from pytikv._support.dates import unfrozen
 from pytikv.introspection.libraries import is_model as is_model
 from pytikv.introspection.libraries import is_pydantic_dataclass as is_pydantic_dataclass
 from pytikv.introspection.libraries import pydantic_fields

@@ -23,8 +23,8 @@ from typing import Any, Final
 
 import msgspec
 
-from pytikv._dates import datetime, unfrozen
-from pytikv._properties import cached_property
+from pytikv._support.dates import datetime, unfrozen
+from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import is_root_model
 from pytikv.model.records.hints import (
     arms,

@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.introspection.libraries import (
     has_pydantic_init,
     is_pydantic_complete,

@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.errors import InvalidArgument
 
 DECIMAL_DIGITS: Final = (38, 9)

@@ -11,7 +11,7 @@ import enum
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal, NamedTuple
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.introspection.libraries import is_check_of_sql_type, pydantic_fields, sql_variants
 from pytikv.model.records.hints import arms_but_none, choices_of, class_of, is_a, notes_of, stored_value
 

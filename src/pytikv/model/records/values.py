@@ -17,8 +17,8 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from pytikv._dates import datetime
-from pytikv._properties import cached_property
+from pytikv._support.dates import datetime
+from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import has_pydantic_config, has_pydantic_fields
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.fields import classes_of, is_flat, kind_of, view_of

@@ -10,7 +10,7 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
     Reader,

@@ -17,7 +17,7 @@ import collections
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.client.txn.for_tables.access import Reader, has_written, is_serializable, note_expiry, read_ts
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument

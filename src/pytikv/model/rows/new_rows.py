@@ -10,7 +10,7 @@ import types
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.client.txn.state.buffer import MAX_KEY_BYTES
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, shown

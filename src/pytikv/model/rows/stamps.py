@@ -14,7 +14,7 @@ import contextlib
 from collections.abc import Iterable
 from typing import Any, Generic, TypeVar
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.model.errors import RowError, SchemaError, StaleRow, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import is_kept

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pytikv._dates import unfrozen
+from pytikv._support.dates import unfrozen
 from pytikv.introspection.libraries import is_read_only, is_root_model, pydantic_fields
 from pytikv.model.description.field_types import LIMITS, MEMBERS, NULL
 from pytikv.model.errors import SchemaError

@@ -11,7 +11,7 @@ import uuid
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 
 WIDTH: Final = 88
 INDENT: Final = "    "

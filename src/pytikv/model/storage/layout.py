@@ -28,8 +28,8 @@ import zlib
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, Final, NamedTuple
 
-from pytikv._interrupts import pass_interrupt
-from pytikv._properties import cached_property
+from pytikv._support.interrupts import pass_interrupt
+from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
 from pytikv.model.expressions.evaluation import MixedZonesError, index_test

@@ -22,8 +22,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol
 
-from pytikv._dates import datetime
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.dates import datetime
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.expressions.nodes import Expression, compared_terms

@@ -14,7 +14,7 @@ import copy
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.model.errors import RowError, SchemaError, explained, shown
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.classes import Records

@@ -27,8 +27,8 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from pytikv._moved import pickled_in
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.moved import pickled_in
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot

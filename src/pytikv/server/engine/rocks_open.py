@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from rocksdict import AccessType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, Rdict
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import StorageError
 from pytikv.rt.locks import mutex
 from pytikv.server.engine.interface import CFS, Buffers

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from pytikv._signals import handling
+from pytikv._support.signals import handling
 from pytikv.tools.cli import output
 from pytikv.tools.cli.duty_flags import DutyFlags
 from pytikv.tools.cli.failures import INTERRUPTED, USAGE, Failure, for_commands

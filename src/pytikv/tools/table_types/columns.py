@@ -6,7 +6,7 @@ import typing
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.model import Column
 from pytikv.model.records.fields import ClassView, Field, property_of, view_of
 from pytikv.model.records.hints import arms_but_none, choices_of

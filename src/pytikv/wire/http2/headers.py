@@ -17,7 +17,7 @@ from typing import Final
 
 import hpack
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.codec.envelope import varint
 from pytikv.wire.http2.frames import ErrorCode, ProtocolError
 

@@ -28,7 +28,7 @@ import math
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
-from pytikv._interrupts import ignore_timeout, pass_interrupt
+from pytikv._support.interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.current import forget_ambient, on_behalf
 from pytikv.client.lifetime import open_connections
 from pytikv.client.requests.background_limits import BackgroundLimits, current_limits

@@ -20,7 +20,7 @@ import importlib
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.client.lifetime import Backend
 from pytikv.client.txn.backend.shared_state import Shared, Slot
 from pytikv.observe.telemetry import Telemetry

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
-from pytikv._typing import deprecated
+from pytikv._support.typing import deprecated
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.txn.admin.blocking import Administration
 from pytikv.client.txn.batches.record_batches import BatchWriter

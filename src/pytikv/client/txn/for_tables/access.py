@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable,
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
-from pytikv._context_vars import reset_variable
+from pytikv._support.context_vars import reset_variable
 from pytikv.calls.current import end_of_call
 from pytikv.client.pages import Pair, drain
 from pytikv.client.txn import engine

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
-from pytikv._context_vars import reset_variable
+from pytikv._support.context_vars import reset_variable
 from pytikv.calls.outcome import uncounted
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.client.connections import rpcs
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.regions.features import Feature

@@ -20,7 +20,7 @@ import weakref
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.current import end_of_call
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, shared_service

@@ -43,7 +43,7 @@ from collections.abc import Iterable, KeysView, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, NoReturn
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.client.connections import backoff
 from pytikv.client.connections.rpcs import KV_PESSIMISTIC_LOCK
 from pytikv.client.requests.call import Call

@@ -23,7 +23,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
-from pytikv._interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.current import end_of_call
 from pytikv.client.regions.features import Feature
 from pytikv.client.requests.call import RegionStale

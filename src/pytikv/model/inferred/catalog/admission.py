@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Callable, Collection, Mapping
 from typing import Final, NamedTuple
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction

@@ -9,8 +9,8 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from pytikv._moved import pickled_in
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.moved import pickled_in
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, is_strict, now_ts, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot

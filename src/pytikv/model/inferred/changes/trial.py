@@ -20,7 +20,7 @@ import contextlib
 from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from typing import Any, Final
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.catalog.transitions import is_empty

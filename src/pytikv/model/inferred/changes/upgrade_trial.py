@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.introspection.functions import reads_clock
 from pytikv.model.description.field_types import scalar_in
 from pytikv.model.description.matching import Matching, arms_of

@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from pytikv._dates import unfrozen
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.dates import unfrozen
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.introspection.code_texts import attributes_of, is_library, is_of_records_library
 from pytikv.introspection.libraries import is_read_only, is_root_model, pydantic_decorators, pydantic_fields
 from pytikv.model.description.field_types import (

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.introspection.functions import UNKNOWN, has_effects, is_enclosed, needs_arguments, references
 from pytikv.introspection.libraries import (
     has_pydantic_post_init,

@@ -18,7 +18,7 @@ from __future__ import annotations
 import sys
 from typing import Any, Final
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.introspection.code_texts import HelperReader, LogicReader, Reader, Rules, Types, ValueReader
 from pytikv.model.description.sources import classes_within
 from pytikv.model.description.stored_form import checksum

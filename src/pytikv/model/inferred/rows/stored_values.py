@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.model.description.field_types import DECLARED, MEMBERS, Schema, record_name, scalar_in
 from pytikv.model.description.matching import TOP, arms_of
 from pytikv.model.description.stored_form import fields_in

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot

@@ -9,7 +9,7 @@ import math
 from collections.abc import Callable, Hashable, Iterator
 from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple, Unpack, cast
 
-from pytikv._interrupts import ignore_timeout, pass_interrupt
+from pytikv._support.interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.calls.context import NOBODY
 from pytikv.calls.current import context, current_context, current_deadline, deadline, end_of_call, seconds_of_call

@@ -12,7 +12,7 @@ import warnings
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.arguments import check_choice

@@ -12,7 +12,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import ClassVar, Final, NoReturn, cast
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError
 from pytikv.model.records.values import Subject, comparable

@@ -15,7 +15,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from typing import Final, cast
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.conditions import Condition, Read, RowValues
 from pytikv.model.queries.language.values import is_nan

@@ -16,7 +16,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
-from pytikv._pickles import loads_older_pickles
+from pytikv._support.pickles import loads_older_pickles
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read, spelled

@@ -14,7 +14,7 @@ import dataclasses
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from pytikv._properties import cached_property
+from pytikv._support.properties import cached_property
 from pytikv.model.queries.planning.searches import SINGLE, Kind
 from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part

@@ -21,7 +21,7 @@ import itertools
 from collections.abc import Mapping, Sequence, Set
 from typing import Final
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.planning.searches import FILTER, SINGLE

@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence, Sequence, Set
 from typing import Any, Final, NamedTuple, cast
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.aggregates import SUMMABLE, Aggregate, Avg, Count, Max, Sum
 from pytikv.model.queries.language.columns import Column, name_of

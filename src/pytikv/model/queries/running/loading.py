@@ -17,7 +17,7 @@ import types
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
-from pytikv._dates import datetime
+from pytikv._support.dates import datetime
 from pytikv.client.txn.for_tables.access import Reader, reads_newest
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import QueryPlan

@@ -18,7 +18,7 @@ import dataclasses
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn, Protocol
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.model.errors import RowError
 from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.reads import Reads

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from pytikv._signals import handling
+from pytikv._support.signals import handling
 from pytikv.tools.cli.backup.runs import duration
 from pytikv.tools.cli.failures import USAGE, WANTS_JSON, Failure
 from pytikv.tools.cli.options import metrics_address

@@ -13,7 +13,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any, Final, TypeVar
 
-from pytikv._lazy import LazyNames, advice_for_import
+from pytikv._support.lazy import LazyNames, advice_for_import
 
 T = TypeVar("T")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextvars import Token
 from typing import Any
 
-from pytikv._interrupts import pass_interrupt
+from pytikv._support.interrupts import pass_interrupt
 
 
 def reset_variable(token: Token[Any]) -> bool:
