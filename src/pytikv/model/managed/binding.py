@@ -32,9 +32,11 @@ from pytikv.model.rows.changes import Write
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.schemas.declared import declared_schema, schema_of
+from pytikv.model.schemas.fields import records_in
 from pytikv.model.schemas.fit import Fit, fit, in_names_of, waiting_rules
 from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.schemas.stored_form import digest_of
+from pytikv.model.schemas.types import Type, arms_within
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
@@ -91,9 +93,19 @@ class _StructRows(BoundRows[Any]):
     def _constraints(self) -> Constraints:
         return Constraints(self.stored_schema, self.records.fields)
 
+    def _unproven_fields(self, fit: Fit) -> list[str]:
+        # The struct declares enumerations, but accepts any value of their class.
+        open_fields = [field.stored.name for field in fit.record.fields if _has_enumeration(field.stored.type)]
+        return list(dict.fromkeys([*super()._unproven_fields(fit), *open_fields]))
+
     def check_record(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: Any) -> None:
         # The struct accepts values that the schema does not, and a check of the table must report them.
         self._constraints.check_stored(values)
+
+
+def _has_enumeration(type_: Type) -> bool:
+    nested = [field.type for record in records_in(type_) for field in record.fields.values()]
+    return any("enum" in arm for arm in arms_within(type_)) or any(map(_has_enumeration, nested))
 
 
 def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated: bool = False) -> Rows[Any]:

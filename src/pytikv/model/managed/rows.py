@@ -108,12 +108,15 @@ class BoundRows(Rows[R]):
         revision, updated = omitted.get(schema.revision or ""), omitted.get(schema.updated or "")
         if revision or updated:
             yield OmittedStamps(self.managed_codec, revision, updated)
-        unproven = codec.unproven_fields(records, fit)
+        unproven = self._unproven_fields(fit)
         if unproven or schema.checks:
             yield Validation(Constraints(schema, unproven))
         for name, check in in_names_of(declared.replace(indexes={}), schema).checks.items():
             if check not in schema.checks.values():
                 yield DeclaredCheck(RowChecks(schema.name, {name: declared.checks[name]}, records.get))
+
+    def _unproven_fields(self, fit: Fit) -> list[str]:
+        return codec.unproven_fields(self.records, fit)
 
     # --- a class without the field by which rows expire ---------------------------------------------------------------
 

@@ -183,7 +183,8 @@ class Migrations:
 async def _status(db: AsyncTransactionClient, folder: Folder) -> list[MigrationStatus]:
     if not folder.places:
         return [MigrationStatus(name, "finished") for name in folder.names]
-    return status_of(*await folder_and_state(db, folder))
+    needed, state = await folder_and_state(db, folder)
+    return status_of(needed, state, is_behind_squash=needed is not folder)
 
 
 def _flag(name: str, value: object) -> bool:

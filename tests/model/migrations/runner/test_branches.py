@@ -68,6 +68,20 @@ def test_the_files_of_the_other_branch_are_not_new_again(shop, db, is_interrupte
     assert shop.states(db) == ["finished"] * 5
 
 
+def test_finish_is_not_advised_for_a_file_behind_one_that_the_store_lacks(shop, db):
+    feature = shop.release(1).write(2, "", BACKFILL, RAISE, name="feature")
+    feature.apply(db)
+    merged = merge(shop.write(2, HOTFIX), feature, 1).release(None)
+    later = "from pytikv.model.migrations import *\nparent = '0002_feature'\nbefore = [AddIndex('user', 'credit')]"
+    (shop.folder / "0003_later.py").write_text(later)
+    with pytest.raises(
+        SchemaError, match=r"First deploy the release with 0002_feature, with its apply and finish\. [^M]"
+    ):
+        shop.apply(db)
+    merged.deploy(db)
+    assert shop.deploy(db) == ["build the index credit of user"]
+
+
 def test_a_branch_that_needs_two_deployments_gets_advice_that_works(shop, db):
     feature = shop.release(1).write(2, HOTFIX, name="feature")
     feature.deploy(db)

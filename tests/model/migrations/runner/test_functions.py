@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+from typing import Literal
 
 import pytest
 
@@ -74,3 +75,33 @@ def test_rules_and_backfills_see_a_nested_field_whose_name_is_not_ascii(folder, 
     folder.write(2, "", 'Backfill("guest", move)', "def move(row): return {'home': row['home'] | {'city': 'Linz'}}")
     folder.deploy(db)
     assert guests.get(db, 1).home == home("Linz", "Ring")
+
+
+@pytest.mark.parametrize(("when", "value"), [("after", "NEW"), ("before", "done")], ids=["no member", "not yet"])
+def test_a_backfill_cannot_store_what_an_enumeration_does_not_allow(folder, db, when, value):
+    code = f"from typing import Literal\ndef change(row): return {{'state': {value!r}}}"
+    folder.write(1, 'CreateTable("task", [Field("id", int), Field("state", Literal["new"])], key="id")', code=code)
+    folder.apply(db)
+    tasks = Table("task", dataclasses.make_dataclass("Task", [("id", int), ("state", Literal["new"])]), key="id")
+    tasks.put(db, tasks.cls(1, "new"))
+    folder.write(2, "", 'AlterField("task", "state", Literal["new", "done"])', code)
+    folder.write(3, code=code, **{when: 'Backfill("task", change)'})
+    with pytest.raises((RowError, SchemaError), match="must be"):
+        folder.deploy(db)
+    assert tasks.get(db, 1).state == "new"
+
+
+@pytest.mark.parametrize("parent", ["user", "team"])
+@pytest.mark.parametrize("end", ['DropReference("order", "user")', 'AddReference("order", "user", "user")'])
+def test_a_function_on_a_parent_waits_for_the_end_of_a_cascade(folder, db, parent, end):
+    def child(name, of):
+        fields = f'[Field("id", int), Field("{of}", int)], key="id", index=["{of}"]'
+        return f'CreateTable("{name}", {fields}, refs=[Reference("{of}", "{of}", on_delete="cascade")])'
+
+    team = 'CreateTable("team", [Field("id", int)], key="id")'
+    folder.write(1, ", ".join([team, child("user", "team"), child("order", "user")])).apply(db)
+    folder.write(2, "", end).write(3, f'Run(purge, "{parent}")', code="def purge(db): pass")
+    with pytest.raises(SchemaError, match="0003_step cannot be applied, because 0002_step has yet to"):
+        folder.apply(db)
+    folder.release(2).deploy(db)
+    assert len(folder.deploy(db)) == 1

@@ -86,6 +86,14 @@ def test_a_store_that_is_behind_needs_the_replaced_files(shop, db, is_applied):
     assert (column(db), shop.states(db), squashed.deploy(db)) == ([1, 2, 3, 4, 5], ["finished"], [])
 
 
+def test_a_replaced_file_is_not_called_finished_while_the_store_needs_it(shop, db):
+    shop.write(2, NOTE).apply(db)
+    shop.squash("0002_step")
+    assert shop.states(db) == ["finished", "applied"]
+    shop.finish(db)
+    assert shop.states(db) == ["finished"]
+
+
 @pytest.mark.own_server("it shortens the leases")
 def test_a_table_that_is_restored_from_before_needs_them_too(shop, db, tmp_path, monkeypatch):
     monkeypatch.setattr(leases, "LEASE_S", 0.02)

@@ -9,7 +9,7 @@ import pytest
 
 from pytikv.model import SchemaError, Table
 from tests.model.migrations.make.folders import record
-from tests.model.migrations.runner.shop import BACKFILL, ORDER, RAISE, USER, column, fill, pairs, users
+from tests.model.migrations.runner.shop import BACKFILL, ORDER, RAISE, USER, column, fill, pairs, stored_schema, users
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -185,6 +185,17 @@ def test_a_release_cannot_write_the_number_of_a_member_whose_removal_is_unfinish
         folder.apply(strict_db)
     folder.apply(strict_db, stopped=True)
     assert later[-1].get(strict_db, 1).x.name == "BUS"
+
+
+@pytest.mark.parametrize("is_new_store", [False, True])
+def test_a_wider_type_without_none_keeps_the_missing_value(folder, strict_db, is_new_store):
+    folder.make([trips({"x": (Literal["a"] | None, None)})], "initial")
+    if not is_new_store:
+        folder.apply(strict_db)
+    folder.make([trips({"x": (Literal["a"], "a")})], "require")
+    folder.make([trips({"x": (Literal["a", "b"], "a")})], "grow")
+    folder.deploy(strict_db)
+    assert stored_schema(strict_db, "trip").fields["x"].missing == ("a",)
 
 
 def test_a_narrower_type_without_the_option_waits_for_the_backfill_that_its_rows_need(shop, db):

@@ -19,8 +19,9 @@ from pytikv.model.migrations.runner.effects import schema_before, step_for
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.migrations.steps.data import Run
 from pytikv.model.migrations.steps.fields import FieldStep
-from pytikv.model.migrations.steps.references import AddReference
+from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropCheck
 from pytikv.model.migrations.steps.tables import CreateTable
@@ -33,6 +34,7 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
     waiting = [task for task in due if task.is_after and task.file < max(opening, default=0)]
     for task in waiting:
         files = [later.file for later in due if later.file > task.file and _needs(later, task)]
+        files += _functions_on_parents(state, due, task)
         for one in (task, *_narrowings_left_to(folder, state, task)):
             files += [file for file in folder.files_that_await(one) if file > task.file]
         if task.is_data or task.kind is Kind.END_ADOPTION:
@@ -88,6 +90,21 @@ def _needs(later: Task, waiting: Task) -> bool:
     if waiting.loss and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
         return True
     return later.is_data and not later.is_after and waiting.step.prepares(later.step)
+
+
+def _functions_on_parents(state: State, due: Sequence[Task], task: Task) -> list[int]:
+    """Return the later files with a function in `before` whose deletes could follow a rule that a task ends."""
+    if not isinstance(task.step, (AddReference, DropReference)) or task.place not in state.schemas:
+        return []
+    schemas = {place.name: schema for place, schema in state.schemas.items()}
+    parents = [ref.parent for ref in schemas[task.place.name].refs if ref.fields == task.step.fields]
+    # The loop also visits the parents that it adds, since a cascade may come from further up.
+    for parent in parents:
+        parents += {ref.parent for ref in schemas[parent].refs}.difference(parents) if parent in schemas else ()
+    functions = [
+        later for later in due if later.file > task.file and not later.is_after and isinstance(later.step, Run)
+    ]
+    return [later.file for later in functions if any(place.name in parents for place in later.places)]
 
 
 def _narrowings_left_to(folder: Folder, state: State, task: Task) -> list[Task]:

@@ -256,8 +256,9 @@ def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> Schema
 
 
 def _ways_past(folder: Folder, state: State, file: int) -> str:
-    if state.is_applied(folder, file):
+    # `finish` stops at the first file that the store lacks, even if a merged branch has applied later ones.
+    if file < state.folder.position.applied:
         return f"When the release with {folder.names[file]} runs everywhere, run pytikv schema finish. {_STOPPED}"
-    merged = ", ".join(name for name in folder.names[file:] if name in state.folder.merged)
+    merged = ", ".join(name for name in folder.names[file + 1 :] if name in state.folder.merged)
     also = f"Merge {merged} into it, which the store already has. " if merged else ""
     return f"First deploy the release with {folder.names[file]}, with its apply and finish. {also}{_STOPPED}"

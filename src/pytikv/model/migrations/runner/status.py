@@ -96,12 +96,15 @@ def _state_of(state: State, task: Task) -> str:
     return "failed" if state.error_of(task) else "pending"
 
 
-def status_of(folder: Folder, state: State) -> list[MigrationStatus]:
+def status_of(folder: Folder, state: State, *, is_behind_squash: bool = False) -> list[MigrationStatus]:
     """Return the status of all files of the folder and of the store. Raises SchemaError."""
     check_history(folder, state)
     passed = [task for task in folder.tasks if not state.is_pending(task)]
     tasks = [*passed, *pending_tasks(folder, state, len(folder.names)), *upkeep_tasks(folder, state, purges=True)]
     awaited = awaited_releases(folder, state, passed)
+    if is_behind_squash:
+        # Only `finish` lets the store do without a replaced file, even if that file has no step in `after`.
+        awaited.update(range(state.folder.position.finished, len(folder.names)))
     found = []
     for number, name in enumerate(folder.names):
         steps = steps_of(folder, state, (task for task in tasks if task.file == number))

@@ -8,6 +8,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Self
 
+from pytikv.model.description.field_types import NULL
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
@@ -19,7 +20,7 @@ from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.subtypes import conflict, includes, joined, renames_members
 from pytikv.model.schemas.text import field_options, type_source, type_text
-from pytikv.model.schemas.types import ANY, Type, outline
+from pytikv.model.schemas.types import ANY, Type, is_nullable, outline
 
 
 class FieldStep(SchemaStep):
@@ -255,11 +256,22 @@ class AlterField(FieldStep):
         if not isinstance(earlier, FieldStep) or (earlier.table, earlier.name) != (self.table, self.name):
             return False
         if isinstance(earlier, SetMissing):
-            # It depends on the narrowing before it.
-            return not self.narrows
+            # Only a required field has a missing value.
+            return not self.narrows and self._is_optional
         if not isinstance(earlier, AlterField) or not earlier.narrows:
             return False
+        if earlier.only_excludes_none and not self._is_optional:
+            return False
         return not includes(earlier.type, self.type) and not self.awaits(earlier)
+
+    @property
+    def _is_optional(self) -> bool:
+        return self.may_be_absent or is_nullable(self.type)
+
+    @property
+    def only_excludes_none(self) -> bool:
+        """Whether None is all that the type before it allowed besides."""
+        return includes(joined(self.type, NULL), self.replaced)
 
     def awaits(self, earlier: MigrationStep) -> bool:
         if not isinstance(earlier, AlterField) or (earlier.table, earlier.name) != (self.table, self.name):
