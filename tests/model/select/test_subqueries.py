@@ -131,3 +131,23 @@ def test_the_rows_of_a_subquery_answer_repeated_lookups_with_other_values():
     for first, wanted in [(1, [(1, "a"), (1, "b")]), (2, [(2, "b")]), (3, [])]:
         assert sorted(among.combinations((0, 1), [[first], ["a", "b"]])) == wanted
     assert among.combinations((0, 1), [[1, 2], ["c"]]) == [(2, "c")]
+
+
+@pytest.mark.parametrize("followed", [[], [1], [2, 9]])
+@pytest.mark.parametrize("is_negated", [False, True])
+def test_the_pages_do_not_depend_on_the_values_that_a_subquery_leaves_of_a_list(db, new_prefix, followed, is_negated):
+    post = dataclasses.make_dataclass("Post", [("id", int), ("board", int), ("by", int)])
+    posts = Table("post", post, key="id", index=["board"], prefix=new_prefix())
+    follows = Table("follow", dataclasses.make_dataclass("Follow", [("by", int)]), key="by", prefix=new_prefix())
+    rows = [posts.cls(at, 0, (1, 9)[at % 2]) for at in range(10)]
+    posts.put_many(db, rows)
+    follows.put_many(db, map(follows.cls, followed))
+    among = posts.c.by.in_(follows.select().values("by"))
+    visible = (posts.c.by == 1) | (~among if is_negated else among)
+    query = posts.select(visible, posts.c.by.in_([1, 9]), board=0).order_by("by", "id").allow_sort().limit(3)
+    found, cursor = query.page(db)
+    while cursor is not None:
+        more, cursor = query.page(db, cursor)
+        found += more
+    wanted = [row for row in rows if row.by == 1 or (9 in followed) != is_negated]
+    assert found == sorted(wanted, key=lambda row: (row.by, row.id))

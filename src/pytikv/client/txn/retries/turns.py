@@ -27,7 +27,7 @@ from pytikv.client.txn.backend.interface import TxnBackend, recorded_work, share
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.lines import Lines, Ticket
-from pytikv.client.txn.serializable.anchors import Anchors, anchor_for, anchor_of, are_alike, changed_ranges
+from pytikv.client.txn.serializable.anchors import Anchors, anchor_for, anchor_of, are_alike, changed_ranges, has_any
 from pytikv.client.txn.serializable.conflicts import shown_range
 from pytikv.client.txn.serializable.stretches import Range, Stretch
 from pytikv.errors import KeyLocked, LockTimeout, ReadConflict, WriteConflict, format_key
@@ -56,26 +56,27 @@ class Turns:
         self.queued = weakref.WeakSet[Place]()
         """The calls that wait for a turn or have got one. It is weak, because a program may abandon a loop."""
         self.is_closed = False
-        self._ranges: dict[bytes, Range] = {}
-        """Some anchors at which a call has had a turn, with their ranges."""
+        self._ranges: dict[bytes, tuple[Range, Sequence[bytes]]] = {}
+        """Some anchors at which a call has had a turn, each with its range and the sorted keys that it has written."""
 
     def anchors_of(self, writes: TransactionWrites, stretches: Sequence[Stretch]) -> Anchors:
         """Return the anchors of an attempt. A range takes that of a similar one, if calls take turns there."""
         ranges = itertools.islice(changed_ranges(stretches, writes.buffer), MAX_TURNS)
-        return {self._anchor_of(bounds): bounds for bounds in ranges}
+        return {self._anchor_of(bounds, writes.buffer.sorted_keys()): bounds for bounds in ranges}
 
-    def _anchor_of(self, bounds: Range) -> bytes:
-        for anchor, other in list(self._ranges.items()):
+    def _anchor_of(self, bounds: Range, keys: Sequence[bytes]) -> bytes:
+        for anchor, (other, other_keys) in list(self._ranges.items()):
             if anchor not in self.lines.by_key:
                 self._ranges.pop(anchor, None)
-            elif are_alike(bounds, other):
+            # If one range surrounds the other, the calls share a line only if each writes into the other's range.
+            elif are_alike(bounds, other) or (has_any(bounds, other_keys) and has_any(other, keys)):
                 return anchor
         return anchor_of(*bounds)
 
-    def note_turn(self, anchor: bytes, bounds: Range) -> None:
+    def note_turn(self, anchor: bytes, bounds: Range, written: Collection[bytes]) -> None:
         """Let the ranges that are like this one share its line, as long as that exists."""
         if len(self._ranges) < MAX_TURNS or anchor in self._ranges:
-            self._ranges[anchor] = bounds
+            self._ranges[anchor] = bounds, sorted(written)
 
     def close(self) -> None:
         """Release the locks of all retries, because the client closes."""
@@ -257,7 +258,7 @@ class Place(Ticket):
         has_all = has_all or await self._collect_keys(until)
         self.has_turn = True
         for anchor in self._anchors.keys() & self.needs:
-            self.turns.note_turn(anchor, self._anchors[anchor])
+            self.turns.note_turn(anchor, self._anchors[anchor], self._written.difference(self._anchors))
         contested = lines.contested(self._lockable)
         if self._must_lock or contested or not has_all:
             self.to_lock = sorted(self._lockable, key=lambda key: (key not in contested, key != first))

@@ -84,3 +84,9 @@ def are_alike(one: Range, other: Range) -> bool:
     (first_start, first_end), (second_start, second_end) = sorted([one, other])
     is_inside = first_start < second_start and bool(second_end) and (not first_end or second_end < first_end)
     return not is_inside and (not first_end or second_start < first_end)
+
+
+def has_any(bounds: Range, keys: Sequence[bytes]) -> bool:
+    """Tell whether a range contains one of some sorted keys."""
+    at = bisect_left(keys, bounds[0])
+    return at < len(keys) and (not bounds[1] or keys[at] < bounds[1])

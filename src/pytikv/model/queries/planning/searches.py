@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Iterable, Iterator, Sequence, Set
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence, Set
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 from pytikv.model.errors import SchemaError
@@ -200,11 +200,18 @@ def _allowed(listed: OneOf, conditions: Iterable[Condition]) -> list[object]:
     return [value for value in listed.values if wanted.matches({listed.subject.field: value}.__getitem__)]
 
 
+def _is_always_single(listed: OneOf, conditions: Collection[Condition]) -> bool:
+    """Tell whether a list leaves one value without subqueries. A path must not depend on what these happen to give."""
+    if Bound in map(type, conditions):
+        return False
+    given = [one for one in conditions if Bound not in map(type, _nodes(one))]
+    return len(given) == len(conditions) or len(_allowed(listed, given)) == 1
+
+
 def _equality(listed: OneOf, usable: _Usable, kind: ValueType, *, is_loose: bool) -> Search:
     values = list(listed.values) if len(usable) == 1 else _allowed(listed, usable.values())
     form: Kind = "list"
-    # The path of a query must not depend on how many values a subquery happens to give.
-    if len(values) == 1 and Bound not in map(type, usable.values()):
+    if len(values) == 1 and _is_always_single(listed, usable.values()):
         form = "none" if values[0] is None else "value"
     replaces = list(usable)
     if not is_loose:

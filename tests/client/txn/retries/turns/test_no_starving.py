@@ -202,6 +202,21 @@ async def test_calls_with_overlapping_windows_take_turns(sim):
 
 
 @in_simulation
+async def test_calls_with_nested_windows_around_one_point_take_turns(sim):
+    db, attempts = await sim.connect(), []
+
+    async def book(txn, guest):
+        attempts.append(guest)
+        async for _ in txn.scan(b"room/%03d" % (498 - guest), b"room/%03d" % (502 + guest)):
+            pass
+        await sim.after(0.005, txn.put(b"room/500/%d" % guest, b""))
+
+    await sim.rt.gather(*[db.run(book, guest) for guest in range(40)])
+    assert len(attempts) <= 3 * 40
+    await sim.assert_nothing_is_left()
+
+
+@in_simulation
 async def test_the_retry_of_a_sweep_does_not_put_the_tenants_within_it_in_one_line(sim):
     db, rival, attempts = await sim.connect(), await sim.connect(), []
 
