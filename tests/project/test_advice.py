@@ -149,7 +149,9 @@ def test_the_advice_for_an_index_over_a_new_field_works(strict_db, tmp_path, has
     load(strict_db, old, [{"id": 1, "email": "a"}])
     if has_written:
         load(strict_db, new, [{"id": 2, "email": "b", "taken": 5}])
-    with pytest.raises(SchemaError, match=r"make, apply and finish with this class\. "):
+    with pytest.raises(
+        SchemaError, match=r"make, apply and finish with this class, plus any fields that it has lost\. "
+    ):
         new.select(taken=0).all(strict_db)
     migrations = Migrations(tmp_path)
     migrations.make([new], "initial")
@@ -157,3 +159,23 @@ def test_the_advice_for_an_index_over_a_new_field_works(strict_db, tmp_path, has
     migrations.finish(strict_db)
     assert [one.id for one in new.select(taken=0).all(strict_db)] == [1]
     assert old.get(strict_db, 1).email == "a"
+
+
+def test_the_advice_for_an_index_works_for_a_class_that_has_lost_a_field(strict_db, tmp_path):
+    load(strict_db, changed(EMAIL, TAKEN), [{"id": 1, "email": "a", "taken": 5}])
+    new = changed(EMAIL, index=["email"])
+    with pytest.raises(SchemaError, match="plus any fields that it has lost"):
+        new.select(email="a").all(strict_db)
+    migrations = Migrations(tmp_path)
+    migrations.make([changed(EMAIL, TAKEN, index=["email"])], "initial")
+    migrations.apply(strict_db)
+    migrations.finish(strict_db)
+    assert [one.id for one in new.select(email="a").all(strict_db)] == [1]
+
+
+def test_a_file_with_two_columns_for_one_field_is_advised_to_drop_one(strict_db, tmp_path):
+    table = changed(("email_address", str))
+    (tmp_path / "rows.csv").write_text("_id,id,Email address\nabc,1,a\n")
+    with pytest.raises(pytikv.InvalidArgument, match="drop_columns"):
+        load(strict_db, table, tmp_path / "rows.csv")
+    assert load(strict_db, table, tmp_path / "rows.csv", drop_columns=["_id"]).rows == 1

@@ -173,7 +173,8 @@ def refuse_rivals(names: Sequence[str], columns: Sequence[str], subject: str = "
         first = first_names.setdefault(column, name)
         if first != name:
             raise InvalidArgument(
-                f"{subject} the column {column!r} twice, as {first!r} and {name!r}: remove or rename one of them"
+                f"{subject} the column {column!r} twice, as {first!r} and {name!r}: remove or rename one of them. "
+                "The load of a table can leave one out with drop_columns"
             )
 
 

@@ -312,3 +312,19 @@ def test_the_round_trips(kind):
         "insert by index with an id": 4,
         "update by index": 4,
     }
+
+
+class Tagged(pydantic.BaseModel):
+    id: int
+    name: str
+    tags: list[str] = []
+
+
+def test_a_default_list_that_the_caller_has_filled_is_no_reason_to_warn(db, new_prefix):
+    table = Table("tagged", Tagged, key="id", unique=["name"], prefix=new_prefix())
+    table.put(db, Tagged(id=1, name="a", tags=["old"]))
+    record = Tagged(id=1, name="a")
+    record.tags.append("new")
+    assert table.upsert(db, record, by="name").tags == ["new"]
+    with pytest.warns(Warning, match="upsert replaces the stored values of 'tags'"):
+        table.upsert(db, Tagged(id=1, name="a"), by="name")

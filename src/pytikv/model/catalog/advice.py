@@ -12,6 +12,8 @@ def migrations_or(other: str, cls: type, *, is_admitted: bool = False) -> str:
     """
     if kind_of(cls) == "protobuf":
         return other
-    classes = "this class" if is_admitted else "its deployed class, and again with the new one"
+    classes = "its deployed class, and again with the new one"
+    if is_admitted:
+        classes = "this class, plus any fields that it has lost"
     migrate = f"give the table migrations: run pytikv schema make, apply and finish with {classes}"
     return f"{migrate}. Without migrations, {other}"

@@ -44,6 +44,7 @@ class LoadKeys(Generic[R]):
         self._has_begun = has_begun
         self._numbering = numbering_fields(rows.schema, rows.records)
         self._unset_keys = Duplicates()
+        self._note: Callable[[str], None] | None = None
         self._stock: list[int] = []
         self._wanted = _FIRST_STOCK
         self.fills = False
@@ -53,6 +54,7 @@ class LoadKeys(Generic[R]):
 
     def decided(self, source: Iterator[Numbered | BadRow], note: Callable[[str], None]) -> Iterator[Numbered | BadRow]:
         """Return the rows of a source. Before the first record, they look ahead to decide whether the load `fills`."""
+        self._note = note
         if self._ids is None or self._has_begun:
             return source
         return self._deciding(self._ids, source, note)
@@ -119,6 +121,13 @@ class LoadKeys(Generic[R]):
         elif not self._is_like_others(self._ids, record):
             text = "is None in only some rows, or has its default: load the rows with ids first, and then the others"
             raise self._records.error(text, self._ids.field)
+        elif self._note is not None and not self.fills and self._ids.is_missing(record):
+            # An export may have this id, but so has a line that somebody has added without one.
+            note, self._note = self._note, None
+            note(
+                f"other rows have ids, so a row whose {self._ids.field!r} is empty or has its default is stored under "
+                "that default. Load new rows by themselves, so that they get ids"
+            )
 
     def are_all_set(self, records: Sequence[R]) -> bool:
         """Tell whether all records have their keys, so that `check` has nothing to do."""

@@ -284,7 +284,10 @@ def _may_be_default(record: Any, field: Field) -> bool:
     if kind == "protobuf":
         return all(given.name != field.name for given, _ in record.ListFields())
     if kind == "pydantic":
-        return field.name not in record.model_fields_set
+        # A list or a dict that the caller has filled in place does not count as set.
+        value = getattr(record, field.name)
+        is_filled = isinstance(value, (list, dict, set)) and value != field.default()
+        return field.name not in record.model_fields_set and not is_filled
     # Other records do not tell whether a value has come from a factory or from the caller.
     return bool(field.constant) and _is_same(getattr(record, field.name), field.constant[0])
 
