@@ -113,3 +113,15 @@ def test_make_undoes_the_drop_of_an_index_whatever_its_stored_name(db, tmp_path,
     folder.make([users(index=["credit"])], "undo")
     assert f"skip: drop the index {stored_name} of user" in folder.deploy(db)
     assert list(Table.reflect(db, "user").schema.indexes) == [stored_name]
+
+
+@pytest.mark.long(after=1, on_tikv=True)
+@pytest.mark.parametrize("last", ['AddReference("post", "user", "user")', 'DropReference("post", "user")'])
+@pytest.mark.parametrize("between", ['AlterField("post", "user", int)', 'Run(purge, "user")'])
+def test_the_rule_of_a_reference_is_replaced_if_a_step_needs_that_meanwhile(shop, db, between, last):
+    refs = '[Reference("user", "user", on_delete="set_null")]'
+    fields = '[Field("id", int), Field("user", int | None)]'
+    shop.write(2, f'CreateTable("post", {fields}, key="id", index=["user"], refs={refs})').deploy(db)
+    shop.write(3, "", f'AddReference("post", "user", "user", on_delete="cascade"), {between}', "def purge(db): pass")
+    shop.write(4, "", last).apply(db, stopped=True)
+    assert {step.state for step in shop.status(db)[2].steps} == {"done"}

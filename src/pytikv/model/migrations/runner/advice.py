@@ -42,6 +42,7 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         yield from doubted_drops(folder, state, pending)
         yield from _functions_behind_drops(folder, state, pending)
         yield from _functions_after_restore(folder, state, tasks)
+        yield from _interrupted_stops(folder, state, pending)
     for task in repeated_drops(folder, state, tasks):
         yield f"`{task}` of {folder.names[task.file]} runs again, and deletes what a restore has brought back"
     yield from _repeated_backfills(folder, state)
@@ -94,6 +95,18 @@ def _functions_after_restore(folder: Folder, state: State, planned: Sequence[Tas
                 f"`{task}` of {name} runs again now, because a restore has undone it, and finish will not repeat it. "
                 f"It misses what a release without {name} writes from now on. If such a release runs, correct those "
                 "rows with a step in the `after` of a new file"
+            )
+
+
+def _interrupted_stops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
+    """Such a file counts as applied. A refusal would also keep the replicas from starting after a failed `finish`."""
+    for file in sorted({task.file for task in pending if task.step and task.step.narrowed_field}):
+        steps = [task for task in folder.tasks if task.file == file and task.is_after]
+        has_begun = any(state.is_running(one) or state.error_of(one) or not state.is_pending(one) for one in steps)
+        if has_begun and folder.migrations[file].is_stopped:
+            yield (
+                f"{folder.names[file]} has stopped = True, and its steps were interrupted, so its release may meet "
+                "rows that it cannot read. Run apply with --stopped again, or pytikv schema finish"
             )
 
 

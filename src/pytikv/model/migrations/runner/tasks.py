@@ -108,7 +108,7 @@ class Folder:
         # A field that is not dropped after all needs the steps that its drop has made needless.
         if found is not None and isinstance(found.step, DropField) and self.canceller_of(found):
             return None
-        if found is not None and task.step is not None and task.step.frees:
+        if found is not None and task.step is not None and (task.step.frees or task.step.supersedes):
             between = self.tasks[self.tasks.index(task) + 1 : self.tasks.index(found)]
             if any(needs_rule_gone(one, task) and not self.canceller_of(one) for one in between):
                 return None
@@ -144,15 +144,16 @@ def needs_rule_gone(later: Task, removal: Task) -> bool:
     step = later.step
     if step is None or removal.step is None or isinstance(step, AddField):
         return False
+    subjects = removal.step.frees | removal.step.supersedes
     if step.is_data:
-        tables = {subject.table for subject in removal.step.frees}
+        tables = {subject.table for subject in subjects}
         return not removal.loss and not tables.isdisjoint(step.tables)
     if isinstance(step, DropTable) and later.place == removal.place:
         return True
     if isinstance(step, AddIndex) and not isinstance(removal.step, DropIndex):
         return False
     # Other rules on the same fields only read them.
-    return any(isinstance(step, FieldStep) or one.kind != "field" for one in step.touches & removal.step.frees)
+    return any(isinstance(step, FieldStep) or one.kind != "field" for one in step.touches & subjects)
 
 
 def _tasks_of(migrations: Sequence[Migration]) -> Iterator[Task]:

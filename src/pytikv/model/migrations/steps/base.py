@@ -64,6 +64,8 @@ class MigrationStep(abc.ABC):
     """The name of its file, once it is `placed`."""
     frees: frozenset[Subject] = frozenset()
     """The rule that it removes and all that this rule needs, once it is `placed`."""
+    supersedes: frozenset[Subject] = frozenset()
+    """Like `frees`, for a rule that it replaces by another."""
     narrowed_field = ""
     """The field of the row in which its release cannot read all values that were allowed, once it is `placed`."""
 

@@ -44,6 +44,13 @@ class AddReference(SchemaStep):
     def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.LINK
 
+    def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
+        step = super().placed(migration, schemas)
+        for ref in schemas[self.table].refs:
+            if ref.fields == self.fields:
+                step.supersedes = self.touches | {Subject(ref.parent, "table", ref.parent)}
+        return step
+
     @property
     def touches(self) -> frozenset[Subject]:
         return self._subjects("field", *self.fields)
