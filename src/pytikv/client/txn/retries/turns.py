@@ -42,6 +42,7 @@ MAX_QUEUED: Final = 100_000
 """Further calls retry after pauses."""
 MAX_MOVES: Final = 64
 """A call that has found another of its keys busy so often, or for `PATIENCE_S`, holds each key that it gets."""
+_MOST_DOUBLINGS: Final = 16
 PATIENCE_S: Final = 1.0
 """A holder loses its turn after this time and two of its attempts."""
 LONGEST_LOCKING_S: Final = 1.0
@@ -156,9 +157,10 @@ class Place(Ticket):
         key, steady = self._note_keys(_key_of(error), writes)
         is_starving_reader = key in steady and key not in self._written
         # Readers do not conflict with each other, so they go together whenever the row may have come to rest.
-        # They wait longer after each loss, so that some get through although it never rests.
+        # They wait twice as long after every second loss, so that some get through although it never rests.
         self.may_go_free |= is_starving_reader
-        self.stays_for = len(self._read_losses) // 2 if is_starving_reader else 0
+        doublings = min(len(self._read_losses) // 2, _MOST_DOUBLINGS)
+        self.stays_for = 2**doublings - 1 if is_starving_reader else 0
         self.attempt_s = attempt_s
         # A call that needs locks keeps them while it learns of further rows that it reads.
         is_helped = key in steady or key in self._written or (bool(self.to_lock) and key in self._read_losses)

@@ -152,6 +152,26 @@ async def test_a_call_on_two_rows_gets_past_the_steady_writers_of_each(sim, atte
     await sim.assert_nothing_is_left()
 
 
+@pytest.mark.long
+@in_simulation
+async def test_the_attempts_of_a_reader_grow_slowly_with_the_crowd_at_a_restless_row(sim):
+    db, rival, attempts, done = await sim.connect(), await sim.connect(), [], []
+
+    async def order(txn, number):
+        attempts.append(number)
+        await txn.put(b"order/%d" % number, await sim.after(0.1, txn.get(b"row")) or b"")
+
+    async def change_the_row():
+        while not done:
+            await sim.after(0.05, rival.run(add_one))
+
+    async def order_all():
+        done.append(await sim.rt.gather(*[db.run(order, number) for number in range(120)]))
+
+    await sim.rt.gather(order_all(), change_the_row())
+    assert max(map(attempts.count, range(120))) <= 15
+
+
 @pytest.mark.parametrize("changes", [2, 4, 15])
 @in_simulation
 async def test_the_readers_of_a_row_that_has_come_to_rest_run_together(sim, changes):
