@@ -23,6 +23,7 @@ from pytikv.model.bulk import LoadReport, Refused
 from pytikv.model.export import ExportReport
 from pytikv.model.regions import TablePart
 from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 from tests.pickle_samples import USERS, User, results
 from tests.support.paths import ROOT
 from tests.support.releases import RELEASES, environment_of, files_of
@@ -55,10 +56,13 @@ def test_newer_fields_keep_their_values(value):
     assert pickle.loads(pickle.dumps(value)) == value
 
 
-def test_a_stored_schema_is_pickled_by_the_name_that_releases_know():
-    pickled = pickle.dumps(StoredSchema, protocol=2)
-    assert b"pytikv.model.schemas.schema\nSchema\n" in pickled
-    assert pickle.loads(pickled) is StoredSchema
+@pytest.mark.parametrize(
+    ("cls", "name"), [(StoredSchema, b"schemas.schema\nSchema"), (DeclaredTable, b"table_schema\nTableSchema")]
+)
+def test_a_renamed_class_is_pickled_by_the_name_that_releases_know(cls, name):
+    pickled = pickle.dumps(cls, protocol=2)
+    assert name + b"\n" in pickled
+    assert pickle.loads(pickled) is cls
 
 
 def test_the_report_of_a_load_is_pickled_by_the_names_that_releases_know():

@@ -1,4 +1,4 @@
-"""Probe for `server.engine.lock_keys`: the cost of removed locks for a scan.
+"""Probe for the lock keys of `server.engine.rocks`: the cost of removed locks for a scan.
 
 RocksDB keeps deleted entries until a compaction, and an iterator must skip them all to find the next lock. The probe
 prints the time of a scan that finds no lock, with a snapshot, which knows the locked keys, and with an iterator, and

@@ -134,5 +134,5 @@ def test_a_value_that_is_too_large_is_logged_once_before_the_first_step(
         orders().put_many(db, [Order(id, 0, []) for id in range(6)])
         orders().select().backfill(db, imported(source, is_unknown), executor=AtOnce(), batch=2)
         assert orders().select().allow_scan().values("raised").all(db) == [1] * 6
-    assert caplog.text.count("job_cell.RATES, which cannot be compared") == 1
+    assert caplog.text.count("its own value of job_cell.RATES") == 1
     assert caplog.text.index("job_cell.RATES") < caplog.text.index("changes a row")

@@ -328,3 +328,16 @@ def test_a_default_list_that_the_caller_has_filled_is_no_reason_to_warn(db, new_
     assert table.upsert(db, record, by="name").tags == ["new"]
     with pytest.warns(Warning, match="upsert replaces the stored values of 'tags'"):
         table.upsert(db, Tagged(id=1, name="a"), by="name")
+
+
+class Made(pydantic.BaseModel):
+    id: int
+    name: str
+    names: list[str] = pydantic.Field(default_factory=lambda data: [data["name"], str(data["id"])])
+
+
+def test_a_list_from_a_factory_of_the_program_counts_as_a_default(db, new_prefix):
+    table = Table("made", Made, key="id", unique=["name"], prefix=new_prefix())
+    table.put(db, Made(id=1, name="a", names=["old"]))
+    with pytest.warns(Warning, match="upsert replaces the stored values of 'names'"):
+        table.upsert(db, Made(id=1, name="a"), by="name")

@@ -144,7 +144,8 @@ def test_the_pages_do_not_depend_on_the_values_that_a_subquery_leaves_of_a_list(
     follows.put_many(db, map(follows.cls, followed))
     among = posts.c.by.in_(follows.select().values("by"))
     visible = (posts.c.by == 1) | (~among if is_negated else among)
-    query = posts.select(visible, posts.c.by.in_([1, 9]), board=0).order_by("by", "id").allow_sort().limit(3)
+    query = posts.select(visible, posts.c.by.in_([1, 9]), board=0).order_by("by", "id").limit(3)
+    query = query.allow_sort() if is_negated else query
     found, cursor = query.page(db)
     while cursor is not None:
         more, cursor = query.page(db, cursor)

@@ -18,7 +18,7 @@ from tests.support.waiting import until_async
 
 @pytest.mark.long
 def test_the_resolved_timestamp_follows_the_clock_and_stops_at_a_lock(tmp_path, monkeypatch):
-    monkeypatch.setattr(pd_worker, "_EVERY_S", 0.02)
+    monkeypatch.setattr(pd_worker, "_REPORT_EVERY_S", 0.02)
     monkeypatch.setattr(pd_worker, "_REST", 0)
     monkeypatch.setattr(store_server, "_BACKGROUND_S", 0.02)
 

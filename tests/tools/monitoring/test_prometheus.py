@@ -58,7 +58,7 @@ LIGHT_DEMO = """
 import functools
 from pytikv.tools.cli import main
 from pytikv.tools.demo import run, traffic
-run.Plan = functools.partial(run.Plan, questions=20)
+run.DemoPlan = functools.partial(run.DemoPlan, questions=20)
 traffic.Traffic.__init__ = functools.partialmethod(traffic.Traffic.__init__, per_second=60)
 main()
 """

@@ -267,6 +267,11 @@ class DeclaredTable:
         return hashlib.sha256(repr(laid).encode()).hexdigest()[:16]
 
 
+# Pickles have this name in all releases.
+TableSchema = DeclaredTable
+DeclaredTable.__qualname__ = "TableSchema"
+
+
 def table_schema(
     name: str,
     records: Records[Any],

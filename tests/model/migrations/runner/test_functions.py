@@ -105,3 +105,9 @@ def test_a_function_on_a_parent_waits_for_the_end_of_a_cascade(folder, db, paren
         folder.apply(db)
     folder.release(2).deploy(db)
     assert len(folder.deploy(db)) == 1
+
+
+def test_a_function_on_a_parent_passes_the_end_of_a_rule_that_deletes_nothing(shop, db):
+    shop.write(2, 'AddReference("order", "user", "user")').deploy(db)
+    shop.write(3, "", 'DropReference("order", "user")').write(4, 'Run(seed, "user")', code="def seed(db): pass")
+    assert len(shop.deploy(db)) == 2

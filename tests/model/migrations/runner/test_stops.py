@@ -1,5 +1,6 @@
 """A file can require a stop, and `apply` enforces that wherever the new release could not read a row."""
 
+import contextlib
 import datetime
 import enum
 import weakref
@@ -187,9 +188,35 @@ def test_a_release_cannot_write_the_number_of_a_member_whose_removal_is_unfinish
     assert later[-1].get(strict_db, 1).x.name == "BUS"
 
 
+@pytest.mark.parametrize("last", [{"x": (Literal["a", "b"] | None, None)}, {}], ids=["optional again", "dropped"])
+def test_a_narrower_type_is_not_skipped_if_a_wider_one_relies_on_it(folder, strict_db, last):
+    first = trips({"x": (Literal["a"] | None, None)})
+    folder.make([first], "initial")
+    folder.apply(strict_db)
+    put(first, strict_db, {"x": None})
+    for kind in (Literal["a"], Literal["a", "b"]):
+        folder.make([trips({"x": (kind, "a")})], "change")
+    folder.make([trips(last)], "last", drops=[] if last else ["trip.x"])
+    with contextlib.suppress(SchemaError):
+        folder.apply(strict_db)
+    # Either `apply` has refused, or `finish` must get through.
+    assert folder.states(strict_db)[-1] == "pending" or folder.finish(strict_db)
+
+
+def test_a_renamed_member_does_not_hold_up_a_new_one(folder, strict_db):
+    first, *later = (trips({"x": enum.IntEnum("Kind", names)}) for names in ("BUS SHIP", "BUS BOAT", "BUS BOAT TRAM"))
+    folder.make([first], "initial")
+    folder.apply(strict_db)
+    for table in later:
+        folder.make([table], "change")
+    folder.deploy(strict_db)
+    assert set(folder.states(strict_db)) == {"finished"}
+
+
+@pytest.mark.parametrize("first", [Literal["a", "z"], Literal["a"]])
 @pytest.mark.parametrize("is_new_store", [False, True])
-def test_a_wider_type_without_none_keeps_the_missing_value(folder, strict_db, is_new_store):
-    folder.make([trips({"x": (Literal["a"] | None, None)})], "initial")
+def test_a_wider_type_without_none_keeps_the_missing_value(folder, strict_db, is_new_store, first):
+    folder.make([trips({"x": (first | None, None)})], "initial")
     if not is_new_store:
         folder.apply(strict_db)
     folder.make([trips({"x": (Literal["a"], "a")})], "require")

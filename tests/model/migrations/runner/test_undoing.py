@@ -117,7 +117,7 @@ def test_make_undoes_the_drop_of_an_index_whatever_its_stored_name(db, tmp_path,
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("last", ['AddReference("post", "user", "user")', 'DropReference("post", "user")'])
-@pytest.mark.parametrize("between", ['AlterField("post", "user", int)', 'Run(purge, "user")'])
+@pytest.mark.parametrize("between", ['AlterField("post", "user", int)', 'Run(purge, "user")', 'Run(purge, "order")'])
 def test_the_rule_of_a_reference_is_replaced_if_a_step_needs_that_meanwhile(shop, db, between, last):
     refs = '[Reference("user", "user", on_delete="set_null")]'
     fields = '[Field("id", int), Field("user", int | None)]'

@@ -58,7 +58,7 @@ class Turns:
         """The calls that wait for a turn or have got one. It is weak, because a program may abandon a loop."""
         self.is_closed = False
         self._ranges: dict[bytes, tuple[Range, Sequence[bytes]]] = {}
-        """Some anchors at which a call has had a turn, each with its range and the sorted keys that it has written."""
+        """Some anchors at which a call has had a turn, each with its range and the sorted keys that it wrote there."""
 
     def anchors_of(self, writes: TransactionWrites, stretches: Sequence[Stretch]) -> Anchors:
         """Return the anchors of an attempt. A range takes that of a similar one, if calls take turns there."""
@@ -77,7 +77,7 @@ class Turns:
     def note_turn(self, anchor: bytes, bounds: Range, written: Collection[bytes]) -> None:
         """Let the ranges that are like this one share its line, as long as that exists."""
         if len(self._ranges) < MAX_TURNS or anchor in self._ranges:
-            self._ranges[anchor] = bounds, sorted(written)
+            self._ranges[anchor] = bounds, sorted(key for key in written if has_any(bounds, [key]))
 
     def close(self) -> None:
         """Release the locks of all retries, because the client closes."""

@@ -96,6 +96,8 @@ def _functions_on_parents(state: State, due: Sequence[Task], task: Task) -> list
     """Return the later files with a function in `before` whose deletes could follow a rule that a task ends."""
     if not isinstance(task.step, (AddReference, DropReference)) or task.place not in state.schemas:
         return []
+    if not task.step.ends_cascade:
+        return []
     schemas = {place.name: schema for place, schema in state.schemas.items()}
     parents = [ref.parent for ref in schemas[task.place.name].refs if ref.fields == task.step.fields]
     # The loop also visits the parents that it adds, since a cascade may come from further up.

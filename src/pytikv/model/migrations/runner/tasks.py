@@ -104,7 +104,7 @@ class Folder:
 
     def canceller_of(self, task: Task) -> Task | None:
         """Return the first step of a later file that makes a step needless."""
-        found = next((one for one, later, step in self._later_steps(task) if later.cancels(step)), None)
+        found = self._first_opposite(task)
         # A field that is not dropped after all needs the steps that its drop has made needless.
         if found is not None and isinstance(found.step, DropField) and self.canceller_of(found):
             return None
@@ -113,6 +113,14 @@ class Folder:
             if any(needs_rule_gone(one, task) and not self.canceller_of(one) for one in between):
                 return None
         return found
+
+    def _first_opposite(self, task: Task) -> Task | None:
+        for one, later, step in self._later_steps(task):
+            if later.cancels(step):
+                return one
+            if later.relies_on(step):
+                break
+        return None
 
     def files_that_await(self, task: Task) -> list[int]:
         """Return the later files with a step that is only right once a task has been done."""
@@ -145,6 +153,9 @@ def needs_rule_gone(later: Task, removal: Task) -> bool:
     if step is None or removal.step is None or isinstance(step, AddField):
         return False
     subjects = removal.step.frees | removal.step.supersedes
+    # A cascade may begin at any table above the parent.
+    if isinstance(step, Run) and removal.step.ends_cascade:
+        return True
     if step.is_data:
         tables = {subject.table for subject in subjects}
         return not removal.loss and not tables.isdisjoint(step.tables)

@@ -66,6 +66,8 @@ class MigrationStep(abc.ABC):
     """The rule that it removes and all that this rule needs, once it is `placed`."""
     supersedes: frozenset[Subject] = frozenset()
     """Like `frees`, for a rule that it replaces by another."""
+    ends_cascade = False
+    """Whether that rule lets the delete of a parent change or delete its children."""
     narrowed_field = ""
     """The field of the row in which its release cannot read all values that were allowed, once it is `placed`."""
 
@@ -131,6 +133,10 @@ class MigrationStep(abc.ABC):
 
     def cancels(self, earlier: MigrationStep) -> bool:
         """Tell whether a store that has not finished a step of an earlier file can skip it, because of this one."""
+        return False
+
+    def relies_on(self, earlier: MigrationStep) -> bool:
+        """Tell whether it needs a step of an earlier file that it does not cancel, so that no later step may do so."""
         return False
 
     def awaits(self, earlier: MigrationStep) -> bool:

@@ -20,7 +20,7 @@ from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.subtypes import conflict, includes, joined, renames_members
 from pytikv.model.schemas.text import field_options, type_source, type_text
-from pytikv.model.schemas.types import ANY, Type, is_nullable, outline
+from pytikv.model.schemas.types import ANY, Type, arms_of, is_nullable, kind_of, outline
 
 
 class FieldStep(SchemaStep):
@@ -260,7 +260,9 @@ class AlterField(FieldStep):
             return not self.narrows and self._is_optional
         if not isinstance(earlier, AlterField) or not earlier.narrows:
             return False
-        if earlier.only_excludes_none and not self._is_optional:
+        # A field that stays required keeps its missing value, which needs the earlier step.
+        removed = _alternatives(earlier.replaced) - _alternatives(earlier.type)
+        if kind_of(NULL) in removed and not self.may_be_absent and removed.isdisjoint(_alternatives(self.type)):
             return False
         return not includes(earlier.type, self.type) and not self.awaits(earlier)
 
@@ -268,16 +270,16 @@ class AlterField(FieldStep):
     def _is_optional(self) -> bool:
         return self.may_be_absent or is_nullable(self.type)
 
-    @property
-    def only_excludes_none(self) -> bool:
-        """Whether None is all that the type before it allowed besides."""
-        return includes(joined(self.type, NULL), self.replaced)
+    def relies_on(self, earlier: MigrationStep) -> bool:
+        if self.narrows or not isinstance(earlier, (AlterField, SetMissing)):
+            return False
+        return (earlier.table, earlier.name) == (self.table, self.name)
 
     def awaits(self, earlier: MigrationStep) -> bool:
         if not isinstance(earlier, AlterField) or (earlier.table, earlier.name) != (self.table, self.name):
             return False
         # The number of a member must be gone from the rows before it gets another name.
-        return renames_members(earlier.replaced, self.type)
+        return renames_members(earlier.replaced, self.type) and not renames_members(earlier.replaced, earlier.type)
 
     def content(self) -> Any:
         return [self.name, self.type, self.may_be_absent]
@@ -288,6 +290,14 @@ class AlterField(FieldStep):
 
     def __str__(self) -> str:
         return f"change the type of {self.table}.{self.name} to {type_text(self.type)}"
+
+
+def _alternatives(type_: Type) -> set[object]:
+    """Return the kinds of a type's alternatives. An enumeration gives each of its values, in a tuple."""
+    found: set[object] = set()
+    for arm in arms_of(type_):
+        found.update(zip(arm["enum"]) if "enum" in arm else [kind_of(arm)])
+    return found
 
 
 class SetMissing(FieldStep):

@@ -49,6 +49,7 @@ class AddReference(SchemaStep):
         for ref in schemas[self.table].refs:
             if ref.fields == self.fields:
                 step.supersedes = self.touches | {Subject(ref.parent, "table", ref.parent)}
+                step.ends_cascade = ref.on_delete != "restrict"
         return step
 
     @property
@@ -115,7 +116,7 @@ class DropReference(SchemaStep):
         step, schema = super().placed(migration, schemas), schemas[self.table]
         step.dropped = next(ref for ref in schema.refs if ref.fields == self.fields)
         indexes = [name for name, index in schema.indexes.items() if index.fields[: len(self.fields)] == self.fields]
-        parent = step.dropped.parent
+        parent, step.ends_cascade = step.dropped.parent, step.dropped.on_delete != "restrict"
         of_parent = {Subject(parent, "table", parent), Subject(parent, "option", "expires")}
         step.frees = self.touches.union(self._subjects("index", *indexes), of_parent)
         return step

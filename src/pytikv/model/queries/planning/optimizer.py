@@ -11,6 +11,7 @@ they do not depend on the data either.
 from __future__ import annotations
 
 import functools
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -80,6 +81,8 @@ class Optimizer(Generic[R]):
         except RowError:
             plan = self._planner.whole_table(query)
             if self._tree(query, plan.sort is not None, False, left_out) is None:
+                if query.max_sorted is None and _is_narrowed_by_subquery(plan):
+                    return self.plan(query._replace(max_sorted=sys.maxsize), left_out)
                 self._refuse_order_of_terms(query, left_out)
                 raise
             plan.is_stand_in = True
@@ -256,6 +259,13 @@ class Optimizer(Generic[R]):
                 for term, _ in _terms(query, divided):
                     others = [one for one in query.conditions if one is not divided]
                     self._planner.plan(query._replace(conditions=(*others, *_parts_of(term))), left_out)
+
+
+def _is_narrowed_by_subquery(plan: QueryPlan) -> bool:
+    """Tell whether a list has one value unless a subquery adds more. Released programs rely on its sort."""
+    return plan.pending is not None and any(
+        one.kind == "list" and len(one.values) == 1 for one in plan.searches.values()
+    )
 
 
 def _with_empty_results(query: Query) -> Query:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.client.txn.for_tables.access import backend_of, can_read_ahead, has_written, reads_newest, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -263,6 +263,9 @@ class Upsert(Generic[R]):
 # --- fields that an upsert resets -------------------------------------------------------------------------------------
 
 
+_CONTAINERS: Final = (list, dict, set)
+
+
 def warn_of_resets(records: Records[R], record: R, stored: R, names: Iterable[str]) -> None:
     """Warn if a default of `record` is about to replace another value of `stored`, in one of the fields `names`."""
     fields = [records.fields[name] for name in names if name in records.fields]
@@ -285,8 +288,9 @@ def _may_be_default(record: Any, field: Field) -> bool:
         return all(given.name != field.name for given, _ in record.ListFields())
     if kind == "pydantic":
         # A list or a dict that the caller has filled in place does not count as set.
-        value = getattr(record, field.name)
-        is_filled = isinstance(value, (list, dict, set)) and value != field.default()
+        declared = type(record).model_fields[field.name]
+        default = declared.default_factory() if declared.default_factory in _CONTAINERS else declared.default
+        is_filled = isinstance(default, _CONTAINERS) and getattr(record, field.name) != default
         return field.name not in record.model_fields_set and not is_filled
     # Other records do not tell whether a value has come from a factory or from the caller.
     return bool(field.constant) and _is_same(getattr(record, field.name), field.constant[0])
