@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar, overload
 
+from pytikv._support.interrupts import pass_interrupt
 from pytikv._support.properties import cached_property
 from pytikv.calls.current import Ambient, current_ambient, end_of_call
 from pytikv.client.connections.backoff import TIKV_RPC
@@ -215,7 +216,8 @@ class RemoteView:
         try:
             return await self.rt.with_deadline(attempt, patience.until, patience.extend)
         except TimeoutError as error:
-            if not patience.has_raised(error):
+            pass_interrupt()
+            if isinstance(error, TikvError):
                 raise
             return self._call(began, FailedAttempt(region, (route.peer, patience.error()), 0.0, patience.way))
 

@@ -23,6 +23,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
+from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
@@ -42,7 +43,6 @@ from pytikv.client.requests.read_times import ReadTimes
 from pytikv.client.resilience.admission import StillQueued
 from pytikv.client.resilience.hedging import Hedger, race
 from pytikv.errors import ConnectionFailed, TikvError
-from pytikv.introspection.frames import is_interrupt
 from pytikv.observe.telemetry import CallRecord, current_record
 from pytikv.rt.tracebacks import to_keep
 from pytikv.settings.client_config import ClientConfig, ReplicaRead
@@ -254,7 +254,8 @@ class RequestSender(FailureHandler):
         try:
             return await self._rt.with_deadline(attempt, patience.until, patience.extend)
         except TimeoutError as error:
-            if not patience.has_raised(error):
+            pass_interrupt()
+            if isinstance(error, TikvError):
                 raise
             return patience.error()
 
@@ -436,11 +437,6 @@ class Patience:
             return None
         sender._loader.check_leader_soon(region)
         return now + _LOOK_EVERY_S
-
-    @staticmethod
-    def has_raised(error: TimeoutError) -> bool:
-        """Tell whether a timeout comes from `with_deadline`, and not from the attempt or a signal handler."""
-        return not isinstance(error, TikvError) and not is_interrupt(error)
 
     def error(self) -> RpcError:
         """Return the result of an attempt that `extend` has ended."""
