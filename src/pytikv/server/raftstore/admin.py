@@ -80,7 +80,7 @@ class Admin:
 # --- growth -----------------------------------------------------------------------------------------------------------
 # Splits the regions of this store's leaders that have become too large.
 #
-# `splits.Measurement` decides whether and where to split. This module measures one region at a time, and splits through
+# `splits.Measurement` decides whether and where to split. This part measures one region at a time, and splits through
 # the Raft log.
 
 _SPLIT_PATIENCE_S = 10.0

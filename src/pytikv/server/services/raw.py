@@ -274,7 +274,7 @@ def _fill(region: RegionEntry, field: Any, pairs: Iterable[tuple[bytes, bytes]])
 # Reject raw writes that would look like transactional data in the column families ``lock`` and ``write``.
 #
 # TiKV accepts them, but its observers then read them as parts of transactions: some crash the process, others damage
-# transactional data. So this module rejects
+# transactional data. So the server rejects
 #
 # * all changes in ``lock``, and range deletions in ``write``;
 # * in ``write``: keys in the form of a record's key, values that start like a record, and keys in one batch that differ
