@@ -21,7 +21,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -29,6 +29,7 @@ ROOT = Path(__file__).resolve().parent.parent
 
 DOTTED_NAME = re.compile(r"\bpytikv(?:\.\w+)*")
 DEFINITION = re.compile(r"^(?:class |def |async def )?(\w+)(?:[(:]| =)", re.MULTILINE)
+CLASS = re.compile(r'^class (\w+).*:\n +"""(.*)', re.MULTILINE)
 ERRORS_ABOUT_NAMES = [
     r"NameError: name '(\w+)'",
     r"has no attribute '(?!__)(\w+)'",
@@ -57,6 +58,32 @@ def module_at(path: str) -> str:
 def renamed_modules(commit: str) -> dict[str, str]:
     lines = git("diff", "--find-renames=40%", "--diff-filter=R", "--name-status", commit, "--", "src").decode()
     return {module_at(old): module_at(new) for _, old, new in map(str.split, lines.splitlines())}
+
+
+def joined_modules(commit: str) -> dict[str, str]:
+    """Return for each deleted module the neighbour that now defines most of its names."""
+    joined = {}
+    for path in git("diff", "--no-renames", "--diff-filter=D", "--name-only", commit, "--", "src").decode().split():
+        names = set(DEFINITION.findall(git("show", f"{commit}:{path}").decode()))
+        neighbours = (ROOT / path).parent.glob("*.py")
+        shared = {one: len(names.intersection(DEFINITION.findall(one.read_text()))) for one in neighbours}
+        if shared and 2 * max(shared.values()) >= len(names) > 0:
+            joined[module_at(path)] = module_at(max(shared, key=shared.__getitem__).relative_to(ROOT).as_posix())
+    return joined
+
+
+def renamed_classes(commit: str, modules: dict[str, str]) -> dict[str, str]:
+    """Return the new names of classes, by their former dotted names. A renamed class has kept its docstring."""
+    # A fixture of all tests patches this base class, which has become a part of its subclass.
+    renamed = {"pytikv.wire.http2.input.Input": "Connection"}
+    for path in git("diff", "--no-renames", "--diff-filter=DM", "--name-only", commit, "--", "src").decode().split():
+        module = module_at(path)
+        present = ROOT / "src" / f"{modules.get(module, module).replace('.', '/')}.py"
+        if path.endswith(".py") and present.exists():
+            names = {summary: name for name, summary in CLASS.findall(present.read_text())}
+            former = CLASS.findall(git("show", f"{commit}:{path}").decode())
+            renamed |= {f"{module}.{name}": names[summary] for name, summary in former if summary in names}
+    return renamed
 
 
 def defining_modules() -> dict[str, list[str]]:
@@ -88,6 +115,7 @@ class ImportRewriter:
     public: set[str]
     renamed: dict[str, str]
     defined_in: dict[str, list[str]]
+    classes: dict[str, str] = field(default_factory=dict)
 
     def rewrite(self, source: str) -> str:
         """Return the source with new imports and new targets of `monkeypatch`. Lines keep their numbers."""
@@ -102,7 +130,10 @@ class ImportRewriter:
         return re.sub(r'(?<=setattr\(")pytikv[\w.]+', self._target, "\n".join(lines))
 
     def _statement(self, module: str, alias: ast.alias) -> str:
-        if module in self.public and alias.name in self.public:
+        # A word of the manual may by chance be the name of a private module too.
+        path = f"{module}.{alias.name}"
+        is_moved = path in self.renamed and path not in self.public
+        if module in self.public and alias.name in self.public and not is_moved:
             return f"from {module} import {ast.unparse(alias)}"
         for place, name in self._places(module, alias.name):
             if can_import(place, name):
@@ -115,7 +146,7 @@ class ImportRewriter:
             package, _, new_name = submodule.rpartition(".")
             yield package, new_name
         yield module, name
-        yield self.renamed.get(module, module), name
+        yield self.renamed.get(module, module), self.classes.get(f"{module}.{name}", name)
         # A helper of another module may have the same name by chance.
         if not name.startswith("_") and len(self.defined_in.get(name, [])) == 1:
             yield self.defined_in[name][0], name
@@ -133,7 +164,8 @@ def prepare(commit: str, folder: Path) -> None:
     subprocess.run(["tar", "-x"], input=git("archive", commit), cwd=folder, check=True)
     shutil.rmtree(folder / "src")
     shutil.copytree(ROOT / "src", folder / "src")
-    rewriter = ImportRewriter(public_names(folder), renamed_modules(commit), defining_modules())
+    modules = renamed_modules(commit) | joined_modules(commit)
+    rewriter = ImportRewriter(public_names(folder), modules, defining_modules(), renamed_classes(commit, modules))
     for path in folder.glob("tests/**/*.py"):
         path.write_text(rewriter.rewrite(path.read_text()))
 
