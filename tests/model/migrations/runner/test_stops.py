@@ -10,7 +10,18 @@ import pytest
 
 from pytikv.model import SchemaError, Table
 from tests.model.migrations.make.folders import record
-from tests.model.migrations.runner.shop import BACKFILL, ORDER, RAISE, USER, column, fill, pairs, stored_schema, users
+from tests.model.migrations.runner.shop import (
+    BACKFILL,
+    ORDER,
+    RAISE,
+    USER,
+    column,
+    fill,
+    pairs,
+    rows,
+    stored_schema,
+    users,
+)
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -295,3 +306,21 @@ def test_apply_warns_of_a_stop_that_was_interrupted(shop, db, caplog):
     caplog.clear()
     shop.apply(db)
     assert "0003_step has stopped = True, and its steps were interrupted" in caplog.text
+
+
+@pytest.mark.parametrize("optional", [" | None", ""])
+@pytest.mark.parametrize("path", ["x.rank", "rank"])
+def test_a_narrower_type_cannot_take_away_the_missing_value_of_a_stored_row(folder, db, path, optional):
+    code = "from typing import Literal"
+    folder.write(1, 'CreateTable("trip", [Field("id", int), Field("x", Record("In", Field("n", int)))], key="id")')
+    folder.apply(db)
+    put(trips({"x": record("In", n=int)}), db, {"x": {"n": 1}})
+    folder.write(2, f'AddField("trip", "{path}", Literal["a", "c"] | None, missing="c")', code=code).deploy(db)
+    stored = rows(db, "trip")
+    narrow = f'AlterField("trip", "{path}", Literal["a"]{optional})'
+    with pytest.raises(SchemaError, match="the row with the key 1 does not fit"):
+        folder.write(3, "", narrow, code).deploy(db)
+    assert rows(db, "trip") == stored
+    change = {"x": {"n": 1, "rank": "a"}} if "." in path else {"rank": "a"}
+    folder.write(3, "", f'Backfill("trip", fill), {narrow}', f"{code}\ndef fill(row): return {change}").deploy(db)
+    assert rows(db, "trip") == [{"id": 1, "x": {"n": 1}} | change]

@@ -237,7 +237,11 @@ class AlterField(FieldStep):
         if includes(type_, field.type) and (self.may_be_absent or not field.may_be_absent):
             return schema
         wide = self._with_field(schema, field, type=joined(field.type, type_))
-        return self._with_writable(wide, self.apply(schema).fields[self.path[0]].type)
+        narrow = self.apply(schema)
+        if field.missing and not paths.retyped(field, type_).missing:
+            # The field may get None as its missing value, which must not change the rows that rely on the former one.
+            narrow = self._with_field(narrow, self.field_in(narrow), missing=())
+        return self._with_writable(wide, narrow.fields[self.path[0]].type)
 
     def _with_writable(self, schema: StoredSchema, type_: Type | None) -> StoredSchema:
         outer = dataclasses.replace(schema.fields[self.path[0]], writable=type_)
