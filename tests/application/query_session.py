@@ -185,7 +185,7 @@ class Session:
                 call = await self._compare_warm_and_cold(call)
 
     async def _compare_warm_and_cold(self, call: Call) -> Call | None:
-        """Like `_compare_one`. A table without its caches must give the same answer, cursor or error."""
+        """Like `_compare_one`. A table without its caches must give the same page, cursor or error."""
         following = await self._compare_one(call, self._db)
         warm = self.history[-1][1]
         with contextlib.ExitStack() as cold:
@@ -193,7 +193,10 @@ class Session:
             for table in self._tables:
                 cold.enter_context(mock.patch.object(self.program.names[table.name].queries.planner, "_compiled", {}))
             await self._compare_one(call, self._db)
-        if repr(warm) != repr(self.history[-1][1]):
+        answer = self.history[-1][1]
+        # Only a page has an order for certain. The truth has judged the rows of other calls.
+        is_definite = "page(" in call.source or isinstance(warm, Refusal) or isinstance(answer, Refusal)
+        if is_definite and repr(warm) != repr(answer):
             raise Disagreement(f"with empty caches the answer differs from {warm!r}")
         self.counts["also with empty caches"] += 1
         return following
