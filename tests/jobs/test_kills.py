@@ -37,11 +37,15 @@ def write(db, table, number):
 
 def damage(db):
     layout = layout_of(final_table())
-    with db.begin() as txn:
+
+    def change_entries(txn):
         txn.batch_delete([key for key, _ in txn.scan(*layout.ranges("customer")[0])][::9])
         for number in range(500, 510):
             (entry,) = layout.entries(Order(number, number % 7, []), layout.encoded(number), (number,))
             txn.put(entry.key, entry.value)
+
+    # The live writer may still be changing the same entries.
+    db.run(change_entries, attempts=100)
 
 
 def disturbed_run(place, run_with_kills):
