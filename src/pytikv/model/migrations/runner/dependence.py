@@ -102,7 +102,9 @@ def _functions_on_parents(state: State, due: Sequence[Task], task: Task) -> list
     parents = [ref.parent for ref in schemas[task.place.name].refs if ref.fields == task.step.fields]
     # The loop also visits the parents that it adds, since a cascade may come from further up.
     for parent in parents:
-        parents += {ref.parent for ref in schemas[parent].refs}.difference(parents) if parent in schemas else ()
+        if parent in schemas:
+            further = {ref.parent for ref in schemas[parent].refs}
+            parents.extend(further.difference(parents))
     functions = [
         later for later in due if later.file > task.file and not later.is_after and isinstance(later.step, Run)
     ]

@@ -297,10 +297,14 @@ class AlterField(FieldStep):
 
 
 def _alternatives(type_: Type) -> set[object]:
-    """Return the kinds of a type's alternatives. An enumeration gives each of its values, in a tuple."""
+    """Return the kinds of a type's alternatives. An enumeration gives each of its values instead."""
     found: set[object] = set()
     for arm in arms_of(type_):
-        found.update(zip(arm["enum"]) if "enum" in arm else [kind_of(arm)])
+        if "enum" in arm:
+            # The tuple keeps a value such as "None" apart from the kind of that name.
+            found.update((value,) for value in arm["enum"])
+        else:
+            found.add(kind_of(arm))
     return found
 
 

@@ -116,7 +116,8 @@ class DropReference(SchemaStep):
         step, schema = super().placed(migration, schemas), schemas[self.table]
         step.dropped = next(ref for ref in schema.refs if ref.fields == self.fields)
         indexes = [name for name, index in schema.indexes.items() if index.fields[: len(self.fields)] == self.fields]
-        parent, step.ends_cascade = step.dropped.parent, step.dropped.on_delete != "restrict"
+        step.ends_cascade = step.dropped.on_delete != "restrict"
+        parent = step.dropped.parent
         of_parent = {Subject(parent, "table", parent), Subject(parent, "option", "expires")}
         step.frees = self.touches.union(self._subjects("index", *indexes), of_parent)
         return step
