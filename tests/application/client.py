@@ -569,6 +569,7 @@ class Client:
             if attempts:
                 attempts[-1].is_not_applied = True
             activity = activity_of(getattr(txn, "_lender", txn))
+            activity.event.assumes_free_ids = hasattr(txn, "_lender")
             steps = activity.event.steps
             first = len(steps)
             steps.append((_SAVEPOINT, None))
@@ -579,6 +580,9 @@ class Client:
                 raise
             steps.append((_ROLLBACK if block.is_undone else _RELEASE, None))
             if block.is_undone:
+                # No commit checks the new ids of this call, so its answers may rest on one that is taken.
+                if any(call.takes_new_ids for call, _ in steps[first:]):
+                    del steps[first:]
                 raise _OwnError
             attempts.append(activity)
 

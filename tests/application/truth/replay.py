@@ -37,6 +37,15 @@ class Event:
     """For a job that has finished: takes all states of the window, and returns the rows that it has wrongly left."""
     rules: Rules | None = None
     """The rules while it ran, if migrations change them."""
+    assumes_free_ids: bool = False
+    """Whether only its commit finds out that a new id is taken, as in a `GroupCommit`."""
+
+    def certain_part(self) -> Event:
+        """Return the event without the answers that only a successful commit would have confirmed."""
+        if not self.assumes_free_ids or self.is_acknowledged:
+            return self
+        steps = itertools.takewhile(lambda step: not step[0].takes_new_ids, self.steps)
+        return dataclasses.replace(self, steps=list(steps))
 
     def lines(self, steps: int | None = None) -> Iterator[str]:
         end = f"commit_ts {self.commit_ts}" if self.commit_ts else "no commit"
@@ -72,7 +81,7 @@ class Replay:
             self._commit(ts, tuple(tied))
         for event in history:
             if event.window and not event.commit_ts:
-                self._check_in_window(event)
+                self._check_in_window(event.certain_part())
 
     def _commit(self, ts: int, tied: tuple[Event, ...]) -> None:
         # Stores can give several commits one timestamp. Any order of these is a serial one.
