@@ -155,7 +155,12 @@ def search_of_tail(draw: Draw, table: Table, parts: Sequence[str]) -> Query:
     """Filter on the last field of an index and sort by the others. The filter can match several stored values."""
     conditions, fields = Conditions(draw, table), names_in(parts)
     search = conditions.equal if fields[-1] == "weight" else conditions.in_list
-    return Query(table, (conditions.on(fields[0]), search(fields[-1])), _either_direction(draw, table, parts[:-1]))
+    given = conditions.on(fields[0]), search(fields[-1])
+    order = _either_direction(draw, table, parts[:-1])
+    # An index keeps 1 and 1.0 apart. Their ties are sorted by the whole key, in one direction; see the reference.
+    if fields[-1] == "weight" and order[1:] not in (table.key, reversed_order(table.key)):
+        order = order[:1]
+    return Query(table, given, order)
 
 
 def named_index(draw: Draw, conditions: Conditions) -> Query:
