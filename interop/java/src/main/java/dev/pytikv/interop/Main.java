@@ -2,6 +2,7 @@ package dev.pytikv.interop;
 
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -97,13 +98,14 @@ public final class Main {
   }
 
   private static void stopAfter(long seconds) {
+    Thread main = Thread.currentThread();
     Thread guard = new Thread(() -> {
       try {
         Thread.sleep(seconds * 1000);
       } catch (InterruptedException ignored) {
         return;
       }
-      report("within the time given", new Exception("time out"));
+      report("within the time given", new Exception("time out in " + Arrays.toString(main.getStackTrace())));
       System.out.flush();
       Runtime.getRuntime().halt(1);
     });
