@@ -1,6 +1,6 @@
 """The schemas, records and digests of format 1 keep their meaning.
 
-`python -m tests.model.migrations.runner.test_stored_sample` wrote the sample, with its files. Do not renew it.
+`python -m tests.model.migrations.runner.test_stored_sample` wrote the samples, with their files. Do not renew them.
 """
 
 from pathlib import Path
@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from pytikv.model import CheckViolation, ReferenceViolation, SchemaError, Table
+from pytikv.model.migrations.files import load
 from tests.model.migrations.runner.shop import (
     BACKFILL,
     ORDER,
@@ -18,6 +19,7 @@ from tests.model.migrations.runner.shop import (
     column,
     fill,
     orders,
+    stored_schema,
     texts,
     users,
 )
@@ -70,5 +72,30 @@ def test_an_interrupted_finish_continues(tmp_path):
             Table("log", Order, key="id").get(db, 1)
 
 
+def write_squashed(db):
+    """The store has finished two files, which a squashed one has replaced. A third file needs a stop."""
+    folder = Folder("migrations").write(1, USER % "")
+    folder.write(2, 'AddField("user", "nick", str | None)', BACKFILL, RAISE).apply(db)
+    fill(db)
+    folder.write(3, "", BACKFILL, f"{RAISE}\nstopped = True")
+    folder.squash("0002_step")
+    for name in load(folder.folder)[0].replaced:
+        (folder.folder / f"{name}.py").unlink()
+
+
+def test_a_squashed_folder_serves_an_old_store_and_a_new_one(tmp_path, new_place):
+    with opened(SAMPLES / "squashed.json", tmp_path) as db:
+        folder = Folder("migrations")
+        assert folder.states(db) == ["finished", "pending"]
+        with pytest.raises(SchemaError, match="--stopped"):
+            folder.apply(db)
+        folder.apply(db, stopped=True)
+        assert column(db) == [1, 2, 3, 4, 5]
+        with new_place().connect() as new:
+            folder.apply(new)
+            assert stored_schema(new) == stored_schema(db)
+
+
 if __name__ == "__main__":
     freeze(write_format_1, SAMPLES)
+    freeze(write_squashed, SAMPLES)
