@@ -178,7 +178,7 @@ def test_renewed_certificates(
     monkeypatch: pytest.MonkeyPatch,
     look_again_s: float,
 ) -> None:
-    monkeypatch.setattr("pytikv.k8s.secret_tls._LOOK_AGAIN_S", look_again_s)
+    monkeypatch.setattr("pytikv.k8s.locate._LOOK_AGAIN_S", look_again_s)
     old, new = Authority("old"), Authority("new")
     k8s.create_tikv_cluster("orders", pd=1, tikv=1, tls=True)
     operator.settle_v1("orders")

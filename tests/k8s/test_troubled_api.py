@@ -19,7 +19,7 @@ import pytest
 import pytikv
 from pytikv.client.kubernetes import plain_target
 from pytikv.errors import ConnectionFailed, Outcome, TikvError
-from pytikv.k8s import OperatorClient, Secret, secret_tls
+from pytikv.k8s import OperatorClient, Secret, locate
 from pytikv.k8s.locate import reach
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.tls import load_client_tls
@@ -159,7 +159,7 @@ def test_no_key_is_on_the_disk_while_a_client_is_open(api_at, tmp_path: Path, mo
 
 
 def test_the_connections_of_long_commands_follow_the_secret(api_at, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(secret_tls, "_LOOK_AGAIN_S", 0.01)
+    monkeypatch.setattr(locate, "_LOOK_AGAIN_S", 0.01)
     objects = Objects(Authority("old"))
     api_at(objects)
 
@@ -190,7 +190,7 @@ def test_a_secret_that_cannot_be_used_does_not_replace_the_old_one(api_at, caplo
 
 
 def test_the_collector_may_close_a_client_in_a_thread_that_holds_its_lock(api_at, monkeypatch) -> None:
-    monkeypatch.setattr(secret_tls, "_CLOSE_S", 0.0)
+    monkeypatch.setattr(locate, "_CLOSE_S", 0.0)
     api_at(Objects(Authority()))
     route = reach("shop", "orders")
 
@@ -242,7 +242,7 @@ def test_the_doctor_connects_with_the_secret_and_reads_its_expiry(api_at, tmp_pa
 
 @pytest.mark.long
 def test_new_connections_to_tikv_do_not_wait_for_a_silent_api(api_at, tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(secret_tls, "_LOOK_AGAIN_S", 0.01)
+    monkeypatch.setattr(locate, "_LOOK_AGAIN_S", 0.01)
     authority = Authority()
     cert, key = authority.issue("server", ["127.0.0.1"]).write(tmp_path, "server")
     with Serving(tls=pytikv.TLS(cert=str(cert), key=str(key))) as server:

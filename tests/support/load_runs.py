@@ -3,7 +3,7 @@
 from collections.abc import Awaitable
 from typing import TypeVar
 
-from pytikv.tools.simulation.load import LoadRun
+from pytikv.tools.simulation.overload import LoadRun
 
 T = TypeVar("T")
 

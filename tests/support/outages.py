@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from pytikv.tools.simulation.capacity import Capacity
-from pytikv.tools.simulation.load import REGIONS, Answer, LoadRun, between, errors_of, goodput, percentile
+from pytikv.tools.simulation.overload import REGIONS, Answer, LoadRun, between, errors_of, goodput, percentile
 
 _VICTIM: Final = 1
 _LOOK_UPS_S: Final = 1.0  # clients look up regions in the first second

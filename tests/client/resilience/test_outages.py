@@ -6,7 +6,7 @@ import pytest
 
 from pytikv.errors import TikvError
 from pytikv.tools.simulation.capacity import Capacity
-from pytikv.tools.simulation.load import LoadRun
+from pytikv.tools.simulation.overload import LoadRun
 from tests.support.cases import in_turn
 from tests.support.load_runs import within
 from tests.support.outages import OutageOptions, Phases, StoreFault, StormOptions, run_outage, run_storm

@@ -10,7 +10,7 @@ import pytest
 
 from pytikv.errors import TikvError
 from pytikv.tools.simulation.fleet import Fleet
-from pytikv.tools.simulation.load import LoadRun, between, errors_of, percentile
+from pytikv.tools.simulation.overload import LoadRun, between, errors_of, percentile
 from tests.support.load_runs import within
 
 TIMEOUT_S = 1.0

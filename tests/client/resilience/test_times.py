@@ -10,7 +10,7 @@ import pytikv
 from pytikv.errors import DeadlineExceeded, Outcome
 from pytikv.testing.sim import Link
 from pytikv.tools.simulation.fleet import PD, store_name
-from pytikv.tools.simulation.load import LoadRun, errors_of
+from pytikv.tools.simulation.overload import LoadRun, errors_of
 from tests.support.load_runs import within
 
 RTT_S = 0.1

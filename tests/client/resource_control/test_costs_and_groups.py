@@ -6,9 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pytikv.client.resource_control.bucket import Bucket
 from pytikv.client.resource_control.costs import Consumption, cost_after, cost_before, read_of_answer, write_bytes
-from pytikv.client.resource_control.group import REPORT_S, Group
+from pytikv.client.resource_control.group import REPORT_S, Bucket, Group
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import resource_manager_pb2 as rmpb
 

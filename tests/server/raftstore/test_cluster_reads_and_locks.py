@@ -17,7 +17,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.server.pd.coordinator import Coordinator
-from pytikv.server.pd.scheduling.orders import Order, OrderKind
+from pytikv.server.pd.scheduling.scheduler import Order, OrderKind
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.server.raft.messages import NO_ID
 from pytikv.server.raftstore import on_loop

@@ -14,8 +14,8 @@ from pytikv.server.raft.step import ProposalDropped
 from pytikv.server.raftstore.peer import _MAX_ENTRY_BYTES, Proposal, Proposals
 from pytikv.server.raftstore.service import CommitGate
 from pytikv.server.raftstore.serving import ProposalLost
-from pytikv.server.services.durable import Tell
 from pytikv.server.services.errors import Durable
+from pytikv.server.services.on_loop import Tell
 from pytikv.tools.simulation.disk import Disk
 from tests.server.raftstore.driving import leaders_of
 from tests.support.wired_stores import REGION, Wire, run

@@ -8,7 +8,7 @@ import pytest
 
 from pytikv.errors import TikvError
 from pytikv.tools.simulation.capacity import Capacity
-from pytikv.tools.simulation.load import LoadRun, between, errors_of, goodput, percentile
+from pytikv.tools.simulation.overload import LoadRun, between, errors_of, goodput, percentile
 from tests.support.load_runs import within
 
 

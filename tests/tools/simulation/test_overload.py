@@ -11,8 +11,7 @@ from functools import partial
 import pytest
 
 from pytikv.tools.simulation import overload, simulate
-from pytikv.tools.simulation.load import LoadRun
-from pytikv.tools.simulation.overload import GUARDS, Curve, OverloadOptions, Point, run_point
+from pytikv.tools.simulation.overload import GUARDS, Curve, LoadRun, OverloadOptions, Point, run_point
 
 LOADS = (0.5, 1.0, 2.0)
 

@@ -1,4 +1,7 @@
-"""The work function of an export: each step writes the next rows of a part to one file, called a piece."""
+"""The work function of an export and its working directory.
+
+Each step writes the next rows of a part to one file, called a piece.
+"""
 
 from __future__ import annotations
 
@@ -6,21 +9,31 @@ import contextlib
 import copy
 import dataclasses
 import gzip
+import hashlib
+import json
+import os
+import re
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
 from pytikv._support.properties import cached_property
-from pytikv.errors import InvalidArgument
-from pytikv.jobs.parts import JobPart
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
+from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
+from pytikv.jobs.continuing import Restart
+from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
+from pytikv.jobs.fence import Fence, read_fence
+from pytikv.jobs.ledgers import FileLedger, State
+from pytikv.jobs.parts import JobPart, Label, Record, totals
+from pytikv.jobs.stored_kinds import Summary
 from pytikv.jobs.turns import Turn
 from pytikv.model.files.arrow_input import require_pyarrow
 from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.read_back import ReadBack
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.written import Written
-from pytikv.model.loading.export_folder import PartFiles, WorkFolder
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.running.executor import RowPages
@@ -190,3 +203,217 @@ class TextFiles:
         for path in parts:
             with path.open("rb") as part:
                 shutil.copyfileobj(part, out, 1 << 20)
+
+
+# --- the working directory --------------------------------------------------------------------------------------------
+# The working directory of an export: the ledger of its job, and the pieces that its parts have written.
+#
+#     .NAME.export/job.jsonl                    the ledger
+#     .NAME.export/TS-00003/0-20000.csv         a *piece*: these rows of part 3, without a header
+#     .NAME.export/TS-00003/all-31415.csv       the complete file of that part, if the target is a directory
+#
+# At one timestamp, the name of a piece determines its content. So it does no harm if a step runs twice, or if a worker
+# of a killed run writes its piece late.
+
+_LEDGER: Final = "job.jsonl"
+_MANIFEST: Final = "manifest.json"
+"""What versions up to 0.3.0 have in place of the ledger."""
+_PIECE: Final = re.compile(r"(\d+)-(\d+)\.")
+
+
+class PartFiles(NamedTuple):
+    """The files of one part in the working directory."""
+
+    folder: Path
+    suffix: str
+
+    def piece(self, first: int, end: int) -> Path:
+        """Return the file for the rows from `first` to before `end`."""
+        return self.folder / f"{first}-{end}.{self.suffix}"
+
+    def complete(self, rows: int) -> Path:
+        """Return the file for all rows with their header."""
+        return self.folder / f"all-{rows}.{self.suffix}"
+
+    def pieces(self, rows: int) -> list[Path]:
+        """Return the pieces that together hold the first `rows` rows. Raises InvalidArgument if one is missing."""
+        names = [path.name for path in self.folder.glob("*")]
+        firsts = {int(found[2]): int(found[1]) for found in map(_PIECE.match, names) if found}
+        # Repeated steps may leave overlapping pieces. Each begins where another ended, so follow them from the end.
+        chain, end = [], rows
+        while end:
+            if end not in firsts:
+                raise InvalidArgument(
+                    f"{self.folder} lacks rows that were exported: all workers must write to the same file system. "
+                    f"Delete {self.folder.parent} to start again"
+                )
+            chain.append(self.piece(firsts[end], end))
+            end = firsts[end]
+        return chain[::-1]
+
+
+class WorkFolder(NamedTuple):
+    """The working directory of an export, whose files have `suffix`."""
+
+    path: Path
+    suffix: str
+
+    def of_part(self, ts: int, number: int) -> PartFiles:
+        """Return the files of a part."""
+        return PartFiles(self.path / f"{ts}-{number:05}", self.suffix)
+
+
+class Identity(NamedTuple):
+    """What must be equal for an export to continue another one."""
+
+    store: str
+    """The cluster and keyspace. In another store, the timestamp would show other rows or none."""
+    format: str
+    table: str
+    fingerprint: str
+
+
+async def check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
+    """Raise InvalidArgument or SnapshotTooOld if the store cannot be read at `ts`."""
+    await db.snapshot(ts)
+    async with AsyncHeldBarrier(db, "export-check", ts):
+        pass
+
+
+class ExportLedger(FileLedger):
+    """The ledger in a working directory, with a summary in the store.
+
+    `ts` is the timestamp that the caller has asked for, or None. `admit` gets the number of parts before anything is
+    written, and may raise to refuse the export.
+    """
+
+    def __init__(
+        self,
+        db: AsyncTransactionClient,
+        folder: WorkFolder,
+        identity: Identity,
+        fence: Fence,
+        ts: int | None,
+        admit: Callable[[int], None],
+    ) -> None:
+        assert fence.scope is not None
+        table, target = fence.scope.table, hashlib.sha256(os.fsencode(folder.path)).hexdigest()[:8]
+        label = Label(f"export:{table}.{target}", "export", f"table {identity.table}", table=table)
+        super().__init__(folder.path / _LEDGER, label, json.dumps(identity), fence)
+        self._db = db
+        self._scope = fence.scope
+        self._folder = folder
+        self._store = identity.store
+        self._ts = ts
+        self._admit = admit
+        parts: dict[int, JobPart] = {}
+        self._parts = parts
+        self._summary = Summary(db, label, 0, lambda: totals(parts.values())["rows"])
+        self.restart_reason = ""
+        """Why the export does not continue the one in the directory."""
+
+    @property
+    def has_job(self) -> bool:
+        """Whether another call could continue."""
+        return self._path.exists() or (self._folder.path / _MANIFEST).exists()
+
+    async def load(self) -> State | None:
+        """See `Ledger.load`. Raises InvalidArgument for an export of other data."""
+        state = self.read() or self._read_manifest()
+        if state is None:
+            return None
+        record = state.record
+        assert record.ts is not None
+        if Identity(*json.loads(record.identity)).store == self._store:
+            try:
+                await check_timestamp(self._db, record.ts)
+                # The rows belong to the life at their timestamp, which the files of pytikv 0.4 do not name.
+                record = record._replace(life=(await read_fence(self._db, self._scope, record.ts)).life)
+            except (InvalidArgument, SnapshotTooOld, RestoreUnfinished):
+                # That export can never be finished.
+                return None
+        if record.identity != self.identity or self._ts not in (None, record.ts):
+            path = self._folder.path
+            raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
+        self.restart_reason = self._reason_to_restart(record, Restart())
+        if self.restart_reason:
+            await self.release(record)
+            return None
+        return state
+
+    async def begin(self, state: State, found: State | None) -> State:
+        if found is None or len(found.parts) != len(state.parts):
+            self._admit(len(state.parts))
+        if found is None:
+            self.discard()
+            self._folder.path.mkdir()
+        elif not self._path.exists():
+            self._adopt_files(found)
+        await super().begin(state, found)
+        (self._folder.path / _MANIFEST).unlink(missing_ok=True)
+        self._parts.update(enumerate(state.parts))
+        await self._summary.begin(state.record.rate)
+        return state
+
+    def note(self, part: JobPart) -> None:
+        super().note(part)
+        self._parts[part.number] = part
+
+    async def poll(self, record: Record) -> Record:
+        try:
+            return await self._summary.poll(record)
+        except JobCancelled:
+            # The cancelled record was only a message to this call.
+            await self._summary.withdraw()
+            raise
+
+    async def release(self, record: Record) -> None:
+        """Delete the summary and the GC barrier of a job that no call will continue. Otherwise the barrier expires."""
+        await self._summary.withdraw()
+        with contextlib.suppress(TikvError):
+            await self._db.delete_gc_barrier(barrier_name("export", record.ts, record.barrier))
+
+    async def close(self) -> None:
+        self.discard()
+        await self._summary.withdraw()
+        await self._summary.forget_abandoned()
+
+    def discard(self) -> None:
+        """Delete the working directory."""
+        # The ledger goes first, because it must not outlive a piece.
+        for name in (_LEDGER, _MANIFEST):
+            (self._folder.path / name).unlink(missing_ok=True)
+        if self._folder.path.exists():
+            shutil.rmtree(self._folder.path)
+
+    def _read_manifest(self) -> State | None:
+        path = self._folder.path / _MANIFEST
+        if not path.is_file():
+            return None
+        try:
+            held = json.loads(path.read_bytes())
+            parts = [_part_of(number, *map(bytes.fromhex, borders)) for number, borders in enumerate(held["parts"])]
+            formulas = held.get("formulas", 0)
+            for number, rows in held["rows"].items():
+                part = parts[int(number)]
+                parts[part.number] = part.moved(part.end, is_done=True, rows=int(rows), formulas=formulas)
+                formulas = 0
+            # The first releases named no store.
+            identity = Identity(held.get("store", self._store), held["format"], held["table"], held["fingerprint"])
+            return State(Record(self.label, json.dumps(identity), ts=int(held["ts"])), parts)
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
+            raise InvalidArgument(f"{path} is not a valid export manifest: {error}") from None
+
+    def _adopt_files(self, state: State) -> None:
+        """Convert the files of pytikv 0.3.0 and earlier: the file of each finished part becomes its only piece."""
+        assert state.record.ts is not None
+        for part in state.parts:
+            file = self._folder.path / f"{part.number:05}.{self._folder.suffix}"
+            if part.counts.get("rows") and file.exists():
+                files = self._folder.of_part(state.record.ts, part.number)
+                files.folder.mkdir(exist_ok=True)
+                file.replace(files.piece(0, part.counts["rows"]))
+
+
+def _part_of(number: int, head: bytes, start: bytes, end: bytes) -> JobPart:
+    return JobPart(number, head + start, head + end)

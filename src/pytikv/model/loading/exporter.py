@@ -23,8 +23,17 @@ from pytikv.jobs.parts import JobPart, totals
 from pytikv.model.description.stored_form import fields_digest
 from pytikv.model.errors import RowError
 from pytikv.model.loading import export_steps
-from pytikv.model.loading.export_folder import ExportLedger, Identity, PartFiles, WorkFolder, check_timestamp
-from pytikv.model.loading.export_steps import ExportSteps, FileForm, TextFiles, rest_of
+from pytikv.model.loading.export_steps import (
+    ExportLedger,
+    ExportSteps,
+    FileForm,
+    Identity,
+    PartFiles,
+    TextFiles,
+    WorkFolder,
+    check_timestamp,
+    rest_of,
+)
 from pytikv.model.loading.load_ledger import digest
 from pytikv.model.loading.load_options import latest_schema
 from pytikv.model.loading.pace import Pace
@@ -81,7 +90,7 @@ def _parts_of(found: Sequence[TablePart]) -> list[JobPart]:
 
 
 class FileExport:
-    """One export into files, as a job. `export_folder` describes its working directory."""
+    """One export into files, as a job. `export_steps` describes its working directory."""
 
     def __init__(
         self,

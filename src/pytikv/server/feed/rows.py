@@ -19,8 +19,16 @@ from pytikv.proto import cdcpb_pb2 as cdcpb
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, DELETE, DELETE_RANGE, PUT, Modify, Reader
 from pytikv.server.mvcc.keys import TS_BYTES, TS_MAX, data_key, encode_ts, split_data_key
 from pytikv.server.mvcc.reader import MvccReader
-from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, decode_lock, decode_write, short_put_value
-from pytikv.server.mvcc.varints import varint
+from pytikv.server.mvcc.records import (
+    Lock,
+    LockType,
+    Write,
+    WriteType,
+    decode_lock,
+    decode_write,
+    short_put_value,
+    varint,
+)
 from pytikv.types import KeyRange
 
 Rows = Iterator[bytes | None]

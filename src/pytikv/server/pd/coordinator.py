@@ -23,8 +23,7 @@ from pytikv.rt.interface import Future, Runtime, wake
 from pytikv.rt.locks import mutex
 from pytikv.server.pd.route_maker import check_cluster
 from pytikv.server.pd.scheduling.cluster_view import SHUFFLE_LEADERS
-from pytikv.server.pd.scheduling.orders import Order, OrderKind
-from pytikv.server.pd.scheduling.scheduler import Scheduler, Wish
+from pytikv.server.pd.scheduling.scheduler import Order, OrderKind, Scheduler, Wish
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.settings import Settings, Tuning
 from pytikv.server.pd.state.regions import RegionInfo

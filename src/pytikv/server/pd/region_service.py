@@ -17,7 +17,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.server.pd.coordinator import Coordinator
 from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.route_maker import RouteMaker, check_cluster
-from pytikv.server.pd.scheduling.orders import Order, OrderKind
+from pytikv.server.pd.scheduling.scheduler import Order, OrderKind
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.regions import RegionInfo
 from pytikv.wire.errors import RpcError, Status

@@ -23,10 +23,9 @@ from pytikv.server.raftstore.peer import Peer
 from pytikv.server.raftstore.service import ClusterService, Later, Long, Pending
 from pytikv.server.regions import RegionError, check_peer, check_store
 from pytikv.server.requests import decode
-from pytikv.server.services.durable import DurableGate
 from pytikv.server.services.errors import Durable, Result, data_is_not_ready, stale_command
 from pytikv.server.services.kv_service import split_keys, split_response
-from pytikv.server.services.on_loop import ServiceOnLoop
+from pytikv.server.services.on_loop import DurableGate, ServiceOnLoop
 from pytikv.server.store import Store
 
 _PATIENCE_S: Final = 3.0

@@ -20,8 +20,7 @@ from pytikv.server.engine.interface import Engine, WriteBatch
 from pytikv.server.raft.election import is_transfer
 from pytikv.server.raft.messages import Message, MessageKind
 from pytikv.server.raft.step import ProposalDropped
-from pytikv.server.raftstore.activity import Activity, Timing
-from pytikv.server.raftstore.neighbours import Neighbours
+from pytikv.server.raftstore.activity import Activity, Neighbours, Timing
 from pytikv.server.raftstore.peer import Peer, Split
 from pytikv.server.raftstore.peer_log import PeerLog, load_logs
 from pytikv.server.raftstore.snapshots import (

@@ -21,9 +21,9 @@ from pytikv.server.raftstore.serving import Serving
 from pytikv.server.raftstore.store import RaftStore
 from pytikv.server.raftstore.transport import Faults
 from pytikv.server.requests import decode, encode
-from pytikv.server.services.durable import Gate, Tell
 from pytikv.server.services.errors import Durable, ProposalLost, Result, Unfinished, region_error_body
 from pytikv.server.services.kv_service import KvService
+from pytikv.server.services.on_loop import Gate, Tell
 from pytikv.server.services.txn import DETAILS
 from pytikv.server.storage.api_version import ApiVersion
 

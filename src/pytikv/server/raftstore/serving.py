@@ -25,9 +25,9 @@ from pytikv.rt.shared import SharedFuture
 from pytikv.server.engine.interface import DELETE, PUT, Engine, Modify, WriteBatch
 from pytikv.server.raftstore.context import StoreContext
 from pytikv.server.regions import RegionTable
-from pytikv.server.services.durable import Tell
 from pytikv.server.services.errors import ProposalLost
 from pytikv.server.services.kv_service import KvService
+from pytikv.server.services.on_loop import Tell
 from pytikv.server.storage.concurrency import InvalidMaxTsUpdate
 from pytikv.server.storage.latches import KeysBusy
 

@@ -24,8 +24,7 @@ from pytikv.server.engine.interface import Engine, WriteBatch
 from pytikv.server.raft.messages import Message
 from pytikv.server.raft.node import Ready
 from pytikv.server.raft.state import Role, Settings
-from pytikv.server.raftstore.activity import Activity, Timing
-from pytikv.server.raftstore.neighbours import Neighbours
+from pytikv.server.raftstore.activity import Activity, Neighbours, Timing
 from pytikv.server.raftstore.peer import Peer, Split
 from pytikv.server.raftstore.peer_log import LogLimits, PeerLog
 from pytikv.server.raftstore.replicas import Inbox, Replicas, Sender

@@ -10,11 +10,10 @@ from typing import TypeVar
 
 from pytikv.rt.interface import Runtime
 from pytikv.server.services.batch_commands import BatchCommands
-from pytikv.server.services.durable import DurableGate
 from pytikv.server.services.errors import Durable, Unfinished
 from pytikv.server.services.kv_service import KvService
 from pytikv.server.services.lock_waits import LockWaits
-from pytikv.server.services.on_loop import ServiceOnLoop
+from pytikv.server.services.on_loop import DurableGate, ServiceOnLoop
 from pytikv.wire.server import Route, Streaming
 
 _SERVICE = b"/tikvpb.Tikv/"

@@ -15,17 +15,16 @@ from pytikv.settings.disk_support import has_disk_support, require_disk_support
 from pytikv.tools.cli import output
 from pytikv.tools.cli.bench import PERCENTILES, print_latencies
 from pytikv.tools.cli.cluster import BinariesCommand, BinariesOption
-from pytikv.tools.cli.demo_cluster import demo_cluster
 from pytikv.tools.cli.failures import FAILED
 from pytikv.tools.cli.options import JsonOption, command
 from pytikv.tools.cli.output import bars
 from pytikv.tools.cli.session import raw_client, transaction_client
 
 if TYPE_CHECKING:
+    from pytikv.tools.demo.outage import OutageReport
     from pytikv.tools.demo.run import DemoPlan, DemoReport
     from pytikv.tools.demo.seats import SaleReport
     from pytikv.tools.demo.traffic import TrafficReport
-
 
 _MEMORY = "embedded://:memory:"
 _MISMATCHES_SHOWN = 5
@@ -370,3 +369,45 @@ def _summary(report: DemoReport, target: str) -> str:
         f" source, {len(report.answers.mismatches):,} mismatches, {sum(sale.sold for sale in report.sales):,} seats"
         f" sold, {report.seconds:.1f} s"
     )
+
+
+# --- on a local cluster -----------------------------------------------------------------------------------------------
+# `demo --cluster`: sell seats on a local cluster while a store is down, and chart the bookings per half second.
+
+_OUTAGE_BAR_WIDTH = 32
+
+
+def demo_cluster(buyers: int, binaries: str | bool | None, *, as_json: bool) -> None:
+    from pytikv.cluster import LocalCluster
+    from pytikv.tools.demo.outage import sell_through_outage
+
+    output.note("starting PD and three stores")
+    with LocalCluster(3, binaries=binaries) as cluster:
+        output.note(f"selling seats to {buyers} buyers for 13 s")
+        report = sell_through_outage(cluster, buyers, output.note)
+    if as_json:
+        output.print_json(report.summary())
+    else:
+        _print_outage(report)
+    if not report.sale.ok:
+        raise typer.Exit(FAILED)
+
+
+def _print_outage(report: OutageReport) -> None:
+    from pytikv.tools.demo.outage import slots
+
+    sale = report.sale
+    output.styled("Seats booked in each half second", "bold")
+    rows = []
+    for slot in slots(sale.moments, report.events):
+        said = [f"{slot.booked:,}", *([f"{slot.failed} failed"] if slot.failed else []), *slot.events]
+        rows.append((f"{slot.start_s:.1f} s", float(slot.booked), ", ".join(said)))
+    for text in bars(rows, width=_OUTAGE_BAR_WIDTH):
+        output.line(text)
+    verdict = "no seat sold twice, no money lost" if sale.ok else "THE BOOKS ARE WRONG"
+    output.line(
+        f"{sale.sold:,} seats sold, {sale.gave_up} bookings failed, longest time without a booking {report.gap_s:.1f} s"
+    )
+    output.styled(verdict, "bold")
+    for problem in sale.problems[:5]:
+        output.note(f"WRONG BOOKS: {problem}")

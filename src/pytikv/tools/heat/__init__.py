@@ -4,7 +4,7 @@
 |---|---|
 | `recording` | takes samples from PD's HTTP API, and finds their tables; the only module that knows the clock |
 | `atlas` | the key ranges of a table; the name of any range |
-| `spans`, `history` | the samples in bounded memory, without the figures that PD only repeats |
+| `history` | the samples in bounded memory, without the figures that PD only repeats |
 | `hottest` | the hottest ranges, and what helps |
 | `picture`, `terminal`, `page` | rows and cells; their two renderings |
 

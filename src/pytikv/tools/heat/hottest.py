@@ -16,8 +16,7 @@ from typing import Final, NamedTuple
 
 from pytikv.settings.units import size_text
 from pytikv.tools.heat.atlas import CATALOG, Atlas, Label, NamedRange, listed, printable
-from pytikv.tools.heat.history import History
-from pytikv.tools.heat.spans import KINDS, Kind, Span
+from pytikv.tools.heat.history import KINDS, History, Kind, Span
 from pytikv.transfer.escape import escape
 
 _SHOWN: Final = 3

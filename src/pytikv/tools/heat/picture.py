@@ -14,9 +14,8 @@ from typing import Final, NamedTuple
 
 from pytikv.tools.doctor.figures import duration, many
 from pytikv.tools.heat.atlas import Atlas, Label
-from pytikv.tools.heat.history import Column
+from pytikv.tools.heat.history import KINDS, Column, Kind, Span, add_up, choose_borders, widen
 from pytikv.tools.heat.recording import Recording
-from pytikv.tools.heat.spans import KINDS, Kind, Span, add_up, choose_borders, widen
 
 PALETTE: Final = ("#1b1540", "#4a1a7a", "#8c2981", "#cf4070", "#f7705c", "#feb078", "#fff3b8")
 """From cool to hot. The brightness rises steadily, so the order is clear without colour vision too."""

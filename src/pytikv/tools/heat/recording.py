@@ -32,8 +32,7 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
 from pytikv.tools.heat.atlas import END, Atlas, NamedRange, printable, table_parts
-from pytikv.tools.heat.history import History, Repeats
-from pytikv.tools.heat.spans import Span
+from pytikv.tools.heat.history import History, Repeats, Span
 from pytikv.transfer.escape import escape
 
 _EVERY_S: Final = 10.0

@@ -10,10 +10,10 @@ from rich.text import Text
 
 from pytikv.settings.units import size_text
 from pytikv.tools.heat.atlas import printable
+from pytikv.tools.heat.history import KINDS, Kind
 from pytikv.tools.heat.hottest import HotRange, hottest
 from pytikv.tools.heat.picture import PALETTE, Picture, clock, heat, lay_out, summary, without_traffic
 from pytikv.tools.heat.recording import Recording
-from pytikv.tools.heat.spans import KINDS, Kind
 
 _SHADES: Final = ".:-=*#@"
 """The palette for output without colours."""

@@ -20,8 +20,7 @@ from pytikv.server.pd.scheduling.cluster_view import (
     StoreView,
     view_stores,
 )
-from pytikv.server.pd.scheduling.orders import Order, OrderKind
-from pytikv.server.pd.scheduling.scheduler import RETRY_S, Scheduler, Wish
+from pytikv.server.pd.scheduling.scheduler import RETRY_S, Order, OrderKind, Scheduler, Wish
 from pytikv.server.pd.settings import EVICT_LEADER, GRANT_LEADER, Tuning
 from pytikv.server.pd.state.regions import RegionInfo
 

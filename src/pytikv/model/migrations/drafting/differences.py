@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
 
+from pytikv.errors import InvalidArgument
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.drafting.answers import Answers
 from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.drafting.field_changes import FieldChanges
-from pytikv.model.migrations.drafting.rule_changes import RuleChanges
-from pytikv.model.migrations.drafting.union import union_of
+from pytikv.model.migrations.drafting.union import union_of, with_free_name
 from pytikv.model.migrations.steps.base import MigrationStep
-from pytikv.model.migrations.steps.references import DropReference
-from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
+from pytikv.model.migrations.steps.references import AddReference, DropReference
+from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
+from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
+from pytikv.model.schemas import rules
 from pytikv.model.schemas.fit import in_names_of
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schemas.paths import is_read
+from pytikv.model.schemas.rules import Path
+from pytikv.model.schemas.schema import OPTIONS, StoredSchema
+from pytikv.model.schemas.values import typed
+from pytikv.model.storage import tuples
+from pytikv.model.storage.table_schema import IndexSchema
 
 
 def differences(
@@ -90,3 +99,174 @@ def _parents_first(tables: Mapping[str, StoredSchema]) -> list[StoredSchema]:
     for name in tables:
         visit(name)
     return ordered
+
+
+# --- rule changes -----------------------------------------------------------------------------------------------------
+# Find the steps that give a schema the indexes, checks, references and options of its classes.
+#
+# A rule that could surprise the old release waits for `finish`. Indexes cannot wait, because the new release reads
+# them.
+
+_WAITS: Final = "The table keeps its present rule until finish."
+_NO_DELETES: Final = "Until finish, the new release cannot delete a parent that has such children."
+_NO_EFFECT: Final = (
+    "Until finish, this has no effect, even in the new release. To bind both releases from apply on, move it to the "
+    "end of `before`."
+)
+
+
+class RuleChanges:
+    """Adds the steps for the rules of one table to a draft. `schema` has the new fields, and still the dropped ones."""
+
+    def __init__(
+        self, schema: StoredSchema, draft: Draft, added: Sequence[AddField], dropped: Sequence[DropField]
+    ) -> None:
+        self._schema = schema
+        self._draft = draft
+        self._added = added
+        self._dropped = dropped
+        self._added_constants = [step for step in added if _is_value(step.field.missing)]
+        """The new fields that have the same value, other than None, in all rows of the old release."""
+        self._added_empty = [step for step in added if not _is_value(step.field.missing)]
+        fields = {step: step.field_in(step.announce(schema)) for step in dropped}
+        self._dropped_constants = [step for step, field in fields.items() if _is_value(field.fill or field.missing)]
+        """The dropped fields that have such a value in all rows of the new release."""
+
+    def compare(self, declared: StoredSchema, history: Sequence[MigrationStep]) -> None:
+        """Add the steps, for a declaration that has the schema's names. Raises SchemaError."""
+        self._indexes(declared, history)
+        self._checks(declared)
+        self._references(declared)
+        self._options(declared)
+
+    def _indexes(self, declared: StoredSchema, history: Sequence[MigrationStep]) -> None:
+        table, indexes = self._schema.name, dict(self._schema.indexes)
+        for index in self._schema.indexes.values():
+            if not rules.same_index(index, declared.indexes):
+                note = ""
+                self._check_indexable(index, self._dropped_constants)
+                if index.is_unique:
+                    note = "Until finish, it also refuses the duplicates of the new release."
+                    self._check_droppable(f"the unique index {index.name!r}", rules.part_paths(index))
+                self._draft.add(Stage.DROP_INDEX, DropIndex(table, index.name), note)
+        # A store may not have finished the drop that frees a name. Other programs know text keys by their names.
+        former = _dropped_indexes(history, table) if self._schema.keys != "text" else {}
+        for index in declared.indexes.values():
+            if rules.same_index(index, indexes):
+                continue
+            self._check_buildable(index)
+            self._check_indexable(index, self._added_constants)
+            # Only an index with the same name calls off a drop that a store has not finished.
+            dropped = _dropped_index(history, table, index)
+            named = dropped if dropped and dropped.name not in indexes else with_free_name(index, indexes | former)
+            indexes[named.name] = named
+            notes = []
+            if index.is_unique and not self._read_by(rules.part_paths(index), self._added_empty):
+                notes.append("From apply on, this also binds the old release.")
+            if named is dropped and named.name != index.name:
+                notes.append(f'The index gets its earlier name in the store, but classes can call it "{index.name}".')
+            elif named.name != index.name:
+                notes.append(f'The name "{index.name}" is taken in the store, but classes can go on using it.')
+            self._draft.add(Stage.EXPAND, AddIndex(table, named), " ".join(notes))
+
+    def _check_buildable(self, index: IndexSchema) -> None:
+        constants = [self._read_by([path], self._added_constants) for path in rules.part_paths(index)]
+        if not index.is_unique or index.each or not all(constants):
+            return
+        # Such a condition may leave the old rows out.
+        if index.condition is None or not self._read_by(rules.paths(index.condition), self._added_constants):
+            raise self._schema.error(
+                f"the new field {constants[0]!r} cannot be unique, because all stored rows get the same value. Give it "
+                "the default None, backfill it, and require it in a later release"
+            )
+
+    def _check_indexable(self, index: IndexSchema, steps: Sequence[FieldStep]) -> None:
+        """Raise SchemaError if an index would refuse the value that the rows of a release without some field get."""
+        # A condition may leave these rows out.
+        for step in steps if index.condition is None else ():
+            field = step.field_in(step.announce(self._schema))
+            value = typed(field.type, (field.fill or field.missing)[0])
+            if isinstance(value, (list, dict)) or not self._read_by(rules.part_paths(index), [step]):
+                continue
+            try:
+                tuples.encode([value])
+            except InvalidArgument as error:
+                raise self._schema.error(
+                    f"the index {index.name!r} would refuse {value}, which the rows without {step.name!r} get, because "
+                    f"{error}. Pass another value with --value {step.table}.{step.name}=JSON"
+                ) from None
+
+    def _check_droppable(self, rule: str, paths: Iterable[Path]) -> None:
+        if name := self._read_by(paths, self._dropped_constants):
+            raise self._schema.error(
+                f"the field {name!r} cannot be dropped together with {rule}, which would refuse the value that the new "
+                "release's rows get until finish. Remove only that rule now, and drop the field in a later release"
+            )
+
+    def _checks(self, declared: StoredSchema) -> None:
+        table, stored = self._schema.name, self._schema.checks
+        for name, check in stored.items():
+            if declared.checks.get(name) != check and self._read_by(rules.paths(check), self._dropped):
+                self._draft.add(Stage.EXPAND, DropCheck(table, name), "It reads a field that the new release lacks.")
+            elif name not in declared.checks:
+                self._draft.add(Stage.LOOSEN, DropCheck(table, name))
+        for name, check in declared.checks.items():
+            if stored.get(name) != check:
+                self._draft.add(Stage.TIGHTEN, AddCheck(table, name, check), _WAITS if name in stored else "")
+
+    def _references(self, declared: StoredSchema) -> None:
+        table = self._schema.name
+        for ref in self._schema.refs:
+            if all(ref.fields != one.fields for one in declared.refs):
+                self._check_droppable(f"the reference to {ref.parent!r}", [(name,) for name in ref.fields])
+                self._draft.add(Stage.LOOSEN, DropReference(table, ref.fields), _NO_DELETES)
+        for ref in declared.refs:
+            if ref in self._schema.refs:
+                continue
+            step = AddReference(table, **ref._asdict())
+            # The rows of the old release have None in such a field, so they refer to nothing.
+            if any(one.name in ref.fields for one in self._added_empty):
+                self._draft.add(Stage.EXPAND, step)
+            elif any((one.fields, one.parent) == (ref.fields, ref.parent) for one in self._schema.refs):
+                self._draft.add(Stage.REFER, step, _NO_DELETES)
+            elif any(one.fields == ref.fields for one in self._schema.refs):
+                self._draft.add(Stage.REFER, step, _WAITS)
+            else:
+                self._draft.add(Stage.REFER, step, _NO_EFFECT)
+
+    def _options(self, declared: StoredSchema) -> None:
+        for option in OPTIONS:
+            old, new = getattr(self._schema, option), getattr(declared, option)
+            if old == new:
+                continue
+            step = AlterTable(self._schema.name, **{option: new})
+            is_unnoticed = option in ("ids", "has_extras") or any(one.name == new for one in self._added)
+            if is_unnoticed and not old:
+                self._draft.add(Stage.EXPAND, step)
+            elif option == "expires" and not old:
+                self._draft.add(Stage.TIGHTEN, step, _NO_EFFECT)
+            else:
+                self._draft.add(Stage.TIGHTEN, step, _WAITS)
+
+    def _read_by(self, paths: Iterable[Path], steps: Sequence[FieldStep]) -> str:
+        """Return the name of a step's field that one of the paths leads to or through, or an empty text."""
+        columns = list(paths)
+        return next((step.name for step in steps if is_read(self._schema.record, step.path, columns)), "")
+
+
+def _dropped_indexes(history: Sequence[MigrationStep], table: str) -> dict[str, IndexSchema]:
+    steps = [step for step in history if isinstance(step, DropIndex) and step.table == table]
+    return {step.name: step.dropped for step in steps if step.dropped is not None}
+
+
+def _dropped_index(history: Sequence[MigrationStep], table: str, index: IndexSchema) -> IndexSchema | None:
+    """Return the most recently dropped index that has the same entries as `index`, or None."""
+    for step in reversed(history):
+        dropped = step.dropped if isinstance(step, DropIndex) and step.table == table else None
+        if dropped is not None and rules.same_index(index, {dropped.name: dropped}):
+            return dropped
+    return None
+
+
+def _is_value(held: tuple[Any, ...]) -> bool:
+    return held not in ((), (None,))

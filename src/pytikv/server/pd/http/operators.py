@@ -23,8 +23,7 @@ from pytikv.server.pd.http.call import Call, Page, PageError, bad_request, go_nu
 from pytikv.server.pd.http.regions import find_region
 from pytikv.server.pd.http.stores import known_store
 from pytikv.server.pd.region_service import split_regions
-from pytikv.server.pd.scheduling.orders import Order, OrderKind
-from pytikv.server.pd.scheduling.scheduler import Wish
+from pytikv.server.pd.scheduling.scheduler import Order, OrderKind, Wish
 from pytikv.server.pd.state.regions import RegionInfo
 
 _NOT_FOUND: Final = "[PD:operator:ErrOperatorNotFound]operator not found"

@@ -66,8 +66,7 @@ def _refuse_other_code(homes: Mapping[str, ModuleType], text: str) -> None:
 
 def _present_text(out: Path) -> str:
     """Return the text of the file, if it exists. Raises Failure unless the command may write it."""
-    from pytikv.tools.table_types.columns import is_attribute_name
-    from pytikv.tools.table_types.module import MARK
+    from pytikv.tools.table_types.module import MARK, is_attribute_name
 
     if out.suffix != ".py" or not is_attribute_name(out.stem):
         raise Failure(f"{out} is no name for a module", advice="pass one such as --out shop/typed.py", code=USAGE)
