@@ -100,7 +100,7 @@ async def ask_members(
         nonlocal left
         if index and not grace_s:
             await _until(rt, gates[index - 1], min(deadline, rt.now() + _STAGGER_S * index))
-        answer = await _ask(rt, pool, address, min(deadline, rt.now() + timeout_s), outcome)
+        answer = await _ask(pool, address, min(deadline, rt.now() + timeout_s), outcome)
         left -= 1
         if answer is not None:
             outcome.add(answer, cluster_id)
@@ -131,7 +131,7 @@ async def _until(rt: Runtime, future: Future[None], deadline: float) -> None:
         await rt.wait(future, deadline)
 
 
-async def _ask(rt: Runtime, pool: Pool, address: str, until: float, outcome: Round) -> Answer | None:
+async def _ask(pool: Pool, address: str, until: float, outcome: Round) -> Answer | None:
     try:
         channel = await pool.channel(address, until)
         data = await channel.unary(GET_MEMBERS, b"", deadline=until)

@@ -106,18 +106,18 @@ def dump(data: Mapping[str, Any] | Sequence[Any], *, head: str = "") -> str:
 def _lines(data: Any) -> Iterator[str]:
     if isinstance(data, Mapping):
         for key, item in data.items():
-            yield from _entry(f"{_scalar(key)}:", item, "  ")
+            yield from _entry(f"{_scalar(key)}:", item)
     else:
         for item in data:
-            yield from _entry("-", item, "  ")
+            yield from _entry("-", item)
 
 
-def _entry(lead: str, item: Any, indent: str) -> Iterator[str]:
+def _entry(lead: str, item: Any) -> Iterator[str]:
     """Yield `item` after its key or dash, on the same line if it is a scalar."""
     if isinstance(item, Mapping | list | tuple) and item:
         inner = _lines(item)
         yield f"- {next(inner)}" if lead == "-" else lead
-        yield from (f"{indent}{line}" for line in inner)
+        yield from (f"  {line}" for line in inner)
     else:
         yield f"{lead} {_scalar(item)}"
 

@@ -429,11 +429,6 @@ class ReadLog:
         self._queries.append(Reads(self._room, unused, is_void))
         return self._queries[-1]
 
-    @property
-    def is_empty(self) -> bool:
-        """Whether nothing was read yet."""
-        return not (self.direct.keys or self.direct.pages or self._queries or self.presences)
-
     def has_key(self, key: bytes) -> bool:
         """Tell whether a key was read directly, and not only as a part of a range."""
         return key in self.direct.keys or (key, False) in self.presences or (key, True) in self.presences

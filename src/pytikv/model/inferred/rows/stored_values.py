@@ -124,9 +124,9 @@ class StoredValues:
         # NaN is not equal to itself.
         if stored == read or (stored != stored and read != read):
             return True
-        return any(self._is_same_as(arm, stored, read) for arm in self._arms(schema, stored, read))
+        return any(self._is_same_as(arm, stored, read) for arm in self._arms(schema, read))
 
-    def _arms(self, schema: Schema, stored: Any, read: Any) -> list[Schema]:
+    def _arms(self, schema: Schema, read: Any) -> list[Schema]:
         """Return the alternatives of a type, without the record types that lack a member of the value `read`."""
         arms = arms_of(schema.get(DECLARED, schema))
         if len(arms) == 1 or not isinstance(read, dict):

@@ -15,7 +15,7 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import AS_LIST, subqueries_of
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.writing.atomic import AtomicChange
-from pytikv.model.queries.writing.stepwise import all_subqueries, candidates, changed_relative
+from pytikv.model.queries.writing.stepwise import StepwiseChange, all_subqueries, candidates, changed_relative
 from pytikv.model.storage.dispatch import Work, WriteNeeds, on_whole_table, writing
 from pytikv.model.storage.walk import OnProgress, Pace
 
@@ -104,8 +104,6 @@ class Writes:
         self._check_subqueries(name, deletes=function is None)
         if report is not None and not callable(report):
             raise WrongType(f"on_progress must be a function, not {type(report).__name__}")
-        from pytikv.model.queries.writing.stepwise import StepwiseChange
-
         check_name(job, once)
         queries = [self._query, *(use.query() for use in all_subqueries(self._query))]
         if job is not None and any(query.where is not None for query in queries):
