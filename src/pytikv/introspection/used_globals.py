@@ -21,6 +21,7 @@ import weakref
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final, NamedTuple, cast, get_args, get_origin
 
+from pytikv.introspection.functions import codes_of
 from pytikv.introspection.module_versions import imported_by, is_of_program, namespace_of
 
 _LOADS: Final = frozenset({"LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS"})
@@ -78,7 +79,7 @@ class UsedGlobals:
     def add_function(self, function: types.FunctionType, *, has_own_globals: bool = False) -> None:
         """Add a function as a root. One that `has_own_globals` takes them along, and reaches only other modules."""
         home = module_name(function.__globals__.get("__name__"))
-        for code in _codes_in(function.__code__):
+        for code in codes_of(function.__code__):
             self._attributes.update(code.co_names)
             self.add_modules(_imports_in(code, function.__globals__.get("__package__")))
             self.assigned.update(GlobalName(home, name) for name in _assigned_in(code))
@@ -112,13 +113,6 @@ def _names_of(module: str) -> list[str]:
     """Return a module's names without those that Python sets, such as `__file__`."""
     names = list(namespace_of(module))
     return [name for name in names if name in ("__getattr__", "__version__") or not name[:2] == name[-2:] == "__"]
-
-
-def _codes_in(code: types.CodeType) -> Iterator[types.CodeType]:
-    yield code
-    for constant in code.co_consts:
-        if isinstance(constant, types.CodeType):
-            yield from _codes_in(constant)
 
 
 def _globals_in(code: types.CodeType, home: str) -> Iterable[str]:

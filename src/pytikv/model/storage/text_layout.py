@@ -36,6 +36,7 @@ from typing import Any, Final
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.hints import stored_value
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.storage.key_encoding import KeyEncoding, Range, path_name
 from pytikv.model.storage.layout import Entry, Layout
@@ -78,10 +79,6 @@ def _has_int_elements(records: Records[Any], field: str) -> bool:
     return int in classes or any(type(member.value) is int for member in members)
 
 
-def _plain(value: Any) -> Any:
-    return value.value if isinstance(value, enum.Enum) else value
-
-
 class TextEncoding(KeyEncoding):
     """Joins the texts of values with `_`."""
 
@@ -114,7 +111,7 @@ class TextEncoding(KeyEncoding):
             raise self._records.error(text) from None
 
     def _text(self, part: Part, value: Any, what: str) -> str:
-        plain = _plain(value)
+        plain = stored_value(value)
         for kind, form in _FORMS.items():
             if type(plain) is kind or (kind is not int and isinstance(plain, kind)):
                 try:
@@ -212,7 +209,7 @@ class TextEncoding(KeyEncoding):
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
         """Implements `KeyEncoding.between`. Raises RowError for a bound that is an int."""
         # Only its bounds show that a range is one of ints, if a field does not declare the type of its elements.
-        if int in (type(_plain(low)), type(_plain(high))):
+        if int in (type(stored_value(low)), type(stored_value(high))):
             text = "has text keys, which do not sort like ints: declare the field as list[int], and pass scan=True"
             raise self._records.error(text, self.parts_of(index)[len(before)].field)
         start, end = self.equals(index, before)
