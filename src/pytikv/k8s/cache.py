@@ -96,7 +96,6 @@ class Cache(Generic[R]):
         return self._decode_all(entries)
 
     def _decode(self, entry: _Entry | None) -> R | None:
-        """Decode an entry."""
         return None if entry is None else self._kind(msgspec.json.decode(entry.data))
 
     def _decode_all(self, entries: Iterable[_Entry]) -> list[R]:

@@ -277,7 +277,6 @@ class BatchStream(StreamSink):
             self._break(RpcError(Status.INTERNAL, "the stream ended without a grpc-status"))
 
     def _take(self, message: bytes) -> None:
-        """Process a message."""
         try:
             slots, bodies, idents, feedback = envelope.split(message)
         except envelope.EnvelopeError as error:
