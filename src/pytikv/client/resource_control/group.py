@@ -10,7 +10,9 @@ or, if the group has used up its share, spread over `trickle_ms`, so that client
 The estimate is based on the moving average of the consumption. Without a response the group continues with its tokens
 and its own fill rate.
 
-Pure: callers pass the time. Source: pd client/resource_group/controller/group_controller.go, config.go.
+Pure: callers pass the time.
+
+Source: pd client/resource_group/controller/group_controller.go, config.go.
 """
 
 from __future__ import annotations
