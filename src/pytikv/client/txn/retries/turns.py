@@ -244,7 +244,8 @@ class Place(Ticket):
         if not self.to_lock or options.pessimistic:
             return
         self.has_queued = True
-        self.locks = engine.RetryLocks(self._backend, options, self.to_lock, until)
+        is_reader = not self._written.issuperset(self.to_lock)
+        self.locks = engine.RetryLocks(self._backend, options, self.to_lock, until, is_reader=is_reader)
         if self.turns.is_closed or not await self.locks.queue(self.to_lock[0]):
             self.locks = None
             self.has_turn = self._backend.rt.now() < until
@@ -327,8 +328,12 @@ class Place(Ticket):
             return now_ts
         # The call may have turned pessimistic since its wait.
         self.release_locks()
+        # Its commit would leave a record on each locked key, which would fail the writers of a row that it only reads.
+        busy = next((key for key in self.to_lock if key in self._written), None)
+        if busy is None:
+            return now_ts
         with contextlib.suppress(KeyLocked, LockTimeout):
-            for key, wait_s in _in_own_order(self._lock_order, self.to_lock[0]):
+            for key, wait_s in _in_own_order(self._lock_order, busy):
                 await writes.locks.lock([key], engine.LockWish(wait_s), backend.call())
         read_ts = await backend.timestamp(end_of_call(backend.rt.now(), backend.config))
         writes.locks.advance_to(read_ts)

@@ -18,6 +18,7 @@ from pytikv.client.txn.serializable.stretches import Range, Stretch
 from pytikv.client.txn.state.buffer import WriteBuffer
 
 SUFFIX: Final = b"\0pytikv/turn"
+STAND_IN_SUFFIX: Final = b"\0read" + SUFFIX
 _KEPT_BYTES: Final = 256
 """The rest of a longer key is replaced by its checksum, so that an anchor stays far below a store's limit for keys."""
 
@@ -32,9 +33,18 @@ def anchor_of(start: bytes, end: bytes) -> bytes:
         prefix = end[:-1] + bytes([end[-1] - 1])
         if start.startswith(prefix):
             name = prefix
-    if len(name) > _KEPT_BYTES:
-        name = name[:_KEPT_BYTES] + zlib.crc32(name).to_bytes(4)
-    return name + SUFFIX
+    return _shortened(name) + SUFFIX
+
+
+def stand_in_for(key: bytes) -> bytes:
+    """Return a key beside another, as the primary of a retry that locks rows which it only reads. It gets no value."""
+    return _shortened(key) + STAND_IN_SUFFIX
+
+
+def _shortened(key: bytes) -> bytes:
+    if len(key) <= _KEPT_BYTES:
+        return key
+    return key[:_KEPT_BYTES] + zlib.crc32(key).to_bytes(4)
 
 
 def changed_ranges(stretches: Sequence[Stretch], buffer: WriteBuffer) -> Iterator[Range]:

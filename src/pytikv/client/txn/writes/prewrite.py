@@ -41,6 +41,7 @@ from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_e
 from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.locks.decisions import BASE_TTL_MS, group_locks, has_time_to_look_again, longest_pause_s
 from pytikv.client.txn.locks.resolver import LockResolver
+from pytikv.client.txn.serializable.anchors import STAND_IN_SUFFIX
 from pytikv.client.txn.writes.plan import (
     BASE_TTL_BYTES,
     UNKNOWN_TXN_SIZE,
@@ -300,10 +301,15 @@ def settle_locks(
             raise key_error(error, backend.codec, start_ts)
     locks = locks_met(errors)
     for lock in locks:
-        if lock.lock_version > start_ts and not may_wait_for_younger:
+        if lock.lock_version > start_ts and not may_wait_for_younger and not _is_of_reader(lock):
             raise _younger_lock(backend, lock, start_ts)
     settling = _settle(backend, locks, start_ts, call, may_withdraw, can_avoid, kind)
     return as_step(backend.rt.now, "lock_wait", "write", settling)
+
+
+def _is_of_reader(lock: kvrpcpb.LockInfo) -> bool:
+    """Tell whether a lock belongs to a retry that may only read its key, and then leaves no record there."""
+    return lock.lock_type == kvrpcpb.PessimisticLock and lock.primary_lock.endswith(STAND_IN_SUFFIX)
 
 
 def _younger_lock(backend: TxnBackend, lock: kvrpcpb.LockInfo, start_ts: int) -> WriteConflict:

@@ -10,6 +10,10 @@ A retry waits at a store only while it holds nothing, so it causes no deadlock. 
 releases its locks, and queues for that key. It needs a new id for that, because an id must never have two primaries.
 TiKV before 6.5.3 can otherwise roll back a part of a committed transaction.
 
+A reader must not fail a writer. But a commit leaves a record on its primary, with which older writers of that key
+conflict. So if the call only reads some of its keys, the primary is a *stand-in* beside the first key. That also tells
+older writers to wait for these locks, instead of giving up (`prewrite.settle_locks`).
+
 The locks have no heartbeat, so those of a dead or stuck client expire after `TTL_MS`.
 """
 
@@ -31,6 +35,7 @@ from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.locks.decisions import BASE_TTL_MS
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.serializable.anchors import stand_in_for
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.client.txn.writes.lock_requests import LockWish
@@ -50,11 +55,14 @@ logger: Final = logging.getLogger("pytikv")
 class RetryLocks:
     """The locks for one attempt. One task uses the object, and any thread may `release` it."""
 
-    def __init__(self, backend: TxnBackend, options: TxnOptions, keys: Sequence[bytes], until: float) -> None:
-        """`keys`: the busiest comes first. `until`: when all waits for them end."""
+    def __init__(
+        self, backend: TxnBackend, options: TxnOptions, keys: Sequence[bytes], until: float, *, is_reader: bool
+    ) -> None:
+        """`keys`: the busiest comes first. `until`: when all waits end. `is_reader`: it only reads some of the keys."""
         self._backend = backend
         self._options = dataclasses.replace(options, pessimistic=True, fair_locking=True, lock_ttl_ms=TTL_MS)
         self._keys = keys
+        self._is_reader = is_reader
         self._until = until
         self._locks: HeldKeys | None = None
         self._is_released = False
@@ -69,6 +77,8 @@ class RetryLocks:
             begun_s = backend.rt.now()
             own_id = await backend.timestamp(self._until)
             self._locks = locks = HeldKeys(backend, self._options, own_id, begun_s)
+            if self._is_reader:
+                locks.primary = backend.codec.encode_key(stand_in_for(first))
             if not self._is_released:
                 await self._wait_for(locks, first)
                 return True
@@ -108,7 +118,9 @@ class RetryLocks:
 
     async def _lock_others(self, locks: HeldKeys, read_ts: Timestamp, *, polls: bool) -> Timestamp:
         locks.advance_to(read_ts)
-        if others := [key for key in self._keys if key not in locks.asked]:
+        assert locks.primary is not None
+        wanted = dict.fromkeys([self._backend.codec.decode_key(locks.primary), *self._keys])
+        if others := [key for key in wanted if key not in locks.asked]:
             await locks.take(others, None if polls else 0, end_of_call(self._backend.rt.now(), self._backend.config))
         # A lock has found a newer version. Its timestamp will not do, because another transaction may have the same.
         if locks.for_update_ts > read_ts:

@@ -107,6 +107,32 @@ async def test_a_slow_transaction_gets_past_quick_writers_of_another_client(sim,
     await sim.assert_nothing_is_left()
 
 
+@pytest.mark.parametrize("pessimistic", [False, True])
+@pytest.mark.parametrize("rows", [[b"row"], [b"a", b"row"], [b"r" * 4000]], ids=["one", "two", "long"])
+@in_simulation
+async def test_the_only_writer_of_a_row_gets_no_conflict_from_its_readers(sim, rows, pessimistic):
+    feed, shop, rt = await sim.connect(strict=True), await sim.connect(strict=True), sim.rt
+
+    async def order(txn, number):
+        await txn.batch_get(rows)
+        await sim.after(0.03, txn.put(b"order/%d" % number, b""))
+
+    async def write(row):
+        for number in range(40):
+            async with await feed.begin() as txn:
+                await sim.after(0.01 * rt.rng.random(), txn.put(row, b"%d" % number))
+            await rt.sleep(0.02 * rt.rng.random())
+
+    async def read():
+        for number in range(8):
+            await shop.run(counted, number, pessimistic=pessimistic)
+
+    counted = Counted(order)
+    await rt.gather(read(), *map(write, rows))
+    assert counted.attempts >= 8 + 2
+    await sim.assert_nothing_is_left()
+
+
 @in_simulation
 async def test_a_call_that_turns_pessimistic_does_not_wait_for_its_own_locks(sim):
     db, other = await sim.connect(), await sim.connect()
