@@ -14,6 +14,7 @@ import pytest
 
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.import_log import IMPORT_LOG, ImportLog
+from pytikv.jobs.source_modules import ModuleSource
 from pytikv.jobs.worker import Release
 from pytikv.model import Index
 from tests.jobs.order_jobs import backfill, filled, place, raise_by_files, served
@@ -240,15 +241,27 @@ def test_other_import_hooks_may_call_the_log_with_keywords():
     assert IMPORT_LOG.find_spec(fullname="json", path=None, target=None) is None
 
 
-def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch):
+@pytest.mark.parametrize("case", ["constant", "class constant"])
+def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch, case):
     folder = tmp_path / "site-packages"
     folder.mkdir()
     monkeypatch.syspath_prepend(folder)
-    of_caller = Release([release(CHANGES["class constant"], "1", folder)])
+    of_caller = Release([release(CHANGES[case], "1", folder)])
     assert of_caller.require_same() == []
-    release(CHANGES["class constant"], "22", folder)
+    release(CHANGES[case], "22", folder)
     with refused():
         of_caller.require_same()
+
+
+def test_a_value_of_a_migration_file_gets_advice_that_a_backfill_can_follow(tmp_path, monkeypatch):
+    source = ModuleSource(str(tmp_path / "0002.py"), b"import os\nX = os.environ['TENANT']" + USES_X.encode())
+    monkeypatch.setitem(sys.modules, source.name, None)
+    monkeypatch.setenv("TENANT", "first")
+    of_caller = Release([source.load(again=True).change])
+    monkeypatch.setenv("TENANT", "second")
+    source.load(again=True)
+    [text] = of_caller.warnings()
+    assert "start the workers anew" in text
 
 
 def test_a_session_without_a_file_may_have_a_cache_but_no_other_constant(monkeypatch):

@@ -96,6 +96,16 @@ class ImportLog:
                 return known
         return None
 
+    def is_reinstalled(self, name: str, path: str) -> bool:
+        """Tell whether the file of an installed module has changed since the log saw the import of its package."""
+        imported_at = self._package_imported_at.get(name.partition(".")[0])
+        if imported_at is None or not is_installed(path):
+            return False
+        try:
+            return self._changed_at(os.stat(path)) >= imported_at
+        except OSError:
+            return True
+
     def _changed_at(self, status: os.stat_result) -> float:
         """Return when the contents of a file have last changed."""
         if os.name != "posix":

@@ -337,8 +337,8 @@ def _sendable(error: BaseException) -> BaseException:
 # The caller sends a digest of each global name that the job can reach. A worker with equal digests runs the job, and
 # the caller logs it if its files differ. If a digest differs although both have imported the same sources, the name is
 # a variable, such as a cache, and the caller logs it. If the sources differ too, the worker is refused. Where a source
-# is unknown, it is refused only for other code or another immutable constant. The caller also logs what cannot be
-# compared.
+# is unknown, it is refused only for other code or another immutable constant, unless its package was installed anew
+# under it. The caller also logs what cannot be compared.
 #
 # To know the sources, `pytikv.model` adds an entry to `sys.meta_path` that reads your files as they are imported.
 # Installed packages are compared only if the job's own functions or classes are from them. A module whose name the job
@@ -346,6 +346,10 @@ def _sendable(error: BaseException) -> BaseException:
 
 _ADVICE: Final = "start the workers again with the caller's release, and the caller too if its own files have changed"
 _OWN_VALUE: Final = "a worker has its own value of {}: if it needs the caller's, pass that with functools.partial"
+_OWN_RUN: Final = (
+    "a worker has its own value of {}, since it runs a migration file only once: if that value comes from the "
+    "environment, such as the name of a tenant, start the workers anew with the caller's environment"
+)
 _UNCOMPARED: Final = (
     "a worker uses its own value of {}, which cannot be compared with the caller's: if that may be out of date, start "
     "the workers again"
@@ -440,7 +444,9 @@ class Release:
             if has_equal_sources and name.module in self._versions:
                 continue
             own, wanted = _Constants.of(name.value, whole, self._packages), self._constants[name]
-            has_other_constant = name not in self._variables and own.immutable != wanted.immutable
+            # After an upgrade under a running worker, a dict that differs is rather an old constant than a cache.
+            is_outdated = IMPORT_LOG.is_reinstalled(name.module, file_of(name.module))
+            has_other_constant = name not in self._variables and (is_outdated or own.immutable != wanted.immutable)
             if has_other_constant or own.has_other_code(wanted):
                 raise _refusal(name.module, f"{name} differs")
 
@@ -455,7 +461,7 @@ class Release:
     def warnings(self) -> list[str]:
         """Like `require_same`, but return what the caller should log."""
         differing = self.require_same()
-        texts = [_OWN_VALUE.format(name) for name in differing]
+        texts = [(_OWN_RUN if source_of(name.partition(".")[0]) else _OWN_VALUE).format(name) for name in differing]
         if self._pytikv_version != __version__:
             texts.append(OTHER_PYTIKV.format(__version__, self._pytikv_version))
         if uncompared := [name for name in map(str, self._uncompared) if name not in differing]:
