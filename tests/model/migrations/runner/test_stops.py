@@ -94,6 +94,21 @@ def test_a_row_that_lacks_the_field_counts_although_the_new_class_has_a_default(
         shop.write(4, "", narrow.replace('"x"', '"y"'), "stopped = True").apply(db)
 
 
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_row_whose_missing_value_is_excluded_counts_although_none_is_allowed(folder, strict_db, is_nested):
+    def release(**added):
+        return trips({"x": record("In", n=int, **added)} if is_nested else added)
+
+    folder.make([first := release()], "initial")
+    folder.apply(strict_db)
+    put(first, strict_db, {"x": {"n": 1}} if is_nested else {})
+    folder.make([release(theme=(Literal["old", "dark"] | None, "old"))], "theme")
+    folder.deploy(strict_db)
+    folder.make([release(theme=(Literal["dark"] | None, "dark"))], "narrow")
+    with pytest.raises(SchemaError, match="could not read all rows"):
+        folder.apply(strict_db)
+
+
 def test_a_later_file_that_undoes_the_change_needs_no_stop(folder, strict_db):
     old, *_ = change(folder, strict_db, "required")
     put(old, strict_db, {"x": None})

@@ -106,7 +106,10 @@ async def _unreadable_rows(db: AsyncTransactionClient, state: State, tasks: Sequ
     task = tasks[-1]
     if not isinstance(task.step, AlterField) or task.place not in state.existing:
         return ""
-    schema, now = schemas_after(state, tasks)[task.place.name], (await db.current_timestamp()).datetime
+    # The step's own scan uses this schema. The one after the step may give the rows another missing value.
+    before = schemas_after(state, tasks[:-1])[task.place.name]
+    schema = effects.step_for(before, task).enforce(before)
+    now = (await db.current_timestamp()).datetime
     test = functools.partial(_ReadableRows, schema, schema.present_name(task.step.path[0]), now)
     return await Scan(db, schema, test, pace, None).faults_in([prefix_range(task.place.rows_head)])
 
