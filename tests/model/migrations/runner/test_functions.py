@@ -8,7 +8,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
-from tests.model.migrations.runner.shop import USER
+from tests.model.migrations.runner.shop import USER, pairs
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -105,6 +105,20 @@ def test_a_function_on_a_parent_waits_for_the_end_of_a_cascade(folder, db, paren
         folder.apply(db)
     folder.release(2).deploy(db)
     assert len(folder.deploy(db)) == 1
+
+
+@pytest.mark.parametrize("rename_in", [3, 4])
+def test_it_also_waits_if_the_field_of_that_cascade_has_a_new_name(shop, db, rename_in):
+    rename = 'RenameField("order", "user", "buyer")'
+    shop.write(2, 'AddReference("order", "user", "user", on_delete="cascade")').deploy(db)
+    if rename_in == 3:
+        shop.write(3, rename, 'AddReference("order", "buyer", "user")').write(4, "", 'AddIndex("user", "email")')
+    else:
+        shop.write(3, "", 'AddReference("order", "user", "user")').write(4, rename).apply(db)
+    stored = pairs(db)
+    with pytest.raises(SchemaError, match="0005_step cannot be applied, because 0003_step has yet to"):
+        shop.write(5, 'Run(purge, "user")', code="def purge(db): pass").apply(db)
+    assert pairs(db) == stored
 
 
 def test_a_function_on_a_parent_passes_the_end_of_a_rule_that_deletes_nothing(shop, db):

@@ -21,7 +21,7 @@ from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Run
 from pytikv.model.migrations.steps.fields import FieldStep
-from pytikv.model.migrations.steps.references import AddReference, DropReference
+from pytikv.model.migrations.steps.references import AddReference
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropCheck
 from pytikv.model.migrations.steps.tables import CreateTable
@@ -94,12 +94,10 @@ def _needs(later: Task, waiting: Task) -> bool:
 
 def _functions_on_parents(state: State, due: Sequence[Task], task: Task) -> list[int]:
     """Return the later files with a function in `before` whose deletes could follow a rule that a task ends."""
-    if not isinstance(task.step, (AddReference, DropReference)) or task.place not in state.schemas:
-        return []
-    if not task.step.ends_cascade:
+    if task.step is None or not task.step.cascade_from:
         return []
     schemas = {place.name: schema for place, schema in state.schemas.items()}
-    parents = [ref.parent for ref in schemas[task.place.name].refs if ref.fields == task.step.fields]
+    parents = [task.step.cascade_from]
     # The loop also visits the parents that it adds, since a cascade may come from further up.
     for parent in parents:
         if parent in schemas:

@@ -154,7 +154,7 @@ def needs_rule_gone(later: Task, removal: Task) -> bool:
         return False
     subjects = removal.step.frees | removal.step.supersedes
     # A cascade may begin at any table above the parent.
-    if isinstance(step, Run) and removal.step.ends_cascade:
+    if isinstance(step, Run) and removal.step.cascade_from:
         return True
     if step.is_data:
         tables = {subject.table for subject in subjects}

@@ -66,8 +66,8 @@ class MigrationStep(abc.ABC):
     """The rule that it removes and all that this rule needs, once it is `placed`."""
     supersedes: frozenset[Subject] = frozenset()
     """Like `frees`, for a rule that it replaces by another."""
-    ends_cascade = False
-    """Whether that rule lets the delete of a parent change or delete its children."""
+    cascade_from = ""
+    """The parent table, if that rule lets the delete of a parent change or delete its children."""
     narrowed_field = ""
     """The field of the row in which its release cannot read all values that were allowed, once it is `placed`."""
 

@@ -19,6 +19,10 @@ def _with_ending(schema: StoredSchema, ref: Reference) -> StoredSchema:
     return schema if ref.on_delete == "restrict" else schema.with_announced("ending_refs", ref)
 
 
+def _cascade_from(ref: Reference) -> str:
+    return "" if ref.on_delete == "restrict" else ref.parent
+
+
 def _without_reference(schema: StoredSchema, fields: tuple[str, ...]) -> StoredSchema:
     for ref in schema.announced.ending_refs:
         if ref.fields == fields:
@@ -49,7 +53,7 @@ class AddReference(SchemaStep):
         for ref in schemas[self.table].refs:
             if ref.fields == self.fields:
                 step.supersedes = self.touches | {Subject(ref.parent, "table", ref.parent)}
-                step.ends_cascade = ref.on_delete != "restrict"
+                step.cascade_from = _cascade_from(ref)
         return step
 
     @property
@@ -116,7 +120,7 @@ class DropReference(SchemaStep):
         step, schema = super().placed(migration, schemas), schemas[self.table]
         step.dropped = next(ref for ref in schema.refs if ref.fields == self.fields)
         indexes = [name for name, index in schema.indexes.items() if index.fields[: len(self.fields)] == self.fields]
-        step.ends_cascade = step.dropped.on_delete != "restrict"
+        step.cascade_from = _cascade_from(step.dropped)
         parent = step.dropped.parent
         of_parent = {Subject(parent, "table", parent), Subject(parent, "option", "expires")}
         step.frees = self.touches.union(self._subjects("index", *indexes), of_parent)
