@@ -12,7 +12,7 @@ from pytikv import AssertionFailed, KeyExists, KeyLocked, ReadConflict, WriteCon
 from pytikv.client.txn.for_tables.access import backend_of, core_of, id_of, runtime_of
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries import turns
-from pytikv.client.txn.serializable.anchors import anchor_of
+from pytikv.client.txn.serializable.anchors import anchor_of, stand_in_for
 from pytikv.client.txn.writes import retry_locks
 from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -136,6 +136,31 @@ def test_the_primary_of_the_locks_decides_the_commit_even_if_it_is_not_written(s
     operations = {mutation.key: mutation.op for request in scene.prewrites for mutation in request.mutations}
     assert operations == {scene.wire(b"a"): kvrpcpb.Put, scene.wire(b"b"): kvrpcpb.Lock}
     scene.assert_stored({b"a": b"new", b"b": b"rival"})
+
+
+@pytest.mark.parametrize("is_written", [False, True], ids=["only read", "written at last"])
+@pytest.mark.parametrize("is_divided", [False, True])
+def test_a_reader_has_a_stand_in_as_its_primary_and_leaves_no_record_on_its_row(scene, is_divided, is_written):
+    if is_divided:
+        scene.place.split(b"b")
+    with as_rival():
+        older = scene.rival.begin()
+    attempts = []
+
+    def attempt(txn):
+        attempts.append(txn.get(b"b"))
+        txn.put(b"a", b"new")
+        if len(attempts) < 3:
+            raise WriteConflict("planted", key=b"b")
+        assert scene.is_locked(b"b")
+        if is_written:
+            txn.put(b"b", b"new")
+
+    scene.db.run(attempt, attempts=3, isolation="serializable")
+    assert {request.primary_lock for request in scene.locks + scene.prewrites} == {scene.wire(stand_in_for(b"b"))}
+    with pytest.raises(WriteConflict) if is_written else contextlib.nullcontext(), older:
+        older.put(b"b", b"older")
+    scene.assert_stored({b"a": b"new", b"b": b"new" if is_written else b"older"})
 
 
 @pytest.mark.parametrize("protocol", [{"one_pc": False}, {"isolation": "serializable", "one_pc": False}])
