@@ -57,7 +57,7 @@ class Line:
         self.waiting: list[Ticket] = []
         self.unused_turns = 0
         self.is_contested = False
-        """Whether a holder has lost here in its turn, so that the next ones lock their keys at once."""
+        """Whether the last holder has met another client's commit here, so that the next one locks its keys at once."""
 
 
 class Lines:
@@ -109,13 +109,13 @@ class Lines:
         return line is not None and line.holder.is_committing
 
     def contested(self, keys: Iterable[bytes]) -> list[bytes]:
-        """Return those of some keys at which a holder has lost."""
+        """Return those of some keys whose holders lock at once."""
         return [key for key in keys if (line := self.by_key.get(key)) is not None and line.is_contested]
 
-    def note_loss(self, key: bytes) -> None:
-        """Note that a holder has lost at a key."""
+    def note_contest(self, key: bytes, *, is_contested: bool) -> None:
+        """Note whether a holder has met the commit of another client at a key."""
         if (line := self.by_key.get(key)) is not None:
-            line.is_contested = True
+            line.is_contested = is_contested
 
     def leave(
         self, ticket: Ticket, now: float, *, keeps: bytes | None = None, used: Collection[bytes] | None = None

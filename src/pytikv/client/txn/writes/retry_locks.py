@@ -87,6 +87,11 @@ class RetryLocks:
         self.release()
         return False
 
+    @property
+    def has_met_commit(self) -> bool:
+        """Whether the key of `queue` was written during the wait for it."""
+        return self._locks is not None and self._locks.for_update_ts > self._locks.id
+
     async def _wait_for(self, locks: HeldKeys, key: bytes) -> None:
         """Wait for a key while its queue moves."""
         owner = 0

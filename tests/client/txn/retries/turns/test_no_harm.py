@@ -134,6 +134,27 @@ async def test_the_only_writer_of_a_row_gets_no_conflict_from_its_readers(sim, r
 
 
 @in_simulation
+async def test_a_crowd_lets_in_a_writer_that_takes_no_turns(sim):
+    shop, other, rt = await sim.connect(), await sim.connect(), sim.rt
+    end, commits = rt.now() + 3, {"run": 0, "begin": 0}
+
+    async def with_run():
+        while rt.now() < end:
+            await shop.run(add_slowly, rt, 0.005)
+            commits["run"] += 1
+
+    async def with_begin():
+        while rt.now() < end:
+            with contextlib.suppress(pytikv.WriteConflict):
+                async with await other.begin() as txn:
+                    await add_slowly(txn, rt, 0.01 * rt.rng.random())
+                commits["begin"] += 1
+
+    await rt.gather(*(with_run() for _ in range(4)), with_begin())
+    assert min(commits.values()) > 0.15 * sum(commits.values())
+
+
+@in_simulation
 async def test_a_call_that_turns_pessimistic_does_not_wait_for_its_own_locks(sim):
     db, other = await sim.connect(), await sim.connect()
 
