@@ -4,8 +4,9 @@ import contextlib
 import datetime
 import enum
 import weakref
-from typing import Literal
+from typing import Annotated, Literal
 
+import msgspec
 import pytest
 
 from pytikv.model import SchemaError, Table
@@ -227,6 +228,42 @@ def test_a_narrower_type_is_not_skipped_if_a_wider_one_relies_on_it(folder, stri
         folder.apply(strict_db)
     # Either `apply` has refused, or `finish` must get through.
     assert folder.states(strict_db)[-1] == "pending" or folder.finish(strict_db)
+
+
+@pytest.mark.parametrize("default", [(), ("",)], ids=["no default", "default"])
+def test_a_limit_that_a_later_file_relaxes_is_skipped_although_the_field_stays_required(
+    folder, strict_db, new_place, default
+):
+    first = trips({"x": str | None})
+    folder.make([first], "initial")
+    with new_place().connect() as staging:
+        for db in (strict_db, staging):
+            folder.apply(db)
+        put(first, strict_db, {"x": "more than three"})
+        for most in (3, 200):
+            text = Annotated[str, msgspec.Meta(max_length=most)]
+            folder.make([last := trips({"x": (text, *default) if default else text})], "limit")
+            folder.deploy(staging)
+        folder.deploy(strict_db)
+        assert stored_schema(strict_db, "trip") == stored_schema(staging, "trip")
+    assert last.get(strict_db, 1).x == "more than three"
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_the_missing_value_of_a_skipped_step_changes_no_row_that_lacks_the_field(folder, strict_db, is_nested):
+    def release(**added):
+        return trips({"x": record("In", n=int, **added)} if is_nested else added)
+
+    folder.make([first := release()], "initial")
+    folder.apply(strict_db)
+    put(first, strict_db, {"x": {"n": 1}} if is_nested else {})
+    folder.make([release(y=(Literal["a"] | None, None))], "add")
+    folder.deploy(strict_db)
+    for kind in (Literal["a"], Literal["a", "b"]):
+        path = folder.make([release(y=(kind, "a"))], "change")
+        path.write_text(path.read_text().replace("stopped = True", ""))
+    with pytest.raises(SchemaError, match=r"key 1"):
+        folder.deploy(strict_db)
 
 
 def test_a_renamed_member_does_not_hold_up_a_new_one(folder, strict_db):

@@ -8,7 +8,6 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Self
 
-from pytikv.model.description.field_types import NULL
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
@@ -20,7 +19,7 @@ from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.subtypes import conflict, includes, joined, renames_members
 from pytikv.model.schemas.text import field_options, type_source, type_text
-from pytikv.model.schemas.types import ANY, Type, arms_of, is_nullable, kind_of, outline
+from pytikv.model.schemas.types import ANY, Type, is_nullable, outline
 
 
 class FieldStep(SchemaStep):
@@ -190,6 +189,8 @@ class AlterField(FieldStep):
     """Whether it allows no new value, once it is `placed`. Only then can the later steps do without it."""
     replaced: Type
     """The type before it, likewise."""
+    kept_missing: tuple[Any, ...] = ()
+    """The missing value that the field has before and after it, likewise."""
 
     def __init__(self, table: str, name: str, type: object, *, may_be_absent: bool = False) -> None:
         super().__init__(table, name)
@@ -198,7 +199,9 @@ class AlterField(FieldStep):
 
     def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
         step = super().placed(migration, schemas)
-        step.replaced = self.field_in(schemas[self.table]).type
+        field = self.field_in(schemas[self.table])
+        step.replaced = field.type
+        step.kept_missing = paths.retyped(field, self._type_in(schemas[self.table])).missing
         step.narrows = includes(step.replaced, self.type)
         if self.work(schemas[self.table]) is RowWork.SCAN:
             step.narrowed_field = self.path[0]
@@ -238,8 +241,8 @@ class AlterField(FieldStep):
             return schema
         wide = self._with_field(schema, field, type=joined(field.type, type_))
         narrow = self.apply(schema)
-        if field.missing and not paths.retyped(field, type_).missing:
-            # The field may get None as its missing value, which must not change the rows that rely on the former one.
+        if (field.missing or self.kept_missing) and not paths.retyped(field, type_).missing:
+            # The field may get another missing value, which must not change the rows that lack the field.
             narrow = self._with_field(narrow, self.field_in(narrow), missing=())
         return self._with_writable(wide, narrow.fields[self.path[0]].type)
 
@@ -252,6 +255,9 @@ class AlterField(FieldStep):
         # `writable` cannot say that a row must have the field, so only a nested field stops being absent.
         may_be_absent = self.may_be_absent or (field.may_be_absent and len(self.path) == 1)
         field = with_implied_missing(dataclasses.replace(field, may_be_absent=may_be_absent))
+        # The store may have skipped the step that made the field required, and with it the missing value.
+        if field.is_required:
+            field = dataclasses.replace(field, missing=self.kept_missing)
         if field.announced == outline(self.type):
             field = dataclasses.replace(field, announced=None)
         return self._with_writable(self._with_field(schema, field), None)
@@ -263,10 +269,6 @@ class AlterField(FieldStep):
             # Only a required field has a missing value.
             return not self.narrows and self._is_optional
         if not isinstance(earlier, AlterField) or not earlier.narrows:
-            return False
-        # A field that stays required keeps its missing value, which needs the earlier step.
-        removed = _alternatives(earlier.replaced) - _alternatives(earlier.type)
-        if kind_of(NULL) in removed and not self.may_be_absent and removed.isdisjoint(_alternatives(self.type)):
             return False
         return not includes(earlier.type, self.type) and not self.awaits(earlier)
 
@@ -294,18 +296,6 @@ class AlterField(FieldStep):
 
     def __str__(self) -> str:
         return f"change the type of {self.table}.{self.name} to {type_text(self.type)}"
-
-
-def _alternatives(type_: Type) -> set[object]:
-    """Return the kinds of a type's alternatives. An enumeration gives each of its values instead."""
-    found: set[object] = set()
-    for arm in arms_of(type_):
-        if "enum" in arm:
-            # The tuple keeps a value such as "None" apart from the kind of that name.
-            found.update((value,) for value in arm["enum"])
-        else:
-            found.add(kind_of(arm))
-    return found
 
 
 class SetMissing(FieldStep):
