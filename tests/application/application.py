@@ -55,7 +55,7 @@ def without_advice() -> Iterator[None]:
         # A generated upsert means each value of its record, also one that equals the field's default.
         warnings.filterwarnings("ignore", ".* may lose data: upsert replaces", UserWarning)
         # A generated query allows a scan only if it would be refused otherwise.
-        warnings.filterwarnings("ignore", ".* reads all rows of the partial index", UserWarning)
+        warnings.filterwarnings("ignore", ".* may read all rows of the partial index", UserWarning)
         yield
 
 

@@ -257,7 +257,7 @@ def test_the_children_of_a_row_are_in_an_index_of_the_rows_that_have_a_parent(db
 )
 def test_the_condition_of_a_partial_index_does_not_hide_a_scan(db, read):
     users = filled(db, unique=[LOGIN])
-    with pytest.warns(UserWarning, match=r"reads all rows of the partial index 'login'.*allow_scan") as warned:
+    with pytest.warns(UserWarning, match=r"may read all rows of the partial index 'login'.*allow_scan") as warned:
         assert read(users, db) == [ANN]
     assert [one.filename for one in warned] == [__file__]
     assert "Ann" not in str(warned[0].message)
@@ -287,10 +287,10 @@ def test_a_narrower_condition_and_a_subquery_that_is_read_whole_scan_a_partial_i
     users = filled(db, unique=[LOGIN], index=[Index("role", where=c.credit > 0)])
     others = Table("other", User, key="id", index=["spent"])
     others.put_many(db, USERS)
-    with pytest.warns(UserWarning, match="query by credit, so the query reads all rows of the partial index 'role'"):
+    with pytest.warns(UserWarning, match="query by credit, so the query may read all rows of the partial index 'role'"):
         assert users.select(c.credit == 5).all(db) == [ANN]
     spent = users.select(email="Ann@X", deleted=None).values("spent")
-    with pytest.warns(UserWarning, match="query by email, so the query reads all rows of the partial index 'login'"):
+    with pytest.warns(UserWarning, match="query by email, so the query may read all rows of the partial index 'login'"):
         assert ANN in others.select(others.c.spent.in_(spent)).all(db)
 
 

@@ -272,8 +272,8 @@ class PartialIndexes:
         if (not filtered and query.where is None) or can_search():
             return
         text = (
-            f"has no key or index for a query by {' and '.join(filtered) or 'a function'}, so the query reads all rows "
-            f"of the partial index {index!r}: add an index, or call allow_scan()"
+            f"has no key or index for a query by {' and '.join(filtered) or 'a function'}, so the query may read all "
+            f"rows of the partial index {index!r}: add an index, or call allow_scan()"
         )
         warn_caller(str(self._records.error(text)))
 
