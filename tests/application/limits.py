@@ -33,7 +33,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     "client.txn.retries": {
         "_FETCHED_AHEAD_BYTES": _BYTES,
         "_LOST_WRITES": (0, 1),
-        **dict.fromkeys(["MAX_TURNS", "MAX_QUEUED", "MAX_MOVES"], _COUNT),
+        **dict.fromkeys(["MAX_TURNS", "MAX_QUEUED", "MAX_MOVES", "LOCKING_TURNS"], _COUNT),
         **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG", "_KEY_PARTS"], _COUNT),
     },
     "client.txn.serializable": {

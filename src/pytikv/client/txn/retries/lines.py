@@ -17,6 +17,8 @@ from typing import Final
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
+LOCKING_TURNS: Final = 5
+"""With fewer, a line wastes more attempts on a rival. With more, a rival that takes no locks gets in more seldom."""
 _rank_of: Final = operator.attrgetter("rank")
 
 
@@ -49,15 +51,15 @@ class Ticket:
 class Line:
     """The calls that want one key."""
 
-    __slots__ = ("holder", "is_contested", "since", "unused_turns", "waiting")
+    __slots__ = ("holder", "locking_turns", "since", "unused_turns", "waiting")
 
     def __init__(self, holder: Ticket, now: float) -> None:
         self.holder = holder
         self.since = now
         self.waiting: list[Ticket] = []
         self.unused_turns = 0
-        self.is_contested = False
-        """Whether the last holder has met another client's commit here, so that the next one locks its keys at once."""
+        self.locking_turns = 0
+        """How many further holders lock their keys at once, because one has met the commit of another client."""
 
 
 class Lines:
@@ -110,12 +112,12 @@ class Lines:
 
     def contested(self, keys: Iterable[bytes]) -> list[bytes]:
         """Return those of some keys whose holders lock at once."""
-        return [key for key in keys if (line := self.by_key.get(key)) is not None and line.is_contested]
+        return [key for key in keys if (line := self.by_key.get(key)) is not None and line.locking_turns]
 
-    def note_contest(self, key: bytes, *, is_contested: bool) -> None:
-        """Note whether a holder has met the commit of another client at a key."""
+    def note_contest(self, key: bytes, *, has_met_commit: bool) -> None:
+        """Note whether a holder has met the commit of another client at a key, by a loss or by its lock."""
         if (line := self.by_key.get(key)) is not None:
-            line.is_contested = is_contested
+            line.locking_turns = LOCKING_TURNS if has_met_commit else max(0, line.locking_turns - 1)
 
     def leave(
         self, ticket: Ticket, now: float, *, keeps: bytes | None = None, used: Collection[bytes] | None = None

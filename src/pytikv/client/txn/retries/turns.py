@@ -5,7 +5,7 @@
 2. After a conflict, a call needs the keys that its last two attempts both wrote, and those that it only reads and has
    lost at twice. It waits until these, and the key of the conflict, are free in its client.
 3. A call that loses in its turn has a rival elsewhere. Its next attempt locks its keys at the stores
-   (`writes.retry_locks`), and so do the next holders of that line, while they meet the commits of others.
+   (`writes.retry_locks`), and so do the holders of that line, until some in a row have met no rival.
 
 Turns change only the order of attempts, so a lost turn costs a conflict and nothing else. `docs/decisions/0020` has the
 reasons.
@@ -180,7 +180,7 @@ class Place(Ticket):
         if self.to_lock or not self._lockable:
             self._leave()
             return True
-        self.turns.lines.note_contest(self._first, is_contested=True)
+        self.turns.lines.note_contest(self._first, has_met_commit=True)
         self._leave(keeps=self._first)
         return False
 
@@ -248,7 +248,7 @@ class Place(Ticket):
         self.locks = engine.RetryLocks(self._backend, options, self.to_lock, until, is_reader=is_reader)
         if not self.turns.is_closed and await self.locks.queue(self.to_lock[0]):
             # One client's locks follow each other without a gap, and would shut out the writers that take none.
-            self.turns.lines.note_contest(self.to_lock[0], is_contested=self.locks.has_met_commit)
+            self.turns.lines.note_contest(self.to_lock[0], has_met_commit=self.locks.has_met_commit)
         else:
             self.locks = None
             self.has_turn = self._backend.rt.now() < until

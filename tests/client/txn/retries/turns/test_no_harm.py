@@ -151,7 +151,24 @@ async def test_a_crowd_lets_in_a_writer_that_takes_no_turns(sim):
                 commits["begin"] += 1
 
     await rt.gather(*(with_run() for _ in range(4)), with_begin())
-    assert min(commits.values()) > 0.15 * sum(commits.values())
+    assert min(commits.values()) > 0.1 * sum(commits.values())
+
+
+@in_simulation
+async def test_a_long_line_wastes_few_attempts_on_a_light_rival(sim):
+    shop, other, rt = await sim.connect(), await sim.connect(), sim.rt
+    counted, done = Counted(add_slowly), []
+
+    async def call():
+        done.append(await shop.run(counted, rt, 0.1))
+
+    async def rival():
+        while len(done) < 60:
+            await sim.after(0.4 * rt.rng.random(), other.run(add_one))
+
+    await rt.gather(rival(), *(call() for _ in range(60)))
+    # Each call of the burst needs two attempts in any case.
+    assert counted.attempts < 2.25 * 60
 
 
 @in_simulation
