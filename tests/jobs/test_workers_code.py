@@ -241,14 +241,17 @@ def test_other_import_hooks_may_call_the_log_with_keywords():
     assert IMPORT_LOG.find_spec(fullname="json", path=None, target=None) is None
 
 
+@pytest.mark.parametrize("is_preloaded", [False, True])
 @pytest.mark.parametrize("case", ["constant", "class constant"])
-def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch, case):
+def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch, case, is_preloaded):
     folder = tmp_path / "site-packages"
     folder.mkdir()
     monkeypatch.syspath_prepend(folder)
     of_caller = Release([release(CHANGES[case], "1", folder)])
     assert of_caller.require_same() == []
     release(CHANGES[case], "22", folder)
+    if is_preloaded:
+        monkeypatch.delitem(IMPORT_LOG._package_imported_at, "job_code")
     with refused():
         of_caller.require_same()
 

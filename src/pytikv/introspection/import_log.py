@@ -97,14 +97,8 @@ class ImportLog:
         return None
 
     def is_reinstalled(self, name: str, path: str) -> bool:
-        """Tell whether the file of an installed module has changed since the log saw the import of its package."""
-        imported_at = self._package_imported_at.get(name.partition(".")[0])
-        if imported_at is None or not is_installed(path):
-            return False
-        try:
-            return self._changed_at(os.stat(path)) >= imported_at
-        except OSError:
-            return True
+        """Tell whether a module is installed, and its file may have changed since its import."""
+        return is_installed(path) and self.get(name, path) is None
 
     def _changed_at(self, status: os.stat_result) -> float:
         """Return when the contents of a file have last changed."""
