@@ -330,7 +330,7 @@ class History:
                 if earlier.migration == migration.name and not set(earlier.tables).isdisjoint(step.tables):
                     _check_pair(migration, earlier, step)
             self._steps.append(step.placed(migration.name, self.schemas))
-            self._apply(step)
+            self._apply(self._steps[-1])
         except SchemaError as error:
             raise SchemaError(f"{migration.name} cannot {step}: {error}") from None
         return self._steps[-1]

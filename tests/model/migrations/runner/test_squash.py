@@ -1,5 +1,7 @@
 """One file replaces the first files of a folder, in new stores and in old ones."""
 
+import contextlib
+
 import pytest
 
 from pytikv.backup import backup, restore
@@ -52,6 +54,18 @@ def schemas_of_new_store(folder, new_place, tables, prefix=b""):
     with new_place().connect() as db:
         folder.apply(db)
         return [(one, list(one.fields), list(one.indexes)) for one in (stored_schema(db, t, prefix) for t in tables)]
+
+
+def test_later_files_are_checked_without_what_they_learned_from_the_replaced_ones(folder):
+    wide, narrow = 'AlterField("user", "x", Literal["a", "b"])', 'AlterField("user", "x", Literal["b"])'
+    steps = [f'{narrow}, SetMissing("user", "x", "b")', wide, narrow, 'DropField("user", "x")']
+    head = "from typing import Literal"
+    folder.write(1, USER % "").write(2, 'AddField("user", "x", Literal["a", "b"], missing="a")', code=head)
+    for number, after in enumerate(steps, 3):
+        folder.write(number, "", after, head)
+    with contextlib.suppress(SchemaError):
+        folder.squash("0004_step")
+    assert len(load(folder.folder)) >= 3
 
 
 def test_old_stores_go_on_and_can_roll_back(shop, db, new_place):
