@@ -256,6 +256,18 @@ def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch, ca
         of_caller.require_same()
 
 
+def test_a_new_installation_is_noticed_after_the_source_was_read(tmp_path):
+    path = tmp_path / "site-packages" / "shop.py"
+    path.parent.mkdir()
+    path.write_text("")
+    log = ImportLog()
+    log._package_imported_at["shop"] = path.stat().st_ctime + 1
+    assert log.get("shop", str(path))
+    assert not log.is_reinstalled("shop", str(path))
+    log._package_imported_at["shop"] = path.stat().st_ctime - 1
+    assert log.is_reinstalled("shop", str(path))
+
+
 def test_a_value_of_a_migration_file_gets_advice_that_a_backfill_can_follow(tmp_path, monkeypatch):
     source = ModuleSource(str(tmp_path / "0002.py"), b"import os\nX = os.environ['TENANT']" + USES_X.encode())
     monkeypatch.setitem(sys.modules, source.name, None)

@@ -89,16 +89,21 @@ class ImportLog:
             return known
         with contextlib.suppress(OSError), open(path, "rb") as file:
             source, status = file.read(), os.fstat(file.fileno())
-            earliest = self._package_imported_at.get(name.partition(".")[0], self._process_began_at)
-            # The file has not changed since the earliest moment at which it can have been imported.
-            if self._changed_at(status) < earliest:
+            if self._is_older_than_import(name, status):
                 known = self._imported[name] = Imported(path, source)
                 return known
         return None
 
     def is_reinstalled(self, name: str, path: str) -> bool:
         """Tell whether a module is installed, and its file may have changed since its import."""
-        return is_installed(path) and self.get(name, path) is None
+        with contextlib.suppress(OSError):
+            return is_installed(path) and not self._is_older_than_import(name, os.stat(path))
+        return True
+
+    def _is_older_than_import(self, name: str, status: os.stat_result) -> bool:
+        """Tell whether a file has not changed since the earliest moment at which its module can have been imported."""
+        earliest = self._package_imported_at.get(name.partition(".")[0], self._process_began_at)
+        return self._changed_at(status) < earliest
 
     def _changed_at(self, status: os.stat_result) -> float:
         """Return when the contents of a file have last changed."""
