@@ -185,7 +185,7 @@ class Session:
                 call = await self._compare_warm_and_cold(call)
 
     async def _compare_warm_and_cold(self, call: Call) -> Call | None:
-        """Like `_compare_one`. A table without its caches must give the same answer, cursor or error."""
+        """Like `_compare_one`. A table without its caches must be right too, and give the same cursor or error."""
         following = await self._compare_one(call, self._db)
         warm = self.history[-1][1]
         with contextlib.ExitStack() as cold:
@@ -194,10 +194,9 @@ class Session:
                 cold.enter_context(mock.patch.object(self.program.names[table.name].queries.planner, "_compiled", {}))
             await self._compare_one(call, self._db)
         answer = self.history[-1][1]
-        # Without an order, the index that won last time decides which rows come first. The truth has judged those.
-        is_definite = any(word in call.source for word in ("page(", "order_by"))
+        # The truth has judged the rows of both answers, and their order if they have one. It knows no cursors or texts.
         is_refused = isinstance(warm, Refusal) or isinstance(answer, Refusal)
-        if (is_definite or is_refused) and repr(warm) != repr(answer):
+        if ("page(" in call.source or is_refused) and repr(warm) != repr(answer):
             raise Disagreement(f"with empty caches the answer differs from {warm!r}")
         self.counts["also with empty caches"] += 1
         return following
