@@ -28,9 +28,7 @@ def _wanted(draw: Draw, table: Table, field: str, is_write: bool) -> tuple[str, 
         forms[f"Prefix({low[:2]!r})"] = lambda value: value is not None and value.startswith(low[:2])
     # A pair of texts is refused, because it looks like a choice of two values. So is a pair of integers in a write.
     closed = [] if isinstance(low, str) or (is_write and isinstance(low, int)) else [(low, high)] * 2
-    # A write is refused if none of its conditions can exclude a row.
-    unbounded = [] if is_write else [(None, None)]
-    bounds = draw.choice([(low, None), (None, high), *unbounded, *closed])
+    bounds = draw.choice([(low, None), (None, high), (None, None), *closed])
     forms[repr(bounds)] = lambda value: _is_within(value, *bounds)
     return draw.choice(list(forms.items()))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 from collections.abc import Callable
 from types import SimpleNamespace
 
@@ -106,11 +107,19 @@ def job(draw: Draw, table: Table, db: Database) -> Call:
     for _ in range(5):
         query, source, change = draw.choice([_update_in_steps, _update_in_steps, _delete_in_steps])(draw, table)
         if _succeeds_in_any_order(db, query, change):
-            return Call(f"changed_by({source})", lambda db: len(change(db, query.rows(db))))  # noqa: B023 (it returns)
+            return Call(f"changed_by({source})", functools.partial(_changed_rows, query, source, change))
     return writes.put(draw, table)
 
 
 _Change = Callable[[Database, list[Row]], list[Row]]
+
+
+def _changed_rows(query: Query, source: str, change: _Change, db: Database) -> int:
+    rows = query.rows(db)
+    # `update_where` and `delete_where` refuse conditions that are true by their form.
+    if "_where(" in source and len(rows) == len(db.rows(query.table)):
+        db.tolerated.update(["RowError"] if "could exclude a row" in repr(db.answer) else [])
+    return len(change(db, rows))
 
 
 def _succeeds_in_any_order(db: Database, query: Query, change: _Change) -> bool:
