@@ -110,6 +110,14 @@ def test_a_row_whose_missing_value_is_excluded_counts_although_none_is_allowed(f
         folder.apply(strict_db)
 
 
+def test_a_narrower_type_waits_for_a_backfill_that_may_write_what_it_excludes(shop, db):
+    shop.write(2, "", BACKFILL, 'def add_one(row): return {"credit": -1}')
+    narrow = 'AlterField("user", "credit", Annotated[int, Limits(ge=0)])'
+    shop.write(3, "", narrow, "from typing import Annotated\nstopped = True")
+    with pytest.raises(SchemaError, match="0003_step cannot be applied, because 0002_step has yet to backfill"):
+        shop.apply(db)
+
+
 def test_a_later_file_that_undoes_the_change_needs_no_stop(folder, strict_db):
     old, *_ = change(folder, strict_db, "required")
     put(old, strict_db, {"x": None})
@@ -291,7 +299,7 @@ def test_a_wider_type_without_none_keeps_the_missing_value(folder, strict_db, is
 def test_a_narrower_type_without_the_option_waits_for_the_backfill_that_its_rows_need(shop, db):
     shop.write(2, 'AddField("user", "x", int | None)').deploy(db)
     shop.write(3, "", 'Backfill("user", fill)', "def fill(row): return {'x': 1}")
-    with pytest.raises(SchemaError, match=r"0004_step cannot be applied.*a Backfill in an earlier release"):
+    with pytest.raises(SchemaError, match="0004_step cannot be applied, because 0003_step has yet to backfill"):
         shop.write(4, "", 'AlterField("user", "x", int)').apply(db)
     shop.release(3).deploy(db)
     assert len(shop.write(5, "", BACKFILL, RAISE).deploy(db)) == 2

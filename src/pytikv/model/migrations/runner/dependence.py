@@ -85,7 +85,8 @@ def _needs(later: Task, waiting: Task) -> bool:
     if not shares_table:
         return False
     if waiting.is_data:
-        return not later.is_after or later.is_drop
+        # The function may yet write values that the release with a narrower type cannot read.
+        return not later.is_after or later.is_drop or bool(later.step.narrowed_field)
     # One file would go straight to the later option, and delete no rows on the way.
     if waiting.loss and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
         return True
