@@ -13,29 +13,31 @@ from tests.model.select.chains import all_pages, in_order
 @dataclasses.dataclass
 class Ticket:
     id: int
-    state: str
+    state: str | None
     day: int
     weight: Any = 1
 
 
 STATES = ["new", "open"]
+WITH_NONE = [*STATES, None]
 CASES = {
     "by a field": (Index("state", "day"), ["day"]),
     "by the key": (Index("state"), []),
     "from the end": (Index("state", "day"), [Desc("day"), Desc("id")]),
     "with ties": (Index("state", "day"), [Desc("day")]),
     "unique": (Index("state", "day", "id", unique=True), [Desc("day"), Desc("id")]),
+    "unique, from the start": (Index("state", Desc("day"), Desc("id"), unique=True), [Desc("day"), Desc("id")]),
 }
 
 
 @pytest.mark.long(after=2)
 @pytest.mark.parametrize(("index", "order"), CASES.values(), ids=CASES)
-@pytest.mark.parametrize(("before", "after"), list(itertools.permutations(STATES)))
+@pytest.mark.parametrize(("before", "after"), list(itertools.permutations(WITH_NONE, 2)))
 def test_a_row_that_moves_to_another_value_of_a_list_is_not_repeated(db, new_prefix, index, order, before, after):
     tickets = Table("ticket", Ticket, key="id", index=[index], prefix=new_prefix())
     rows = [Ticket(id, before, id // 2) for id in range(5)]
     tickets.put_many(db, rows)
-    query = tickets.select(tickets.c.state.in_(STATES)).order_by(*order).values("id").limit(2)
+    query = tickets.select(tickets.c.state.in_(WITH_NONE)).order_by(*order).values("id").limit(2)
 
     found, cursor = [], ""
     while cursor is not None:

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from pytikv.errors import InvalidArgument
+from pytikv.model.errors import RowError
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.subqueries import Results, Use
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape, Ties
@@ -284,8 +285,8 @@ class QueryPlan:
             return group[0].start < position if self.reverse else group[0].end > position
 
         at = 0 if self.ignored else bisect.bisect_left(self.spans, True, key=is_left)
-        used, ignored = self.rank(position)
         is_one_row = bool(self.ignored) and self._order_has_key()
+        used, ignored = self.rank(self._past_its_row(position) if is_one_row else position)
         reached = []
         for span in self.spans[at] if at < len(self.spans) else ():
             cut = self.ignored.get(span.start, 0)
@@ -295,6 +296,18 @@ class QueryPlan:
                 reached.append(rest)
         later = self.spans[at + 1 :]
         return [reached, *later] if reached else later
+
+    def _past_its_row(self, position: bytes) -> bytes:
+        """Return a position behind both forms of a unique entry: one with None ends in the row's key, others do not."""
+        assert self.index is not None
+        if not self.index.is_unique or self.layout.schema.is_text:
+            return position
+        try:
+            size = self.layout.encoding.leading_size(self.index, position, len(self.index.parts))
+        except RowError:
+            # A position from another path's cursor has an open end, and so is behind both already.
+            return position
+        return position[:size] if self.reverse else position[:size] + b"\xff"
 
     def _order_has_key(self) -> bool:
         """Tell whether the order includes the row's key, so that entries with equal sort bytes belong to one row."""
