@@ -47,6 +47,19 @@ def test_a_row_that_moves_to_another_value_of_a_list_is_not_repeated(db, new_pre
     assert found == [row.id for row in in_order(rows, order)]
 
 
+def test_a_page_follows_a_row_whose_value_has_left_the_subquery(db, new_prefix):
+    index = Index("state", "day", Desc("id"), unique=True)
+    tickets = Table("ticket", Ticket, key="id", index=[index], prefix=new_prefix())
+    wanted = Table("wanted", Ticket, key="id", prefix=new_prefix())
+    wanted.put_many(db, [Ticket(id, state, 0) for id, state in enumerate(["done", *STATES])])
+    tickets.put_many(db, [Ticket(id, state, id) for id, state in enumerate(["new", "done", "open", "new"])])
+    states = wanted.select().allow_scan().values("state")
+    query = tickets.select(tickets.c.state.in_(states)).order_by("day", Desc("id")).values("id").limit(2)
+    first, cursor = query.page(db)
+    wanted.delete(db, 0)
+    assert first + query.page(db, cursor)[0] == [0, 1, 2, 3]
+
+
 def test_rows_with_one_value_in_two_ranges_of_a_unique_index_are_both_returned(db, new_prefix):
     tickets = Table("ticket", Ticket, key=("state", "id"), unique=[("state", "day")], prefix=new_prefix())
     tickets.put_many(db, [Ticket(1, state, 7) for state in STATES])

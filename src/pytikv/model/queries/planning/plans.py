@@ -285,8 +285,10 @@ class QueryPlan:
             return group[0].start < position if self.reverse else group[0].end > position
 
         at = 0 if self.ignored else bisect.bisect_left(self.spans, True, key=is_left)
+        used, ignored = self.rank(position)
         is_one_row = bool(self.ignored) and self._order_has_key()
-        used, ignored = self.rank(self._past_its_row(position) if is_one_row else position)
+        if is_one_row:
+            used = self._past_its_row(position)[len(ignored) :]
         reached = []
         for span in self.spans[at] if at < len(self.spans) else ():
             cut = self.ignored.get(span.start, 0)
@@ -305,7 +307,7 @@ class QueryPlan:
         try:
             size = self.layout.encoding.leading_size(self.index, position, len(self.index.parts))
         except RowError:
-            # A position from another path's cursor has an open end, and so is behind both already.
+            # A cursor from another path may lack a part. Its position then has an open end, which is behind both.
             return position
         return position[:size] if self.reverse else position[:size] + b"\xff"
 
