@@ -195,8 +195,13 @@ class Session:
             await self._compare_one(call, self._db)
         answer = self.history[-1][1]
         # The truth has judged the rows of both answers, and their order if they have one. It knows no cursors or texts.
-        is_refused = isinstance(warm, Refusal) or isinstance(answer, Refusal)
-        if ("page(" in call.source or is_refused) and repr(warm) != repr(answer):
+        if isinstance(warm, Refusal) and isinstance(answer, Refusal):
+            # Without an order, another row may be the first whose property fails.
+            is_same = warm.message.partition(" computed for ")[0] == answer.message.partition(" computed for ")[0]
+        else:
+            is_definite = "page(" in call.source or isinstance(warm, Refusal) or isinstance(answer, Refusal)
+            is_same = not is_definite or repr(warm) == repr(answer)
+        if not is_same:
             raise Disagreement(f"with empty caches the answer differs from {warm!r}")
         self.counts["also with empty caches"] += 1
         return following
