@@ -117,8 +117,9 @@ _Change = Callable[[Database, list[Row]], list[Row]]
 def _changed_rows(query: Query, source: str, change: _Change, db: Database) -> int:
     rows = query.rows(db)
     # `update_where` and `delete_where` refuse conditions that are true by their form.
-    if "_where(" in source and len(rows) == len(db.rows(query.table)):
-        db.tolerated.update(["RowError"] if "could exclude a row" in repr(db.answer) else [])
+    matches_all = len(rows) == len(db.rows(query.table))
+    if "_where(" in source and matches_all and "could exclude a row" in repr(db.answer):
+        db.tolerated.add("RowError")
     return len(change(db, rows))
 
 

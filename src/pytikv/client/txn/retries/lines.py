@@ -18,7 +18,10 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
 LOCKING_TURNS: Final = 5
-"""With fewer, a line wastes more attempts on a rival. With more, a rival that takes no locks gets in more seldom."""
+"""A line stops locking after so many holders have met no rival, so that writers without locks get a chance.
+
+A smaller number wastes more attempts on a rival's commits.
+"""
 _rank_of: Final = operator.attrgetter("rank")
 
 
@@ -111,11 +114,11 @@ class Lines:
         return line is not None and line.holder.is_committing
 
     def contested(self, keys: Iterable[bytes]) -> list[bytes]:
-        """Return those of some keys whose holders lock at once."""
+        """Return the keys whose next holders take locks without losing first."""
         return [key for key in keys if (line := self.by_key.get(key)) is not None and line.locking_turns]
 
     def note_contest(self, key: bytes, *, has_met_commit: bool) -> None:
-        """Note whether a holder has met the commit of another client at a key, by a loss or by its lock."""
+        """Note whether another client has committed a key during a holder's attempt or its wait for the lock."""
         if (line := self.by_key.get(key)) is not None:
             line.locking_turns = LOCKING_TURNS if has_met_commit else max(0, line.locking_turns - 1)
 

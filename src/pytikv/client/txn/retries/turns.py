@@ -5,7 +5,7 @@
 2. After a conflict, a call needs the keys that its last two attempts both wrote, and those that it only reads and has
    lost at twice. It waits until these, and the key of the conflict, are free in its client.
 3. A call that loses in its turn has a rival elsewhere. Its next attempt locks its keys at the stores
-   (`writes.retry_locks`), and so do the holders of that line, until some in a row have met no rival.
+   (`writes.retry_locks`), and so do the next holders of that line, until `LOCKING_TURNS` of them meet no rival.
 
 Turns change only the order of attempts, so a lost turn costs a conflict and nothing else. `docs/decisions/0020` has the
 reasons.

@@ -89,7 +89,7 @@ class RetryLocks:
 
     @property
     def has_met_commit(self) -> bool:
-        """Whether the key of `queue` was written during the wait for it."""
+        """Whether another transaction wrote the first key while `queue` waited for its lock."""
         return self._locks is not None and self._locks.for_update_ts > self._locks.id
 
     async def _wait_for(self, locks: HeldKeys, key: bytes) -> None:

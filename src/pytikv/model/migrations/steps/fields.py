@@ -190,7 +190,7 @@ class AlterField(FieldStep):
     replaced: Type
     """The type before it, likewise."""
     kept_missing: tuple[Any, ...] = ()
-    """The missing value that the field has before and after it, likewise."""
+    """The field's missing value, if this step keeps it. It is set when the step is `placed`."""
 
     def __init__(self, table: str, name: str, type: object, *, may_be_absent: bool = False) -> None:
         super().__init__(table, name)
