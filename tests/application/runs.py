@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from pytikv import AsyncTransactionClient
+from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.late_requests import LateRequests
 from pytikv.tools.simulation.nemesis import Action, Nemesis
@@ -132,6 +133,7 @@ class _AppRun(TxnRun):
     def __init__(self, seed: int, focus: Focus) -> None:
         draw = Draw(seed, "world", focus)
         self._mains: dict[str, Main] = {}
+        self._readers: list[Visibility] = []
         self._has_faults = has_faults(draw)
         self.app = Application(seed, b"app%d/" % seed, CONFLICTS + OUTAGES if self._has_faults else CONFLICTS, focus)
         # With tiny pages a query takes hundreds of round trips, which must fit into its timeout.
@@ -146,6 +148,18 @@ class _AppRun(TxnRun):
         if not self._has_faults:
             options = {"api_version": options["api_version"], "timeout": PATIENT_S}
         return options | {"strict": True}
+
+    async def connect(self, rt: SimRuntime, **options: Any) -> AsyncTransactionClient:
+        db = await super().connect(rt, **options)
+        reader = Visibility.of(db._backend)
+        self._readers.append(reader)
+        # The collection here does not wait until readers know its safe point, but faults can stall a transaction.
+        reader.tell = self._tell_all_readers
+        return db
+
+    def _tell_all_readers(self, safe_point: int) -> None:
+        for reader in self._readers:
+            Visibility.tell(reader, safe_point)
 
     async def _main(self) -> None:
         try:
