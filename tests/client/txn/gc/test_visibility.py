@@ -6,7 +6,8 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.backend.interface import GcState
-from pytikv.client.txn.gc.visibility import Visibility
+from pytikv.client.txn.gc.visibility import NOTICE_S, Visibility
+from pytikv.types import Timestamp
 from tests.support.scripted_store import store, world
 
 __all__ = ["store", "world"]
@@ -43,6 +44,24 @@ def test_without_pd_only_young_timestamps_are_read_once_the_safe_point_is_stale(
                 await visibility.ensure(ts, deadline)
         with pytest.raises(pytikv.SnapshotTooOld):
             await visibility.ensure(4, deadline)
+
+    world.run(body())
+
+
+@pytest.mark.parametrize("has_read_before", [False, True])
+def test_a_reader_asks_again_after_its_machine_was_suspended(world, store, has_read_before):
+    async def body():
+        visibility, deadline, read_ts = Visibility.of(store), store.rt.now() + 200, store.now_ts()
+        store.rt.clock_skew = Timestamp(read_ts).physical_ms / 1000 - store.rt.time()
+        if has_read_before:
+            await visibility.refresh(deadline)
+        # Only the wall clock counts that time.
+        store.rt.clock_skew += NOTICE_S
+        store.safe_points = GcState(read_ts + 1, read_ts + 1)
+        assert not visibility.allows(read_ts)
+        with pytest.raises(pytikv.SnapshotTooOld):
+            await visibility.ensure(read_ts, deadline)
+        assert visibility.allows(read_ts + 1)
 
     world.run(body())
 

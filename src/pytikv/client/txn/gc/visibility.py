@@ -8,6 +8,9 @@ The safe point is refreshed in the background, at most every `REFRESH_S`, and on
 value may be up to `STALE_S` old. Then a reader asks PD itself, unless its timestamp is at most `YOUNG_S` old by PD's
 time. Therefore a collector publishes the transaction safe point and waits for `NOTICE_S` before versions are removed.
 
+The monotonic clock stands still while a machine is suspended. So the wall clock must agree that these ages are small.
+If it is wrong, a reader only asks PD sooner.
+
 Source of the periods: client-go tikv/kv.go, tikv/safepoint.go.
 """
 
@@ -48,6 +51,7 @@ class Visibility:
         self._refreshing = False
         self._refresh_at = float("-inf")
         self._stale_at = float("-inf")
+        self._stale_at_wall = float("-inf")
         self.safe_point = 0
         """The transaction safe point at the last refresh."""
         self._known_since = float("-inf")
@@ -62,16 +66,26 @@ class Visibility:
         now = self._rt.now()
         if now >= self._refresh_at:
             self._refresh_soon(now)
-        return read_ts >= self.safe_point and now < self._stale_at
+        return read_ts >= self.safe_point and self._is_fresh(now)
+
+    def _is_fresh(self, now: float) -> bool:
+        return now < self._stale_at and self._rt.time() < self._stale_at_wall
+
+    async def _is_young(self, read_ts: int, deadline: float) -> bool:
+        read_ms = Timestamp(read_ts).physical_ms
+        # After a suspension, the cached timestamp is older than it seems.
+        if self._rt.time() - read_ms / 1000 >= STALE_S:
+            return False
+        newest = await self._backend.low_resolution_timestamp(YOUNG_S, deadline)
+        return Timestamp(newest).physical_ms - read_ms < YOUNG_S * 1000
 
     async def ensure(self, read_ts: int, deadline: float) -> None:
         """Raise SnapshotTooOld if `read_ts` is below the safe point. May ask PD, and raise its errors."""
         if read_ts == MAX_TIMESTAMP:
             # The latest versions are never collected.
             return
-        if read_ts >= self.safe_point and self._rt.now() >= self._stale_at:
-            newest = await self._backend.low_resolution_timestamp(YOUNG_S, deadline)
-            if Timestamp(newest).physical_ms - Timestamp(read_ts).physical_ms < YOUNG_S * 1000:
+        if read_ts >= self.safe_point and not self._is_fresh(self._rt.now()):
+            if await self._is_young(read_ts, deadline):
                 return
             await self.refresh(deadline)
         if read_ts < self.safe_point:
@@ -98,11 +112,12 @@ class Visibility:
 
     async def _load(self, deadline: float) -> None:
         # The response may be as old as the request.
-        asked_at = self._rt.now()
+        asked_at, asked_at_wall = self._rt.now(), self._rt.time()
         self.tell((await self._backend.gc_state(deadline)).txn_safe_point)
         with self._lock:
             self._refresh_at = asked_at + REFRESH_S
             self._stale_at = asked_at + STALE_S
+            self._stale_at_wall = asked_at_wall + STALE_S
 
     def _refresh_soon(self, now: float) -> None:
         with self._lock:
