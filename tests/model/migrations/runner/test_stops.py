@@ -110,12 +110,16 @@ def test_a_row_whose_missing_value_is_excluded_counts_although_none_is_allowed(f
         folder.apply(strict_db)
 
 
-def test_a_narrower_type_waits_for_a_backfill_that_may_write_what_it_excludes(shop, db):
-    shop.write(2, "", BACKFILL, 'def add_one(row): return {"credit": -1}')
-    narrow = 'AlterField("user", "credit", Annotated[int, Limits(ge=0)])'
-    shop.write(3, "", narrow, "from typing import Annotated\nstopped = True")
+@pytest.mark.parametrize("stop", ["", "stopped = True"])
+@pytest.mark.parametrize("bounds", [[0], [0, -1], [0, 1], [1, 0, -1], [0, -1, 1, -2]])
+def test_a_narrower_type_waits_for_a_backfill_that_may_write_what_it_excludes(shop, db, bounds, stop):
+    shop.write(2, "", BACKFILL, 'def add_one(row): return {"credit": -9}')
+    for number, bound in enumerate(bounds, 3):
+        narrow = f'AlterField("user", "credit", Annotated[int, Limits(ge={bound - 5})])'
+        shop.write(number, "", narrow, f"from typing import Annotated\n{stop if number == 3 else ''}")
     with pytest.raises(SchemaError, match="0003_step cannot be applied, because 0002_step has yet to backfill"):
         shop.apply(db)
+    shop.release(2).apply(db)
 
 
 def test_a_later_file_that_undoes_the_change_needs_no_stop(folder, strict_db):

@@ -32,11 +32,17 @@ from pytikv.model.schemas.schema import StoredSchema
 def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collection[int]) -> Iterator[tuple[Task, int]]:
     """Yield steps that wait for `finish`, each with a file among `opening` that `apply` must not bring meanwhile."""
     waiting = [task for task in due if task.is_after and task.file < max(opening, default=0)]
+    narrowings = _pending_narrowings(folder, state) if waiting else []
     for task in waiting:
         files = [later.file for later in due if later.file > task.file and _needs(later, task)]
         files += _functions_on_parents(state, due, task)
-        for one in (task, *_narrowings_left_to(folder, state, task)):
+        # A task checks the rows in place of the narrower types that it replaces.
+        replaced = [one for one in narrowings if folder.canceller_of(one) == task]
+        for one in (task, *replaced):
             files += [file for file in folder.files_that_await(one) if file > task.file]
+        if task.is_data:
+            # The function may yet write values that the release with a narrower type cannot read.
+            files += [one.file for one in narrowings if one.file > task.file and one.place in task.places]
         if task.is_data or task.kind is Kind.END_ADOPTION:
             # An empty file marks a release that relies on all before it.
             files += [file for file in range(task.file + 1, len(folder.names)) if folder.migrations[file].is_empty]
@@ -85,8 +91,7 @@ def _needs(later: Task, waiting: Task) -> bool:
     if not shares_table:
         return False
     if waiting.is_data:
-        # The function may yet write values that the release with a narrower type cannot read.
-        return not later.is_after or later.is_drop or bool(later.step.narrowed_field)
+        return not later.is_after or later.is_drop
     # One file would go straight to the later option, and delete no rows on the way.
     if waiting.loss and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
         return True
@@ -110,10 +115,9 @@ def _functions_on_parents(state: State, due: Sequence[Task], task: Task) -> list
     return [later.file for later in functions if any(place.name in parents for place in later.places)]
 
 
-def _narrowings_left_to(folder: Folder, state: State, task: Task) -> list[Task]:
-    """Return the narrower types that the store skips, because a later task checks the rows in their place."""
-    pending = [one for one in folder.tasks if one.step and one.step.narrowed_field and state.is_pending(one)]
-    return [one for one in pending if folder.canceller_of(one) == task]
+def _pending_narrowings(folder: Folder, state: State) -> list[Task]:
+    """Return the narrower types that the store has not finished, also those that it skips for a later step."""
+    return [one for one in folder.tasks if one.step and one.step.narrowed_field and state.is_pending(one)]
 
 
 def _parents_of(step: MigrationStep) -> list[str]:

@@ -44,13 +44,12 @@ async def refuse_without_stop(db: AsyncTransactionClient, folder: Folder, state:
     """Raise SchemaError if a file that is not applied yet needs a stop in this store. Writes nothing."""
     for file in range(state.folder.initial, len(folder.names)):
         migration = folder.migrations[file]
-        if _is_applied_to_all(folder, state, file):
+        if not migration.is_stopped or _is_applied_to_all(folder, state, file):
             continue
-        if not any(step.narrowed_field for step in migration.steps):
-            if migration.is_stopped:
-                await _refuse_any_row(db, folder, state, file)
-        elif migration.is_stopped or _follows_function(folder, state, file):
+        if any(step.narrowed_field for step in migration.steps):
             await _refuse_unreadable(db, folder, state, file, pace)
+        else:
+            await _refuse_any_row(db, folder, state, file)
 
 
 def _is_applied_to_all(folder: Folder, state: State, file: int) -> bool:
@@ -58,14 +57,6 @@ def _is_applied_to_all(folder: Folder, state: State, file: int) -> bool:
     behind = {place for place, record in state.records.items() if record.position.applied <= file}
     own = (task for task in folder.tasks if task.file == file) if behind else ()
     return state.is_applied(folder, file) and all(behind.isdisjoint(task.places) for task in own)
-
-
-def _follows_function(folder: Folder, state: State, file: int) -> bool:
-    """The files of pytikv 0.5 have no `stopped`, but that version let none pass a function that prepares its rows."""
-    narrowed = {task.place for task in due_narrowings(folder, state, [file])}
-    return any(
-        task.is_data and task.is_after and narrowed & set(task.places) for task in pending_tasks(folder, state, file)
-    )
 
 
 async def _refuse_any_row(db: AsyncTransactionClient, folder: Folder, state: State, file: int) -> None:
