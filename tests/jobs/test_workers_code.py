@@ -241,6 +241,22 @@ def test_other_import_hooks_may_call_the_log_with_keywords():
     assert IMPORT_LOG.find_spec(fullname="json", path=None, target=None) is None
 
 
+@pytest.mark.parametrize("link", ["current", "current/site-packages", "current/site-packages/job_code.py"])
+@pytest.mark.parametrize("before_log_s", [10, -10])
+def test_a_new_link_to_older_files_counts_as_a_new_installation(tmp_path, link, before_log_s):
+    path, link = tmp_path / "current/site-packages/job_code.py", tmp_path / link
+    path.parent.mkdir(parents=True)
+    path.write_text("X = 1")
+    link.symlink_to(link.rename(tmp_path / "earlier"))
+    # The files are an hour older than the process. An entrypoint may make the link before the log begins.
+    log, linked_at = ImportLog(), link.lstat().st_ctime
+    os.utime(path, (linked_at - 3600, linked_at - 3600))
+    log._changed_at = lambda status: status.st_mtime
+    log._process_began_at, log._began_at = linked_at - 20, linked_at + before_log_s
+    assert log.is_reinstalled("job_code", str(path)) == (before_log_s < 0)
+    assert (log.get("job_code", str(path)) is None) == (before_log_s < 0)
+
+
 @pytest.mark.parametrize("is_preloaded", [False, True])
 @pytest.mark.parametrize("case", ["constant", "class constant"])
 def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch, case, is_preloaded):

@@ -47,6 +47,16 @@ def _age_of_process_s() -> float | None:
     return None if psutil is None else time.time() - float(psutil.Process().create_time())
 
 
+def _linked_at(path: str) -> float:
+    """Return when the newest symbolic link on a path was made, or 0."""
+    newest = 0.0
+    while path != (parent := os.path.dirname(path)):
+        if os.path.islink(path):
+            newest = max(newest, os.lstat(path).st_ctime)
+        path = parent
+    return newest
+
+
 class ImportLog:
     """The sources of the modules that this process has imported."""
 
@@ -89,7 +99,7 @@ class ImportLog:
             return known
         with contextlib.suppress(OSError), open(path, "rb") as file:
             source, status = file.read(), os.fstat(file.fileno())
-            if self._is_older_than_import(name, status):
+            if self._is_older_than_import(name, path, status):
                 known = self._imported[name] = Imported(path, source)
                 return known
         return None
@@ -97,13 +107,15 @@ class ImportLog:
     def is_reinstalled(self, name: str, path: str) -> bool:
         """Tell whether a module is installed, and its file may have changed since its import."""
         with contextlib.suppress(OSError):
-            return is_installed(path) and not self._is_older_than_import(name, os.stat(path))
+            return is_installed(path) and not self._is_older_than_import(name, path, os.stat(path))
         return True
 
-    def _is_older_than_import(self, name: str, status: os.stat_result) -> bool:
+    def _is_older_than_import(self, name: str, path: str, status: os.stat_result) -> bool:
         """Tell whether a file has not changed since the earliest moment at which its module can have been imported."""
         earliest = self._package_imported_at.get(name.partition(".")[0], self._process_began_at)
-        return self._changed_at(status) < earliest
+        # A rollback can point a link at older files. But an entrypoint may make a link and then `exec` this program.
+        is_relinked = _linked_at(path) >= max(earliest, self._began_at)
+        return self._changed_at(status) < earliest and not is_relinked
 
     def _changed_at(self, status: os.stat_result) -> float:
         """Return when the contents of a file have last changed."""

@@ -213,7 +213,7 @@ class TxnRun(SimulatedRun):
             raise AssertionError(f"locks are left on {left}, although every key was locked and the client was closed")
 
     async def _collect_garbage(self, rt: SimRuntime, client: AsyncTransactionClient) -> None:
-        # All transactions are younger than _GC_LIFE_S.
+        # Readers need no notice, because the transactions of this workload are younger than _GC_LIFE_S.
         Visibility.of(client._backend).notice_s = 0.0
         while self.running:
             await rt.sleep(_GC_EVERY_S)
