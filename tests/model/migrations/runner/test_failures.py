@@ -108,6 +108,15 @@ def test_nobody_reads_a_table_that_is_half_dropped(shop, db):
     assert shop.deploy(db) == ["drop the table order"]
 
 
+@pytest.mark.parametrize("stop", ["", "stopped = True"])
+def test_a_file_may_cancel_a_backfill_in_after_beside_a_narrower_type(shop, db, caplog, stop):
+    shop.write(2, "", BACKFILL, RAISE).apply(db)
+    after = 'Cancel("0002_step", "add_one"), AlterField("user", "credit", Annotated[int, Limits(ge=0)])'
+    shop.write(3, "", after, f"from typing import Annotated\n{stop}").deploy(db)
+    assert shop.states(db) == ["finished"] * 3
+    assert "interrupted" not in caplog.text
+
+
 def test_a_cancelled_backfill_leaves_no_job(shop, db):
     interrupt(shop.write(2, "", BACKFILL, RAISE).deploy, db)
     shop.write(3, 'Cancel("0002_step", "add_one")').deploy(db)
