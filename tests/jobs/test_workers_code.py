@@ -2,6 +2,7 @@
 
 import functools
 import importlib
+import math
 import multiprocessing
 import os
 import re
@@ -241,20 +242,28 @@ def test_other_import_hooks_may_call_the_log_with_keywords():
     assert IMPORT_LOG.find_spec(fullname="json", path=None, target=None) is None
 
 
-@pytest.mark.parametrize("link", ["current", "current/site-packages", "current/site-packages/job_code.py"])
-@pytest.mark.parametrize("before_log_s", [10, -10])
-def test_a_new_link_to_older_files_counts_as_a_new_installation(tmp_path, link, before_log_s):
-    path, link = tmp_path / "current/site-packages/job_code.py", tmp_path / link
-    path.parent.mkdir(parents=True)
-    path.write_text("X = 1")
-    link.symlink_to(link.rename(tmp_path / "earlier"))
-    # The files are an hour older than the process. An entrypoint may make the link before the log begins.
-    log, linked_at = ImportLog(), link.lstat().st_ctime
-    os.utime(path, (linked_at - 3600, linked_at - 3600))
-    log._changed_at = lambda status: status.st_mtime
-    log._process_began_at, log._began_at = linked_at - 20, linked_at + before_log_s
-    assert log.is_reinstalled("job_code", str(path)) == (before_log_s < 0)
-    assert (log.get("job_code", str(path)) is None) == (before_log_s < 0)
+@pytest.mark.parametrize("is_preloaded", [False, True])
+@pytest.mark.parametrize(("target", "is_other"), [("earlier", True), ("running", False)])
+def test_a_link_to_other_files_counts_as_a_new_installation(tmp_path, monkeypatch, is_preloaded, target, is_other):
+    for name in ("earlier", "running"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "job_code.py").write_text("X = 1")
+    link, log = tmp_path / "site-packages", ImportLog()
+    path = str(link / "job_code.py")
+    link.symlink_to("running")
+    monkeypatch.syspath_prepend(link)
+    monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
+    if is_preloaded:
+        monkeypatch.setitem(sys.modules, "job_code", types.SimpleNamespace(__file__=path))
+        log.start()
+    else:
+        log.find_spec("job_code")
+    # All files are older than the import.
+    log._package_imported_at["job_code"] = math.inf
+    link.unlink()
+    link.symlink_to(target)
+    assert log.is_reinstalled("job_code", path) == is_other
+    assert (log.get("job_code", path) is None) == is_other
 
 
 @pytest.mark.parametrize("is_preloaded", [False, True])

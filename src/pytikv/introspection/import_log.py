@@ -1,7 +1,7 @@
 """Remember what the files of the program's modules contained when they were imported. Python itself does not.
 
 A deployment may replace the files of a running process. The log is an entry of `sys.meta_path` that finds no module, so
-it changes no import. It leaves out Python's own modules, and notes only the time for an installed package.
+it changes no import. It leaves out Python's own modules, and reads no file of an installed package.
 """
 
 from __future__ import annotations
@@ -16,8 +16,9 @@ from collections.abc import Sequence
 from io import FileIO
 from typing import Final, NamedTuple
 
-# The program's tests may mock `time.time` and `open`, and must not see calls from an import.
+# The program's tests may mock `time.time`, `os.stat` and `open`, and must not see calls from an import.
 _wall_time: Final = time.time
+_stat: Final = os.stat
 _FILE_CLOCK_LAG_S: Final = 0.02
 """The times of files come from a coarse clock."""
 
@@ -47,30 +48,31 @@ def _age_of_process_s() -> float | None:
     return None if psutil is None else time.time() - float(psutil.Process().create_time())
 
 
-def _linked_at(path: str) -> float:
-    """Return when the newest symbolic link on a path was made, or 0."""
-    newest = 0.0
-    while path != (parent := os.path.dirname(path)):
-        if os.path.islink(path):
-            newest = max(newest, os.lstat(path).st_ctime)
-        path = parent
-    return newest
-
-
 class ImportLog:
     """The sources of the modules that this process has imported."""
 
     def __init__(self) -> None:
         self._imported: dict[str, Imported] = {}
         self._package_imported_at: dict[str, float] = {}
+        self._package_files: dict[str, tuple[str, os.stat_result]] = {}
+        """The path of each package's first file, and the file to which it led at the import."""
         self._serials = itertools.count(1)
         self._began_at = time.time()
         self._process_began_at = self._began_at - (_age_of_process_s() or 0)
 
     def start(self) -> None:
         """Log all later imports."""
-        if self not in sys.meta_path:
-            sys.meta_path.insert(0, self)
+        if self in sys.meta_path:
+            return
+        sys.meta_path.insert(0, self)
+        for name, module in list(sys.modules.items()):
+            if "." not in name and name not in sys.stdlib_module_names:
+                # An ordinary access would load a lazy module.
+                with contextlib.suppress(Exception):
+                    self._note_file(name, object.__getattribute__(module, "__file__"))
+
+    def _note_file(self, package: str, path: str) -> None:
+        self._package_files.setdefault(package, (path, _stat(path)))
 
     def find_spec(self, fullname: str, path: Sequence[str] | None = None, target: object = None) -> None:
         """Read the file that is about to be imported, and leave the import to the other finders."""
@@ -82,6 +84,8 @@ class ImportLog:
         # No failure of the log may break the import.
         with contextlib.suppress(Exception):
             spec = importlib.machinery.PathFinder.find_spec(fullname, path)
+            if spec and spec.origin and fullname == package:
+                self._note_file(package, spec.origin)
             if spec and spec.origin and spec.origin.endswith(".py") and not is_installed(spec.origin):
                 with FileIO(spec.origin) as file:
                     self.add(fullname, spec.origin, file.read())
@@ -99,7 +103,7 @@ class ImportLog:
             return known
         with contextlib.suppress(OSError), open(path, "rb") as file:
             source, status = file.read(), os.fstat(file.fileno())
-            if self._is_older_than_import(name, path, status):
+            if self._is_older_than_import(name, status):
                 known = self._imported[name] = Imported(path, source)
                 return known
         return None
@@ -107,15 +111,21 @@ class ImportLog:
     def is_reinstalled(self, name: str, path: str) -> bool:
         """Tell whether a module is installed, and its file may have changed since its import."""
         with contextlib.suppress(OSError):
-            return is_installed(path) and not self._is_older_than_import(name, path, os.stat(path))
+            return is_installed(path) and not self._is_older_than_import(name, os.stat(path))
         return True
 
-    def _is_older_than_import(self, name: str, path: str, status: os.stat_result) -> bool:
+    def _is_older_than_import(self, name: str, status: os.stat_result) -> bool:
         """Tell whether a file has not changed since the earliest moment at which its module can have been imported."""
-        earliest = self._package_imported_at.get(name.partition(".")[0], self._process_began_at)
-        # A rollback can point a link at older files. But an entrypoint may make a link and then `exec` this program.
-        is_relinked = _linked_at(path) >= max(earliest, self._began_at)
-        return self._changed_at(status) < earliest and not is_relinked
+        package = name.partition(".")[0]
+        earliest = self._package_imported_at.get(package, self._process_began_at)
+        return self._changed_at(status) < earliest and not self._is_exchanged(package)
+
+    def _is_exchanged(self, package: str) -> bool:
+        """Tell whether a package's path leads to another file. A rollback may bring back files that are older."""
+        with contextlib.suppress(KeyError, OSError):
+            path, imported = self._package_files[package]
+            return not os.path.samestat(imported, _stat(path))
+        return False
 
     def _changed_at(self, status: os.stat_result) -> float:
         """Return when the contents of a file have last changed."""
