@@ -9,6 +9,9 @@ import datetime
 import re
 import subprocess
 import sys
+import threading
+import time
+from unittest import mock
 
 import pytest
 import time_machine
@@ -210,3 +213,16 @@ def test_a_backup_is_made_and_restored(tmp_path, freeze):
         backup.backup(source, tmp_path / "saved")
         backup.restore(tmp_path / "saved", target)
         assert target.snapshot().get(b"k") == b"v"
+
+
+def test_a_transaction_does_not_call_a_mock_of_the_clock(new_place):
+    place, callers = new_place("served v2"), set()
+
+    def mocked(real=time.time):
+        # The server's threads need the time.
+        callers.add(threading.current_thread())
+        return real()
+
+    with pytikv.connect(place.url, **place.options) as db, mock.patch("time.time", mocked):
+        db.run(lambda txn: txn.put(b"k", txn.get(b"k") or b"v"))
+    assert threading.current_thread() not in callers

@@ -30,7 +30,7 @@ from pytikv.errors import ClientClosed, InvalidArgument
 from pytikv.introspection.unfinished_imports import is_imported
 from pytikv.rt import aio_timers
 from pytikv.rt.aio_timers import AioTimer, Alarms
-from pytikv.rt.clock import monotonic, wall_time
+from pytikv.rt.clock import monotonic, system_time, wall_time
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.interface import Extend, Future, Runtime, SharedFutureLike, StreamProtocol, WithoutLeases, wake
 from pytikv.rt.names import connect_to_name
@@ -134,6 +134,7 @@ class AioRuntime(WithoutLeases):
         self.rng = random.Random()
         self.now = monotonic
         self.time = wall_time
+        self.system_time = system_time
         # Replaced at the first use, which saves a call in each request.
         self.create_future: Callable[[], asyncio.Future[Any]] = self._create_first_future
         self.call_soon: Callable[[Callable[[], None]], object] = self._call_soon_first

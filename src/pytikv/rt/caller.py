@@ -37,7 +37,7 @@ from typing import Any, Final, NoReturn, TypeVar, cast
 
 from pytikv.errors import ClientClosed, InvalidArgument, TikvError
 from pytikv.introspection.frames import clear_own_frames, is_interrupt, may_be_sent
-from pytikv.rt.clock import monotonic, wall_time
+from pytikv.rt.clock import monotonic, system_time, wall_time
 from pytikv.rt.connecting import open_connection
 from pytikv.rt.forks import FORKED, in_child, is_same_process, notice_fork
 from pytikv.rt.housekeeper import BackgroundTask, Housekeeper, HousekeeperLoop, Rest, is_needed
@@ -260,6 +260,7 @@ class CallerRuntime:
         self.rng = random.Random()
         self.now = monotonic
         self.time = wall_time
+        self.system_time = system_time
         self.create_future: Callable[[], LoopFuture[Any]] = LoopFuture
         self.is_closed = False
         """Whether `run` raises ClientClosed. Running calls go on, except in a forked child."""

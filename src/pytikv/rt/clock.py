@@ -36,6 +36,9 @@ def wall_time() -> float:
     return time.time()
 
 
+system_time: Final = partial(time.time)
+"""Returns the Unix time past a test's mock of `time.time`. Unlike `monotonic`, it also runs during a suspension."""
+
 monotonic: Final = _running_clock()
 """Returns the seconds of the real `time.monotonic`."""
 

@@ -176,6 +176,10 @@ class Runtime(Protocol):
         """Return the wall clock's Unix time in seconds. It may jump."""
         ...
 
+    def system_time(self) -> float:
+        """Like `time`, but it calls no mock of the program's tests."""
+        ...
+
     def create_future(self) -> Future[Any]:
         """Return a new future of the current loop."""
         ...

@@ -107,6 +107,8 @@ class SimRuntime(Loop, WithoutLeases):
         now_s = _EPOCH_S + self.world.now + self.clock_skew
         return now_s - now_s % self.clock_step_s if self.clock_step_s else now_s
 
+    system_time = time
+
     def task(self, coroutine: Coroutine[Any, Any, T], *, name: str, context: Context | None = None) -> LoopTask[T]:
         """Start a task. Its ambient deadlines use this process's clock."""
         if self.dead:

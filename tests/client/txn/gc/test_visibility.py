@@ -66,6 +66,23 @@ def test_a_reader_asks_again_after_its_machine_was_suspended(world, store, has_r
     world.run(body())
 
 
+def test_an_answer_from_before_a_suspension_is_not_trusted(world, store):
+    async def body():
+        visibility, gc_state = Visibility.of(store), store.gc_state
+
+        async def answer_and_suspend(deadline):
+            state, store.gc_state = await gc_state(deadline), gc_state
+            store.rt.clock_skew += NOTICE_S
+            store.safe_points = GcState(6, 6)
+            return state
+
+        store.gc_state = answer_and_suspend
+        with pytest.raises(pytikv.SnapshotTooOld):
+            await visibility.ensure(5, store.rt.now() + 200)
+
+    world.run(body())
+
+
 def test_only_a_later_safe_point_restarts_the_wait_for_readers(world, store):
     async def body():
         visibility, began, ends = Visibility.of(store), store.rt.now(), []

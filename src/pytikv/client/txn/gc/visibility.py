@@ -9,7 +9,7 @@ value may be up to `STALE_S` old. Then a reader asks PD itself, unless its times
 time. Therefore a collector publishes the transaction safe point and waits for `NOTICE_S` before versions are removed.
 
 The monotonic clock stands still while a machine is suspended. So the wall clock must agree that these ages are small.
-If it is wrong, a reader only asks PD sooner.
+If it is ahead, a reader only asks PD sooner. A pause that stops both clocks goes unnoticed.
 
 Source of the periods: client-go tikv/kv.go, tikv/safepoint.go.
 """
@@ -69,12 +69,12 @@ class Visibility:
         return read_ts >= self.safe_point and self._is_fresh(now)
 
     def _is_fresh(self, now: float) -> bool:
-        return now < self._stale_at and self._rt.time() < self._stale_at_wall
+        return now < self._stale_at and self._rt.system_time() < self._stale_at_wall
 
     async def _is_young(self, read_ts: int, deadline: float) -> bool:
         read_ms = Timestamp(read_ts).physical_ms
         # After a suspension, the cached timestamp is older than it seems.
-        if self._rt.time() - read_ms / 1000 >= STALE_S:
+        if self._rt.system_time() - read_ms / 1000 >= STALE_S:
             return False
         newest = await self._backend.low_resolution_timestamp(YOUNG_S, deadline)
         return Timestamp(newest).physical_ms - read_ms < YOUNG_S * 1000
@@ -84,7 +84,8 @@ class Visibility:
         if read_ts == MAX_TIMESTAMP:
             # The latest versions are never collected.
             return
-        if read_ts >= self.safe_point and not self._is_fresh(self._rt.now()):
+        # A refresh that began before a suspension is already stale when it ends.
+        while read_ts >= self.safe_point and not self._is_fresh(self._rt.now()):
             if await self._is_young(read_ts, deadline):
                 return
             await self.refresh(deadline)
@@ -112,7 +113,7 @@ class Visibility:
 
     async def _load(self, deadline: float) -> None:
         # The response may be as old as the request.
-        asked_at, asked_at_wall = self._rt.now(), self._rt.time()
+        asked_at, asked_at_wall = self._rt.now(), self._rt.system_time()
         self.tell((await self._backend.gc_state(deadline)).txn_safe_point)
         with self._lock:
             self._refresh_at = asked_at + REFRESH_S
