@@ -226,3 +226,13 @@ def test_a_transaction_does_not_call_a_mock_of_the_clock(new_place):
     with pytikv.connect(place.url, **place.options) as db, mock.patch("time.time", mocked):
         db.run(lambda txn: txn.put(b"k", txn.get(b"k") or b"v"))
     assert threading.current_thread() not in callers
+
+
+def test_an_import_under_a_mock_of_the_clock_does_not_keep_the_mock():
+    program = (
+        "import time, unittest.mock\n"
+        "with unittest.mock.patch('time.time'):\n"
+        "    from pytikv.rt.clock import system_time\n"
+        "assert abs(system_time() - time.time()) < 3600"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True, cwd=ROOT, timeout=120)

@@ -10,6 +10,7 @@ variable: `monotonic`, or the virtual time of a simulation.
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -31,12 +32,19 @@ def _running_clock() -> Callable[[], float]:
     return partial(time.monotonic)
 
 
+def _system_clock() -> Callable[[], float]:
+    if sys.platform == "win32":
+        return partial(time.time)
+    # This module may be imported while `time.time` is a mock.
+    return partial(time.clock_gettime, time.CLOCK_REALTIME)
+
+
 def wall_time() -> float:
     """Return the Unix time. `time.time` is looked up at each call, because a freeze may begin or end at any moment."""
     return time.time()
 
 
-system_time: Final = partial(time.time)
+system_time: Final = _system_clock()
 """Returns the Unix time past a test's mock of `time.time`. Unlike `monotonic`, it also runs during a suspension."""
 
 monotonic: Final = _running_clock()
