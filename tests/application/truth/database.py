@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from tests.application.truth.answers import Refused
-from tests.application.truth.rules import HasParent, Rule, Rules, Stored, Unique, rules_of
+from tests.application.truth.rules import Excluded, HasParent, Rule, Rules, Stored, Unique, rules_of
 from tests.application.truth.schema import Index, Key, Reference, Row, Schema, Table, in_order, values_of
 
 PAIRS = "pairs"
@@ -118,6 +118,11 @@ class Database:
         if errors:
             raise Refused(*errors)
         return rows
+
+    def tolerate_types_of(self, table: Table, record: Row) -> None:
+        """A record must fit the stored types even if the call then stores nothing of it."""
+        rules = [rule for rule in self._rules.is_certain if isinstance(rule, Excluded)]
+        self.tolerated.update(rule.error for rule in rules if self._is_broken(rule, table, [record]))
 
     def write_pairs(self, pairs: dict[bytes, bytes | None]) -> None:
         self.stored = self.stored | {PAIRS: self.stored[PAIRS] | pairs}

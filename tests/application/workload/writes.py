@@ -305,6 +305,7 @@ def upsert(draw: Draw, table: Table) -> Call:
             raise Refused("RowError")
         else:
             old = db.by(table, index, values_of(row, index.fields))
+        db.tolerate_types_of(table, row)
         return db.update(table, [old], changes.of)[0] if old else db.insert(table, [row])[0]
 
     source = f"{table.name}.upsert(txn, {record(row)}, by={index and index.fields}, update={changes.source})"
