@@ -63,7 +63,7 @@ async def orphans_among(
         for row, record in records:
             if None not in (values := pick(record)):
                 wanted.append((target.row_key(target.encoded(values)), Orphan(row, link, values)))
-    parents = await snapshot.batch_get({key for key, _ in wanted}) if wanted else {}
+    parents = await snapshot.batch_get([key for key, _ in wanted]) if wanted else {}
     return [orphan for key, orphan in wanted if key not in parents]
 
 

@@ -40,7 +40,7 @@ class Ticket:
     is_committing = False
     has_met_others = False
     held: Collection[bytes] = ()
-    """The keys that it may be holding."""
+    """The keys that it may be holding. A set would pass them on in another order in each process."""
     waits_at: bytes | None = None
     alarm: SharedFuture[None] | None = None
     """Set when it has become the first of its line, or its wait is over."""
@@ -85,7 +85,7 @@ class Lines:
                     break
             if busy is None or insists:
                 # The ticket learns of its keys first, so that Ctrl-C loses none.
-                ticket.held = {*ticket.held, *keys} if ticket.held else keys
+                ticket.held = dict.fromkeys([*ticket.held, *keys]) if ticket.held else keys
                 for key in keys:
                     if key not in by_key:
                         by_key[key] = Line(ticket, now)
@@ -95,7 +95,7 @@ class Lines:
         """Hold a key if it is free, or else stand in its line until `waits_at` is None again."""
         with self.mutex:
             ticket.rank = ticket.rank or next(self._ranks)
-            ticket.held = {*ticket.held, key}
+            ticket.held = dict.fromkeys([*ticket.held, key])
             line = self.by_key.setdefault(key, Line(ticket, now))
             if line.holder is ticket:
                 line.since = now

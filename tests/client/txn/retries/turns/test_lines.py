@@ -103,3 +103,18 @@ def test_ranges_with_a_common_border_share_their_anchor():
 def test_long_ranges_have_short_anchors_of_their_own():
     anchors = {anchor_of(b"k" * 7000 + last, b"") for last in (b"a", b"b")}
     assert [len(anchor) < 300 for anchor in anchors] == [True, True]
+
+
+def test_keys_are_passed_on_in_the_order_of_their_taking():
+    """A simulation could otherwise not be replayed, because the order of a set differs between processes."""
+    lines, holder, keys, woken = Lines(), Ticket(), [b"%d" % n for n in range(20)], []
+    lines.take(holder, keys[:5], 0, insists=False)
+    lines.take(holder, keys[5:10], 0, insists=False)
+    for key in keys[10:]:
+        lines.join(holder, key, 0)
+    for key in keys:
+        waiter = Ticket()
+        waiter.wake = lambda key=key: woken.append(key)
+        lines.join(waiter, key, 0)
+    lines.leave(holder, 0)
+    assert woken == keys
