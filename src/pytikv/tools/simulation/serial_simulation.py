@@ -179,7 +179,7 @@ class TurnLocks:
     def __init__(self, on_taken: Callable[[TurnLocks, kvrpcpb.PessimisticLockRequest], None]) -> None:
         self._on_taken = on_taken
         self.keys: set[bytes] = set()
-        """The encoded keys that retries have asked for."""
+        """The encoded keys that the client has asked to lock."""
         self.held: set[int] = set()
         """The ids that have locks, and have not begun to release or to commit them."""
 
@@ -192,10 +192,11 @@ class TurnLocks:
             return await proceed(rpc)
 
         request = kvrpcpb.PessimisticLockRequest.FromString(rpc.request)
+        # The probe of a commit that has withdrawn may leave an expired lock on an anchor too.
+        self.keys.update(mutation.key for mutation in request.mutations)
         # The locks of pessimistic transactions have other TTLs.
         if not request.check_existence or not TTL_MS <= request.lock_ttl < MANAGED_TTL_MS:
             return await proceed(rpc)
-        self.keys.update(mutation.key for mutation in request.mutations)
         answer = await proceed(rpc)
         response = kvrpcpb.PessimisticLockResponse.FromString(answer)
         if not response.errors and not response.HasField("region_error"):
