@@ -55,7 +55,7 @@ class ImportLog:
         self._imported: dict[str, Imported] = {}
         self._package_imported_at: dict[str, float] = {}
         self._package_files: dict[str, tuple[str, os.stat_result]] = {}
-        """The path of each package's first file, and the file to which it led at the import."""
+        """The path of each package's first file, and that file's status at the time of the import."""
         self._serials = itertools.count(1)
         self._began_at = time.time()
         self._process_began_at = self._began_at - (_age_of_process_s() or 0)

@@ -45,7 +45,7 @@ def wall_time() -> float:
 
 
 system_time: Final = _system_clock()
-"""Returns the Unix time past a test's mock of `time.time`. Unlike `monotonic`, it also runs during a suspension."""
+"""Returns the Unix time, even while a test mocks `time.time`. Unlike `monotonic`, it runs during a suspension."""
 
 monotonic: Final = _running_clock()
 """Returns the seconds of the real `time.monotonic`."""

@@ -177,7 +177,7 @@ class Runtime(Protocol):
         ...
 
     def system_time(self) -> float:
-        """Like `time`, but it calls no mock of the program's tests."""
+        """Return the system's Unix time in seconds, even while a test mocks `time.time`."""
         ...
 
     def create_future(self) -> Future[Any]:

@@ -120,7 +120,7 @@ class Database:
         return rows
 
     def tolerate_types_of(self, table: Table, record: Row) -> None:
-        """A record must fit the stored types even if the call then stores nothing of it."""
+        """Allow a call to refuse a record that does not fit the stored types, even if it would not store the record."""
         rules = [rule for rule in self._rules.is_certain if isinstance(rule, Excluded)]
         self.tolerated.update(rule.error for rule in rules if self._is_broken(rule, table, [record]))
 

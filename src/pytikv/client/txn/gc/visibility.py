@@ -8,8 +8,9 @@ The safe point is refreshed in the background, at most every `REFRESH_S`, and on
 value may be up to `STALE_S` old. Then a reader asks PD itself, unless its timestamp is at most `YOUNG_S` old by PD's
 time. Therefore a collector publishes the transaction safe point and waits for `NOTICE_S` before versions are removed.
 
-The monotonic clock stands still while a machine is suspended. So the wall clock must agree that these ages are small.
-If it is ahead, a reader only asks PD sooner. A pause that stops both clocks goes unnoticed.
+The monotonic clock stands still while a machine is suspended. So a reader also checks the age of the safe point and of
+its timestamp against the wall clock. A wall clock that is ahead only makes the reader ask PD sooner. A pause that stops
+both clocks goes unnoticed.
 
 Source of the periods: client-go tikv/kv.go, tikv/safepoint.go.
 """

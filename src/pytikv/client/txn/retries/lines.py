@@ -18,7 +18,7 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
 LOCKING_TURNS: Final = 5
-"""A line stops locking after so many holders have met no rival, so that writers without locks get a chance.
+"""A line stops locking after this many turns without a rival, so that writers without locks get a chance.
 
 A smaller number wastes more attempts on a rival's commits.
 """
@@ -40,7 +40,7 @@ class Ticket:
     is_committing = False
     has_met_others = False
     held: Collection[bytes] = ()
-    """The keys that it may be holding. A set would pass them on in another order in each process."""
+    """The keys that it may be holding. They are ordered, so that a simulation can be replayed."""
     waits_at: bytes | None = None
     alarm: SharedFuture[None] | None = None
     """Set when it has become the first of its line, or its wait is over."""

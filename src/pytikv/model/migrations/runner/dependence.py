@@ -116,7 +116,7 @@ def _functions_on_parents(state: State, due: Sequence[Task], task: Task) -> list
 
 
 def _pending_narrowings(folder: Folder, state: State) -> list[Task]:
-    """Return the narrower types that the store has not finished, also those that it skips for a later step."""
+    """Return the unfinished steps that narrow a type, including those that a later step replaces."""
     return [one for one in folder.tasks if one.step and one.step.narrowed_field and state.is_pending(one)]
 
 

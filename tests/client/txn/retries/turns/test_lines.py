@@ -106,7 +106,7 @@ def test_long_ranges_have_short_anchors_of_their_own():
 
 
 def test_keys_are_passed_on_in_the_order_of_their_taking():
-    """A simulation could otherwise not be replayed, because the order of a set differs between processes."""
+    """A simulation needs a fixed order for its replay, and the order of a set differs between processes."""
     lines, holder, keys, woken = Lines(), Ticket(), [b"%d" % n for n in range(20)], []
     lines.take(holder, keys[:5], 0, insists=False)
     lines.take(holder, keys[5:10], 0, insists=False)
