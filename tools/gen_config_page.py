@@ -11,7 +11,6 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 import pytikv
 from pytikv.introspection.docstrings import field_docstrings
 from pytikv.settings.explain import GROUPS, first_sentence
-from pytikv.settings.strictness import IMPLIED_OPTIONS
 
 HEAD = """\
 <!-- `make generate` writes this page from the fields of the classes that it names. Do not edit it. -->
@@ -20,12 +19,7 @@ HEAD = """\
 [Connect and configure](../howto/connect.md) explains where options can be given. `pytikv config show` prints those of a
 client with their present values. Names may have dashes instead of underscores, and times may have units, as in
 `rpc-timeout=5s`. In a TOML file, an option with fields is a table, such as `[tls]` or `[retry.kinds.tikvServerBusy]`.
-
-Four defaults depend on how you connect. `pytikv.connect` passes `strict=True`, which only a keyword can override,
-whereas `RawClient.connect`, `TransactionClient.connect` and the command line do not.
 """
-
-OF_CONNECT = {"strict": True, **IMPLIED_OPTIONS}
 
 SUMMARIZED = ("ClientConfig", "TxnOptions", "ReadOptions")
 """Of these classes the page has the first sentence of each option, and the whole text only of the most used."""
@@ -89,10 +83,7 @@ def row(owner: str, option: dataclasses.Field[Any], meaning: str, hint: Any) -> 
         allowed = re.sub(r",? such as .*", "", allowed)
     if allowed not in OBVIOUS:
         meaning += f" {shortened(allowed)}"
-    shown = f"`{default!r}`"
-    if owner != "ReadOptions" and option.name in OF_CONNECT:
-        shown = f"`{OF_CONNECT[option.name]!r}` with `pytikv.connect`, otherwise {shown}"
-    cells = [f"`{option.name}`", shown, meaning.replace("``", "`")]
+    cells = [f"`{option.name}`", f"`{default!r}`", meaning.replace("``", "`")]
     return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
 
 

@@ -135,7 +135,7 @@ def real_binaries(_real_stores: RealStores | None) -> str | None:
 
 @pytest.fixture
 def db(new_place: NewPlace) -> Iterator[pytikv.TransactionClient]:
-    """A blocking client of an empty store. It is not strict, so new tests of tables use `strict_db`."""
+    """A blocking client of an empty store."""
     with new_place().connect() as client:
         yield client
 

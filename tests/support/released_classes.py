@@ -1,4 +1,4 @@
-"""Classes of the samples in `tests/strict`. The samples have fingerprints of their code, so do not change them."""
+"""Classes of the samples in `tests/model/inferred`, which have fingerprints of this code. Do not change them."""
 
 import dataclasses
 import datetime

@@ -28,7 +28,6 @@ from pytikv.rt.tls import TLS
 from pytikv.settings import kinds, places, policies
 from pytikv.settings.addresses import Addresses, addresses_kind
 from pytikv.settings.kinds import Labels
-from pytikv.settings.strictness import IMPLIED_OPTIONS, implied_options
 
 ReplicaRead = Literal["leader", "follower", "mixed", "prefer_leader", "closest", "learner"]
 Priority = Literal["low", "normal", "high"]
@@ -63,18 +62,9 @@ _INTERCEPTORS: Final = kinds.Kind(_INTERCEPTOR.allowed, _read_interceptors)
 _PROVIDER: Final = kinds.function("a callable that returns the user token")
 
 
-class _RemembersGiven(kinds.Checked):
-    """Has the one attribute of `ClientConfig` that is no option."""
-
-    __slots__ = ("_given",)
-
-    _given: frozenset[str]
-    """Those of `IMPLIED_OPTIONS` that were given explicitly, so that `strict` does not change them."""
-
-
 @loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True, repr=False)
-class ClientConfig(_RemembersGiven):
+class ClientConfig(kinds.Checked):
     """All options of a client. Each is a keyword of `connect`, a parameter of the URL and a key of the TOML file.
 
     Raises `ConfigError` for a value of the wrong type or out of range.
@@ -176,13 +166,13 @@ class ClientConfig(_RemembersGiven):
     """Labels of the stores to prefer for replica reads, such as `{"zone": "z1"}`. In a URL or the environment, write
     `zone=z1,host=h2`."""
 
-    retry_lost_writes: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="raw"))
+    retry_lost_writes: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="raw"))
     """Whether a raw put, a raw delete or any range deletion is resent if its response is lost. The write may then take
     effect twice, and overwrite a value that another client wrote in between. If False, the call instead raises an error
     with the outcome UNDETERMINED, which means that the write may or may not have happened. A write that `forwarding`
     has sent through another store is never sent again, and always raises that error if its response is lost."""
 
-    atomic: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="raw"))
+    atomic: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="raw"))
     """Whether raw puts and deletes are safe to mix with compare_and_swap on the same keys. If True, the store runs the
     writes to a key one after another (TiKV's `for_cas`), which is slower."""
 
@@ -304,16 +294,15 @@ class ClientConfig(_RemembersGiven):
     server's certificate must contain the advertised name."""
 
     isolation: DefaultIsolation = field(
-        default="SI", metadata=kinds.kind(kinds.choice(*get_args(DefaultIsolation)), view="all")
+        default="serializable", metadata=kinds.kind(kinds.choice(*get_args(DefaultIsolation)), view="all")
     )
     """Default isolation level of transactions. It applies to `begin`, `run` and `attempts`, and to the `update` and
     `delete` of a query that you call with the client instead of a transaction. A write of a single row with the client,
     such as `table.put(db, record)`, is serializable at either level."""
 
-    strict: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="all"))
-    """Whether the client raises an error in cases where a client that is not strict gives a warning and may go on with
-    wrong data. Recommended for new programs. It implies `isolation="serializable"`, `atomic=True` and
-    `retry_lost_writes=False`, unless you set these options yourself."""
+    strict: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="all"))
+    """Whether the few checks that can misjudge a correct program raise errors. If False, they give warnings, and the
+    call continues. All other checks always raise."""
 
     disk_full: DefaultDiskFull = field(
         default="not_allowed", metadata=kinds.kind(kinds.choice("not_allowed", "almost_full"), view="all")
@@ -329,27 +318,12 @@ class ClientConfig(_RemembersGiven):
         return f"ClientConfig({', '.join(changed)})"
 
     def replace(self, **options: Any) -> ClientConfig:
-        """Return a copy with `options` changed. Raises ConfigError for an unknown or invalid option.
-
-        The options that `strict` implies change with it, unless they are given now or were given before.
-        """
+        """Return a copy with `options` changed. Raises ConfigError for an unknown or invalid option."""
         known = frozenset(_schema().checks)
         for name in options:
             if name not in known:
                 raise ConfigError(f"unknown option {name!r} in the options{kinds.instead_of(name, known)}")
-        given = self._given_options() | (options.keys() & IMPLIED_OPTIONS.keys())
-        if "strict" in options:
-            options |= implied_options(kinds.boolean("strict", options["strict"]), given, _defaults())
-        changed = dataclasses.replace(self, **options)
-        object.__setattr__(changed, "_given", given)
-        return changed
-
-    def _given_options(self) -> frozenset[str]:
-        if hasattr(self, "_given"):
-            return self._given
-        # In a configuration that was constructed or unpickled, only the values tell.
-        usual = implied_options(self.strict, (), _defaults())
-        return frozenset(name for name, value in usual.items() if getattr(self, name) != value)
+        return dataclasses.replace(self, **options)
 
 
 @functools.cache
@@ -386,8 +360,8 @@ def check_config(config: ClientConfig) -> ClientConfig:
 class GatheredConfig(NamedTuple):
     """A configuration and the sources of its values.
 
-    `sources` maps options, and fields of tables (`tls.ca`), to ``argument``, ``URL query``, ``environment PYTIKV_X``,
-    ``file PATH:LINE`` or ``implied by strict``. Other options have their defaults.
+    `sources` maps options, and fields of tables (`tls.ca`), to ``argument``, ``URL query``, ``environment PYTIKV_X``
+    or ``file PATH:LINE``. Other options have their defaults.
     """
 
     config: ClientConfig
@@ -415,8 +389,7 @@ def gather_config(
         found.insert(0, places.from_file(schema, path))
     place = places.merged(schema, found)
     config = ClientConfig().replace(**places.checked(schema, place))
-    implied = dict.fromkeys(IMPLIED_OPTIONS if config.strict else (), "implied by strict")
-    return GatheredConfig(config, {**implied, **places.sources(place)})
+    return GatheredConfig(config, places.sources(place))
 
 
 @functools.cache

@@ -17,24 +17,12 @@ from __future__ import annotations
 import enum
 import logging
 import warnings
-from collections.abc import Callable, Collection, Mapping
-from types import MappingProxyType
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final
 
 from pytikv.introspection.frames import level_of_program
 
 logger: Final = logging.getLogger("pytikv")
-
-IMPLIED_OPTIONS: Final[Mapping[str, Any]] = MappingProxyType(
-    {"isolation": "serializable", "atomic": True, "retry_lost_writes": False}
-)
-"""The values that a strict client has for the options that were not given."""
-
-
-def implied_options(strict: bool, given: Collection[str], defaults: object) -> dict[str, Any]:
-    """Return the values of the options that follow `strict`. `defaults` has those of other clients as attributes."""
-    open_names = [name for name in IMPLIED_OPTIONS if name not in given]
-    return {name: IMPLIED_OPTIONS[name] if strict else getattr(defaults, name) for name in open_names}
 
 
 class Signal(enum.Enum):
@@ -128,10 +116,8 @@ def report(
     said = str(error) if text is None else text
     if show is not None:
         show(said)
-    elif hazard.signal is Signal.WARNING:
-        warnings.warn(said, category, stacklevel=stacklevel + 1)
-    elif hazard.signal is Signal.LOG:
-        log.warning("%s", error if text is None else text, stacklevel=2)
+    else:
+        warnings.warn(said, category, stacklevel=level_of_program())
 
 
 def warn_caller(text: str) -> None:

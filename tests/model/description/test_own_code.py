@@ -16,7 +16,7 @@ from pytikv.model import apply, plan
 from pytikv.model.description.stored_form import digest_of
 from pytikv.model.inferred.description.fingerprints import fingerprint
 from pytikv.tools.cli.table.modules import find_table
-from tests.strict.changed_tables import assert_refused, db, running
+from tests.model.inferred.changed_tables import assert_refused, db, running
 from tests.support.releases import environment_of
 
 __all__ = ["db"]

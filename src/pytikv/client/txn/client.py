@@ -34,7 +34,6 @@ from pytikv.errors import ClientClosed, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, view_options
-from pytikv.settings.strictness import warn_caller
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 if TYPE_CHECKING:
@@ -110,17 +109,9 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
         batch_concurrency, sync, isolation, strict, disk_full.
 
-        `service_class` is an alternative to `timeout`. `strict=False` warns if it also ends serializable isolation, so
-        pass `isolation` with it. Raises ConfigError.
+        `service_class` is an alternative to `timeout`. Raises ConfigError.
         """
-        view = self._view({"timeout": timeout, "replica_read": replica_read, "priority": priority, **options})
-        is_weaker = self._backend.config.isolation == "serializable" and view._backend.config.isolation == "SI"
-        if is_weaker and options.get("isolation") is None:
-            warn_caller(
-                "with_options(strict=False) also changes the isolation from serializable to SI, which allows write "
-                'skew: add isolation="serializable" to keep it, or isolation="SI" if you mean that'
-            )
-        return view
+        return self._view({"timeout": timeout, "replica_read": replica_read, "priority": priority, **options})
 
     def begin(self, pessimistic: bool = False, **options: Unpack[TransactionOptions]) -> AsyncTransaction:
         """Return a transaction.

@@ -14,9 +14,9 @@ from pytikv import model
 from pytikv.model import Index, Ref, SchemaError, Table, columns
 from pytikv.model.catalog import leases
 from tests.jobs.counting import stored_jobs
+from tests.model.inferred.changed_tables import table
 from tests.model.managed import stores
 from tests.model.migrations.runner.shop import ORDER, USER, User, fill, pairs, users
-from tests.strict.changed_tables import table
 from tests.support import earlier_release, released_classes, released_items, released_rows, unconverted_rows
 from tests.support.frozen import opened
 from tests.support.paths import ROOT

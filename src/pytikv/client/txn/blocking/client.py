@@ -89,8 +89,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
         batch_concurrency, sync, isolation, strict, disk_full.
 
-        `service_class` is an alternative to `timeout`. `strict=False` warns if it also ends serializable isolation, so
-        pass `isolation` with it. Raises ConfigError.
+        `service_class` is an alternative to `timeout`. Raises ConfigError.
         """
         return type(self)(
             self._core.with_options(timeout=timeout, replica_read=replica_read, priority=priority, **options), self._rt

@@ -11,7 +11,7 @@ import pytest
 
 from pytikv import InvalidArgument
 from pytikv.model import Index, SchemaError, Table, Upgrade, accept, apply
-from tests.strict.changed_tables import assert_refused, db, record, running, table
+from tests.model.inferred.changed_tables import assert_refused, db, record, running, table
 
 __all__ = ["db"]
 

@@ -1,6 +1,6 @@
 """The reviews, releases and references that version 0.3.0 has stored keep their meaning.
 
-`python -m tests.strict.test_released_sample` printed `released_sample.json` with that version. Do not renew it.
+`python -m tests.model.inferred.test_released_sample` printed `released_sample.json` with that version. Do not renew it.
 """
 
 import datetime

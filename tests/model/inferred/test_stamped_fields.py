@@ -4,7 +4,7 @@ import pytest
 
 from pytikv.model import SchemaError, Table, plan
 from tests.model.description.sources import load
-from tests.strict.changed_tables import db
+from tests.model.inferred.changed_tables import db
 
 __all__ = ["db"]
 

@@ -7,7 +7,7 @@ import pytest
 
 from pytikv.model import SchemaError, accept, apply, plan
 from pytikv.model.catalog import leases
-from tests.strict.changed_tables import restart, running, table
+from tests.model.inferred.changed_tables import restart, running, table
 from tests.support.releases import environment_of
 
 pytestmark = [pytest.mark.long, pytest.mark.process]

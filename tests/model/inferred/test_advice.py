@@ -6,7 +6,7 @@ import pytest
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Ref, SchemaError, Table, accept, apply, plan
 from pytikv.model.storage import registry
-from tests.strict.changed_tables import assert_refused, db, record, running, table
+from tests.model.inferred.changed_tables import assert_refused, db, record, running, table
 
 __all__ = ["db"]
 

@@ -1,7 +1,7 @@
 """The facts and reviews that version 0.4.0 has stored in a table's catalog and description keep their meaning.
 
-`python -m tests.strict.test_released_facts` wrote `samples-0.4.0` with that version. Do not renew the samples. Each
-one comes from the function `write_NAME`.
+`python -m tests.model.inferred.test_released_facts` wrote `samples-0.4.0` with that version. Do not renew the
+samples. Each one comes from the function `write_NAME`.
 """
 
 import pytest
@@ -9,7 +9,7 @@ import pytest
 from pytikv.backup import backup, restore
 from pytikv.model import accept, apply, plan
 from pytikv.model.catalog import leases
-from tests.strict.changed_tables import assert_refused, running, table
+from tests.model.inferred.changed_tables import assert_refused, running, table
 from tests.support.frozen import freeze, opened
 from tests.support.released_classes import Checked, Lowered
 from tests.support.sample_paths import FACTS_0_4

@@ -19,7 +19,7 @@ from pytikv.model import RowError, SchemaError, accept, apply, plan
 from pytikv.model.inferred.description import fingerprints, releases
 from pytikv.model.inferred.rows.stored_values import StoredValues
 from tests.model.description.sources import load
-from tests.strict.changed_tables import assert_refused, db, restart, running, table
+from tests.model.inferred.changed_tables import assert_refused, db, restart, running, table
 from tests.support.releases import environment_of
 from tests.support.table_parts import codec_of, row_key_of
 

@@ -13,7 +13,7 @@ import pytikv
 from pytikv.model import Index, SchemaError, Table, Upgrade, accept, apply, plan
 from pytikv.model.inferred.description import fingerprints, releases
 from pytikv.model.inferred.rules import rules_of
-from tests.strict.changed_tables import again, aged, assert_refused, db, restart, running, table
+from tests.model.inferred.changed_tables import again, aged, assert_refused, db, restart, running, table
 from tests.support.command_line import run, url
 from tests.support.table_parts import catalog_of
 

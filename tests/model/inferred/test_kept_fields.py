@@ -7,7 +7,7 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import Table, accept, apply, bulk, plan
-from tests.strict.changed_tables import again, db, record, running, table
+from tests.model.inferred.changed_tables import again, db, record, running, table
 from tests.support.cases import each_value
 from tests.support.table_parts import row_key_of
 

@@ -6,7 +6,7 @@ import pytest
 
 from pytikv.model import SchemaError, accept, apply, plan
 from tests.model.description.sources import load
-from tests.strict.changed_tables import db, running
+from tests.model.inferred.changed_tables import db, running
 
 __all__ = ["db"]
 

@@ -12,7 +12,7 @@ import pytest
 from pytikv.backup import backup, restore
 from pytikv.model import RowError, SchemaError, apply, plan
 from pytikv.model.catalog import leases
-from tests.strict.changed_tables import db, restart, table
+from tests.model.inferred.changed_tables import db, restart, table
 
 __all__ = ["db"]
 

@@ -9,7 +9,7 @@ from typing import Literal
 import pytest
 
 from pytikv.model import Index, Ref, RowError, SchemaError, Table, Upgrade, accept, apply, plan
-from tests.strict.changed_tables import aged, assert_refused, db, record, running, table
+from tests.model.inferred.changed_tables import aged, assert_refused, db, record, running, table
 
 __all__ = ["db"]
 

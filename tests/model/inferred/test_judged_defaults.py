@@ -12,7 +12,7 @@ import pydantic
 import pytest
 
 from pytikv.model import SchemaError, Sequence, Table, accept, plan
-from tests.strict.changed_tables import assert_refused, db, record, running, table
+from tests.model.inferred.changed_tables import assert_refused, db, record, running, table
 
 __all__ = ["db"]
 

@@ -15,7 +15,7 @@ from pytikv.model import Index, Ref, RowError, SchemaError, StaleRow, Table, Uni
 from pytikv.model.bulk import load
 from pytikv.model.catalog import leases
 from pytikv.model.storage import registry
-from tests.strict.changed_tables import aged, assert_refused, db, record, restart, running, table
+from tests.model.inferred.changed_tables import aged, assert_refused, db, record, restart, running, table
 from tests.support.cases import each_pair, each_value
 from tests.support.table_parts import catalog_key_of
 
