@@ -15,8 +15,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pytikv._support.lazy import LazyNames
-from pytikv._support.moved import keep_former_paths
+from pytikv._support.lazy import LazyNames, advise_on_imports
 from pytikv._version import __version__
 from pytikv.calls.current import context, deadline
 from pytikv.calls.interceptors import Interceptor, Proceed, RpcInfo
@@ -214,7 +213,7 @@ _MODULES = frozenset(
 if not TYPE_CHECKING:
     __getattr__ = LazyNames(globals(), _LAZY, _MODULES).get
 
-keep_former_paths()
+advise_on_imports()
 redact_logs()
 
 

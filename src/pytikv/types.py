@@ -10,8 +10,6 @@ import datetime
 import enum
 from typing import Final, NamedTuple
 
-from pytikv._support.pickles import loads_older_pickles
-
 LOGICAL_BITS: Final = 18
 """Of a timestamp: the counter within a millisecond."""
 
@@ -162,7 +160,6 @@ class Region:
         return self.start_key <= key and (not self.end_key or key < self.end_key)
 
 
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class Store:
     """A TiKV process. `state` as metapb.StoreState: 0 Up, 1 Offline, 2 Tombstone."""

@@ -8,7 +8,6 @@ import datetime
 import functools
 import itertools
 import json
-import pickle
 import re
 
 import msgspec
@@ -17,7 +16,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from pytikv import InvalidArgument, Timestamp
-from pytikv.backup import BackupDamaged, BackupError, BackupInfo, Follow, Report, Unfinished
+from pytikv.backup import BackupDamaged, BackupError, Unfinished
 from pytikv.backup.markers import TRANSITIONS, Event, State, in_state, next_state, state_of
 from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.requests import RestoreRequest, Scope
@@ -233,15 +232,6 @@ def test_a_run_that_was_deleting_can_be_neither_continued_nor_finished():
     for event in (Event.TAKE_OVER, Event.FINISH, Event.FOLLOW):
         with pytest.raises(AssertionError, match="no transition"):
             next_state(in_state(MARKER, State.DELETING), event)
-
-
-@pytest.mark.parametrize(
-    ("value", "module"),
-    [(MARKER, "markers"), (ALL, "spans"), (Report(), "job"), (BackupInfo("f", "empty"), "listing")],
-)
-def test_pickles_name_the_modules_that_earlier_releases_have(value, module):
-    assert f"pytikv.backup.{module}\n".encode() in pickle.dumps(value, 2)
-    assert Follow.__module__ == "pytikv.backup.follow_options"
 
 
 @pytest.mark.long

@@ -138,7 +138,7 @@ def test_names_that_are_imported_late_can_be_reached():
     program = """
 import pytikv.model
 pytikv.model.regions.table_parts, pytikv.model.bulk.load, pytikv.model.export.export, pytikv.model.patterns.Lease
-pytikv.model.maintain.CheckReport
+pytikv.model.CheckReport
 from pytikv import *
 from pytikv.model import *
 assert set(pytikv.model.__all__) <= set(dir(pytikv.model))

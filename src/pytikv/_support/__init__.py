@@ -1,1 +1,1 @@
-"""Small helpers that all parts use. They concern Python itself and earlier releases, and know nothing of TiKV."""
+"""Small helpers that all parts use. They concern Python itself, and know nothing of TiKV."""

@@ -3,16 +3,33 @@
 from __future__ import annotations
 
 import importlib
+import sys
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 _OF_TABLES: Final = frozenset(("Desc", "Index", "Migrations", "Ref", "Sequence", "Table"))
 
 
-def advice_for_import(path: str) -> str:
+def _advice_for_import(path: str) -> str:
     """Say where a name is that programs look for in `pytikv`, as in `pytikv.Table`. Empty for other paths."""
     package, _, name = path.partition(".")
     return f"write from pytikv.model import {name}" if package == "pytikv" and name in _OF_TABLES else ""
+
+
+class _ImportAdvice:
+    """An import finder that finds nothing. It only explains why `from pytikv import Table` fails."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> None:
+        if advice := _advice_for_import(name):
+            raise ImportError(f"cannot import {name}: {advice}", name="pytikv")
+
+
+def advise_on_imports() -> None:
+    """Add the advice to the error of `from pytikv import Table`, which discards the text of an AttributeError.
+
+    Python asks the last finder only after it has found no file, so other imports cost nothing more.
+    """
+    sys.meta_path.append(_ImportAdvice())
 
 
 class LazyNames:
@@ -35,7 +52,7 @@ class LazyNames:
         if name in self._submodules:
             return importlib.import_module(f"{owner}.{name}")
         if name not in self._homes:
-            advice = advice_for_import(f"{owner}.{name}")
+            advice = _advice_for_import(f"{owner}.{name}")
             raise AttributeError(f"module {owner!r} has no attribute {name!r}" + (advice and f": {advice}"))
         module, _, attribute = self._homes[name].partition(":")
         value = self._namespace[name] = getattr(importlib.import_module(module), attribute or name)

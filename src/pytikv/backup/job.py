@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Executor, ThreadPoolExecutor, wait
 from typing import Any, Final, NamedTuple, TypeVar
 
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.backup.format.manifests import File
 from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.spans import Kind, Span
@@ -42,7 +41,6 @@ def warn(*warnings: str) -> None:
         logger.warning("%s", warning)
 
 
-@loads_older_pickles
 @dataclasses.dataclass(slots=True)
 class Report:
     """The progress and the result of `backup`, `verify`, `restore` and `copy`.

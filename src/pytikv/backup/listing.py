@@ -7,14 +7,12 @@ import datetime
 from collections.abc import Iterable
 from typing import Literal
 
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.backup.spans import Kind
 from pytikv.types import Timestamp
 
 State = Literal["complete", "empty", "damaged", "unfinished", "unreadable"]
 
 
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class BackupInfo:
     """A backup, as its manifest and the list of its files describe it. Its parts have not been read.

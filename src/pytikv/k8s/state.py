@@ -15,7 +15,6 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterator, Sequence
 
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.k8s.resource import Condition, Resource
 from pytikv.k8s.v1 import PdStatus, TidbCluster, TikvStatus
 from pytikv.k8s.v2 import Cluster, Group, PDGroup, TiKVGroup
@@ -32,7 +31,6 @@ class ComponentState:
         return f"{self.ready}/{self.wanted}"
 
 
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class ClusterState:
     """The state of a cluster at one moment."""

@@ -51,18 +51,14 @@ if TYPE_CHECKING:
     from pytikv.model.batch import multi_get
     from pytikv.model.grouped import Grouped
     from pytikv.model.has import Has
-    from pytikv.model.inferred.changes import deployment as deployment
     from pytikv.model.inferred.changes.deployment import Step, accept, apply, plan
     from pytikv.model.migrations.api import Migrations
     from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus
     from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.patterns.sweeper import Sweeper
     from pytikv.model.queries.language.aggregates import Aggregate, Avg, Count, Max, Min, Sum
-    from pytikv.model.upkeep import checks as _checks
     from pytikv.model.upkeep.checks import CheckReport, Problem
     from pytikv.model.watch.changes import RecordChange
-
-    maintain = _checks
 
 __all__ = [
     "Aggregate",
@@ -145,7 +141,7 @@ _LAZY = {
     "plan": "pytikv.model.inferred.changes.deployment",
 }
 """Names that few programs need. They are imported when they are first used."""
-_MODULES = frozenset({"batch", "bulk", "deployment", "export", "maintain", "migrations", "patterns", "regions"})
+_MODULES = frozenset({"batch", "bulk", "export", "migrations", "patterns", "regions"})
 
 # A type checker that saw `__getattr__` would accept every misspelt name.
 if not TYPE_CHECKING:

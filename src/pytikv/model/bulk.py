@@ -72,9 +72,6 @@ from pytikv.model.table import ReflectedTable, Table
 
 __all__ = ["LoadReport", "Refused", "load"]
 
-# Pickles name this module, in which every release finds the classes.
-LoadReport.__module__ = Refused.__module__ = __name__
-
 R = TypeVar("R")
 
 WAVE_BYTES: Final = 192 << 10  # on a cluster, two transactions for each of the eight that run at once

@@ -41,9 +41,6 @@ from pytikv.transfer.formats import output_format
 
 __all__ = ["ExportReport", "export"]
 
-# Pickles name this module, in which every release finds the class.
-ExportReport.__module__ = __name__
-
 CONCURRENCY: Final = 4
 
 

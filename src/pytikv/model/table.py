@@ -221,10 +221,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
 
     def __getstate__(self) -> dict[str, Any]:
         forget_decoders(self.cls)
-        state = {name: value for name, value in vars(self).items() if name not in _DERIVED}
-        # An earlier release can load a table that uses none of the newer options.
-        state["_options"] = {name: value for name, value in self._options.items() if value not in (None, {})}
-        return state
+        return {name: value for name, value in vars(self).items() if name not in _DERIVED}
 
     def _declaration_for_workers(self) -> tuple[str, str]:
         return f"table {self.name!r}", fields_digest(self.cls)

@@ -14,7 +14,6 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from pytikv._support.pickles import loads_older_pickles, state_with_new_fields
 from pytikv.observe import flame as charts
 from pytikv.observe.attribution import Part, Shares, Slot
 from pytikv.observe.text_table import Column, render
@@ -52,7 +51,6 @@ class StoreStats(_Stats):
     """The RPCs to one store or PD."""
 
 
-@loads_older_pickles
 @dataclasses.dataclass(slots=True)
 class Report:
     """How a block of code spent its time."""
@@ -71,9 +69,6 @@ class Report:
     """The checks with which serializable commits repeat their reads. Their time is a part of `txn_commit`."""
     read_conflicts: int = 0
     """The calls that raised ReadConflict. A pessimistic transaction may find one without a check."""
-
-    def __getstate__(self) -> object:
-        return state_with_new_fields(self, "checks", "read_conflicts")
 
     @property
     def parts(self) -> dict[Part, float]:

@@ -20,7 +20,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import Any, Final, Literal, NamedTuple, get_args
 
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.calls.interceptors import Interceptor
 from pytikv.calls.service_classes import Sla
 from pytikv.errors import ConfigError
@@ -62,7 +61,6 @@ _INTERCEPTORS: Final = kinds.Kind(_INTERCEPTOR.allowed, _read_interceptors)
 _PROVIDER: Final = kinds.function("a callable that returns the user token")
 
 
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class ClientConfig(kinds.Checked):
     """All options of a client. Each is a keyword of `connect`, a parameter of the URL and a key of the TOML file.

@@ -19,7 +19,6 @@ import urllib.parse
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal
 
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.codec.address import is_loopback_host, join_address
 from pytikv.errors import ConfigError, WrongType
 from pytikv.settings.kinds import boolean, is_secret
@@ -35,7 +34,6 @@ _PARAMETER = re.compile(r"(?<=[?&])([^=&]*)=([^&]*)")
 _NO_USER: Final = "a target must not contain a user name or password; use TLS certificates (ca, cert, key)"
 
 
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True, repr=False)
 class Target:
     """A parsed target.

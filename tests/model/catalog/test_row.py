@@ -10,7 +10,6 @@ from pytikv.model import Desc, Index, SchemaError
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import difference, widened
 from pytikv.model.catalog.row import CatalogRow, is_catalog
-from pytikv.model.inferred.description.facts import Facts
 from pytikv.model.inferred.description.memory import Memory
 from tests.model.description.built import choice, described, field, nested
 from tests.support.table_parts import catalog_of
@@ -37,14 +36,6 @@ def test_a_row_keeps_its_bytes_and_the_members_of_later_releases():
     memory = Memory.of(row)
     assert (memory.retired[""], memory.upgrades, row.work) == ({"a", "b"}, {1, 8}, {"build y": b"\0\xff"})
     assert json.loads(row_of().encode()).keys() == {"indexes", "since", "work", "rows", "forms"}
-
-
-def test_an_earlier_pickle_has_the_memory_and_the_facts_as_objects():
-    memory, facts = Memory(upgrades=frozenset({2, 1})), Facts(lacking=frozenset())
-    row = CatalogRow.__new__(CatalogRow)
-    row.__setstate__((None, {"indexes": {"x": "ready"}, "memory": memory, "facts": facts}))
-    assert (row.live(), Memory.of(row), Facts.of(row)) == (["x"], memory, facts)
-    assert (row.stored_memory, row.stored_facts) == ({"upgrades": [1, 2]}, {"lacking": []})
 
 
 def test_other_values_are_no_catalog_rows():

@@ -153,19 +153,6 @@ class CatalogRow:
             lock_out(held, self.lockout)
         return json.dumps(held, default=sorted).encode()
 
-    def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:
-        # Earlier versions pickled the attributes that they had.
-        CatalogRow.__init__(self, {}, {})
-        for name, value in state[1].items():
-            if name in ("memory", "facts"):
-                value.store_in(self)  # they kept these two as decoded objects
-            else:
-                setattr(self, name, value)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # A reflected table contains its row. In the stored form, earlier versions can load it too.
-        return CatalogRow.decode, (self.encode(),)
-
     @property
     def index_states(self) -> dict[str, str]:
         """Like `indexes`, without the version marks."""

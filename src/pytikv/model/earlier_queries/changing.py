@@ -24,7 +24,6 @@ import functools
 from collections.abc import Mapping
 from typing import Generic, NamedTuple, TypeVar
 
-from pytikv._support.moved import pickled_in
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -48,7 +47,6 @@ from pytikv.model.storage.walk import OnProgress, Progress, Steps
 R = TypeVar("R")
 
 
-@pickled_in("pytikv.model.queries.changing")
 class _Result(Progress):
     """The progress at the end of a call, which is false if no row has changed.
 

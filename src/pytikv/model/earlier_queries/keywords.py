@@ -24,7 +24,6 @@ from collections.abc import Collection, Iterable
 from typing import Final, TypeVar, cast
 
 from pytikv._support.dates import datetime
-from pytikv._support.moved import pickled_in
 from pytikv._support.typing import deprecated
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
@@ -41,7 +40,6 @@ R = TypeVar("R")
 _LISTS: Final = (list, set, frozenset)
 
 
-@pickled_in("pytikv.model.queries.keywords")
 @deprecated("Use select(table.c.field.startswith(text)).")
 class Prefix(KeywordForm):
     """The keyword form of `startswith`: `email=Prefix("a")` finds str or bytes that begin with this text.
@@ -61,7 +59,6 @@ class Prefix(KeywordForm):
         return f"Prefix({self.text!r})"
 
 
-@pickled_in("pytikv.model.queries.keywords")
 @deprecated("Use select(table.c.field != value), or ~ before a condition.")
 class Not(KeywordForm):
     """The keyword form of `~`: `status=Not("paid")` or `Not(["a", "b"])`.

@@ -10,7 +10,6 @@ from concurrent.futures import Executor
 from pathlib import Path
 from typing import Any, Final
 
-from pytikv._support.pickles import loads_older_pickles, state_with_new_fields
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
@@ -249,7 +248,6 @@ _CONTINUED: Final = (
 )
 
 
-@loads_older_pickles
 @dataclasses.dataclass(slots=True)
 class ExportReport:
     """The result of an export. It is updated during the export.
@@ -271,9 +269,6 @@ class ExportReport:
     files: list[Path] = dataclasses.field(default_factory=list)
     formulas: int = 0
     notes: list[str] = dataclasses.field(default_factory=list)
-
-    def __getstate__(self) -> object:
-        return state_with_new_fields(self, "notes")
 
 
 OnExport = Callable[[ExportReport], None]

@@ -8,7 +8,6 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.calls.outcome import settle
 from pytikv.errors import IncompleteWrite, TikvError
 from pytikv.model.loading.losses import DeferredFields, Losses
@@ -26,7 +25,6 @@ class Refused(NamedTuple):
     reason: str
 
 
-@loads_older_pickles
 @dataclasses.dataclass(slots=True)
 class LoadReport:
     """The result of a load. It is updated during the load.

@@ -11,7 +11,6 @@ sweeper      deletes expired rows in the background, in the process that holds a
 
 from __future__ import annotations
 
-from pytikv._support.moved import keep_former_names
 from pytikv.model.errors import StaleRow
 from pytikv.model.patterns.counter import Counter
 from pytikv.model.patterns.group_commit.pattern import GroupCommit
@@ -32,5 +31,3 @@ __all__ = [
     "pessimistic",
     "put_version",
 ]
-
-keep_former_names("pytikv.model.patterns.versions")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader
@@ -43,10 +43,6 @@ class Reflection(NamedTuple):
     """Whether rows are known to have members that the description lacks."""
     schema: StoredSchema | None = None
     """The stored schema of a managed table, from which the description was made."""
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # Earlier versions can load a reflection that has no schema.
-        return Reflection, tuple(self) if self.schema else tuple(self)[:-1]
 
 
 def key_shape(rows: IndexForm) -> tuple[list[bool], int]:

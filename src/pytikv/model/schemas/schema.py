@@ -182,11 +182,6 @@ class StoredSchema:
         return free_of_values(SchemaError(f"table {self.name!r}: {text}"))
 
 
-# The pickles of a reflected table have this name in all releases.
-Schema = StoredSchema
-StoredSchema.__qualname__ = "Schema"
-
-
 def renamed_options(options: Iterable[tuple[str, Any]], rename: Callable[[str], str]) -> Iterator[tuple[str, Any]]:
     """Yield options with their values, in which fields have other names."""
     for option, value in options:

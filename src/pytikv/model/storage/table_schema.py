@@ -23,7 +23,6 @@ from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv._support.dates import datetime
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.expressions.nodes import Expression, compared_terms
@@ -205,7 +204,6 @@ def index_name(parts: Iterable[str]) -> str:
     return "_".join(word for term in terms for word in (*term.path, *term.functions))
 
 
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class DeclaredTable:
     """A checked table."""
@@ -265,11 +263,6 @@ class DeclaredTable:
         indexes = [(one.name, one.parts, one.is_unique, one.covering, one.each) for one in self.indexes.values()]
         laid = (self.name, self.key, indexes, sorted(self.groups.items()), self.shards, self.is_text, self.prefix)
         return hashlib.sha256(repr(laid).encode()).hexdigest()[:16]
-
-
-# Pickles have this name in all releases.
-TableSchema = DeclaredTable
-DeclaredTable.__qualname__ = "TableSchema"
 
 
 def table_schema(

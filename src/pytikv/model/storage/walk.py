@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from concurrent.futures import Executor
 from typing import Any, Final, TypeVar, TypeVarTuple
 
-from pytikv._support.pickles import ClassOrBase
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.batches.step_size import STEP_BYTES, StepTooLarge, check_step
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -87,13 +86,6 @@ class Progress:
     def was_finished(self) -> bool:
         """Whether the call has done nothing, because its job has `once` and had already finished."""
         return isinstance(self, FinishedBefore)
-
-    def __reduce__(self) -> tuple[object, ...]:
-        values = dataclasses.astuple(self)
-        if type(self) is Progress:
-            return Progress, values
-        # `update_where` returns a subclass that 0.2.0 does not have.
-        return ClassOrBase(type(self)), values
 
 
 class FinishedBefore(Progress):

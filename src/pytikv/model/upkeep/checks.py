@@ -27,8 +27,6 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from pytikv._support.moved import pickled_in
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -68,8 +66,6 @@ _BUCKETS: Final = 1 << 14
 logger: Final = logging.getLogger("pytikv")
 
 
-@pickled_in("pytikv.model.schema.checks")
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class Problem:
     """A row and an index that do not agree, or a row that does not fit its class.
@@ -93,7 +89,6 @@ class Problem:
     """What is wrong with such a row."""
 
 
-@pickled_in("pytikv.model.schema.checks")
 @dataclasses.dataclass(slots=True)
 class CheckReport:
     """The result of a check. `problems` holds the first 100, `skipped` the indexes that are not built."""

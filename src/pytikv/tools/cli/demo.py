@@ -84,7 +84,7 @@ def demo(
 ) -> None:
     """Load airports and flights into tables, run queries, check all results, then sell seats to concurrent buyers.
 
-    The tables are defined in pytikv.demo.tables. They remain in the store and replace those of an earlier run. The
+    The tables are in pytikv.tools.demo.tables. They remain in the store and replace those of an earlier run. The
     demo also shows that rules hold when guests race, and that two releases can share a table. With --compare, seats are
     sold with optimistic, pessimistic and adaptive transactions, from one flight per buyer to one flight for all.
     Without the package rocksdict, the temporary store is in memory.
@@ -356,7 +356,7 @@ def _print_what_next(plan: DemoPlan, target: str) -> None:
         output.note("the store was temporary; to keep one and explore it: pytikv demo PATH")
         return
     output.note("the tables are still there; to explore them:")
-    output.note("  export PYTIKV_TABLES=pytikv.demo.tables")
+    output.note("  export PYTIKV_TABLES=pytikv.tools.demo.tables")
     output.note(f"  export PYTIKV_URL={shlex.quote(target)}")
     output.note("  pytikv table query flight carrier=UA day=2013-01-01 --limit 5")
 

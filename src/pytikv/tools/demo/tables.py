@@ -1,7 +1,7 @@
 """The tables of the demo: airports, flights, and three tables for selling seats.
 
-They also serve as an example: `pytikv table query airport country=IS --tables pytikv.demo.tables` works on the data of
-`pytikv demo PATH`. All keys are below `pytikv-demo/`.
+They also serve as an example: `pytikv table query airport country=IS --tables pytikv.tools.demo.tables` works on the
+data of `pytikv demo PATH`. All keys are below `pytikv-demo/`.
 
 Airports have the ICAO code as their key, and a unique index on the IATA code, which most do not have. Flights are
 ordered by day. Their index on carrier and day also contains the destination and the delay, so that a carrier's flights

@@ -20,7 +20,6 @@ import importlib
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.client.lifetime import Backend
 from pytikv.client.txn.backend.shared_state import Shared, Slot
 from pytikv.observe.telemetry import Telemetry
@@ -75,7 +74,6 @@ class RequestContext:
 DEFAULT_CONTEXT: Final = RequestContext()
 
 
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class GcState:
     """State of garbage collection: no transaction reads below `txn_safe_point`; data below `gc_safe_point` may be

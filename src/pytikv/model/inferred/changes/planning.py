@@ -9,8 +9,6 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from pytikv._support.moved import pickled_in
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, is_strict, now_ts, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -61,8 +59,6 @@ _WHOSE: Final = (
 )
 
 
-@pickled_in("pytikv.model.planning")
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True)
 class Step:
     """Something that is due or unsafe in a table."""

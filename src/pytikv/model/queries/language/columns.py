@@ -132,11 +132,6 @@ class Column(Operand, Generic[V_co, A_contra]):
         self._is_listed = False
         self._path = path or Path(of_field.subject, None)
 
-    def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:
-        # A pickle of version 0.2 has no path.
-        _, slots = state
-        Column.__init__(self, slots["_type"], slots["_element"], slots.get("_path"))
-
     @property
     def name(self) -> str:
         """The name of the field. If its values have a `name` too, `select` and strict clients refuse it as a value."""

@@ -10,11 +10,8 @@ import dataclasses
 from collections.abc import Iterable, Sequence
 
 from pytikv.model.queries.language.conditions import Condition, Read
-from pytikv.model.records.paths import Member, Path
+from pytikv.model.records.paths import Path
 from pytikv.model.records.values import Subject
-
-# Pickles of earlier versions name these classes here.
-__all__ = ["Member", "Nested", "Path"]
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)

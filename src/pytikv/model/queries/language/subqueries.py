@@ -16,7 +16,6 @@ from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
-from pytikv._support.pickles import loads_older_pickles
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read, spelled
@@ -73,7 +72,6 @@ class Subquery:
         """Return how many rows a variant of the subquery names by their keys, or by unique values."""
 
 
-@loads_older_pickles
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class InQuery(Leaf):
     """The value is one of those that `source` will give."""

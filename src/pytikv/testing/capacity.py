@@ -1,3 +1,0 @@
-"""Old path of `pytikv.tools.simulation.capacity`."""
-
-from pytikv.tools.simulation.capacity import *  # noqa: F403

@@ -1,3 +1,0 @@
-"""Old path of `pytikv.tools.simulation.txn_simulation`."""
-
-from pytikv.tools.simulation.txn_simulation import *  # noqa: F403
