@@ -54,7 +54,6 @@ nav:
           - Transactions: howto/transactions.md
           - Related rows: howto/related-rows.md
           - Change a table: howto/change-a-table.md
-          - The strict client: howto/strict.md
       - A reliable service:
           - Errors: howto/errors.md
           - Deadlines: howto/deadlines.md
@@ -123,6 +122,7 @@ nav:
       - Rules and limits:
           - Transactions: reference/transactions.md
           - Queries: reference/queries.md
+          - Tables without migrations: reference/table-changes.md
           - File formats: reference/files.md
           - Forks and signals: reference/processes.md
           - Performance: reference/performance.md
@@ -132,10 +132,6 @@ nav:
           - Differences from client-go: completeness.md
           - Compatibility and releases: reference/compatibility.md
           - Changelog: changelog.md
-      - Earlier forms:
-          - Earlier defaults and queries: reference/earlier-queries.md
-          - Earlier calls: reference/earlier-calls.md
-          - Tables without migrations: reference/table-changes.md
   - Contributors:
       - Source overview: design/overview.md
       - How correctness is tested: design/correctness.md
@@ -168,7 +164,6 @@ nav:
           - decisions/0011-lock-as-requirements.md
           - decisions/0012-one-protocol-embedded-too.md
           - decisions/0013-point-reads-without-a-snapshot.md
-          - decisions/0014-attempts-look-at-the-caller.md
           - decisions/0015-observe-by-substitution.md
           - decisions/0016-guards-are-off.md
           - decisions/0017-context-in-kvproto.md

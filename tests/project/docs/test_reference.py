@@ -1,21 +1,17 @@
-"""The reference describes every public name, and leads from each earlier call to its successor."""
+"""The reference describes every public name."""
 
 from __future__ import annotations
 
 import importlib
-import inspect
 import re
 
 import pytest
 
-from pytikv import AsyncTransactionClient, TransactionClient
-from pytikv.model import Select, Table
-from pytikv.model.earlier_queries.methods import EarlierQueries
+from pytikv.model import Table
 from tests.support.paths import ROOT
 
 REFERENCE = ROOT / "docs" / "reference"
 NOT_DESCRIBED = {"Interceptor", "Proceed", "__version__", "logging"}  # types of functions, and a module
-EARLIER_CALLS = [name for name in vars(EarlierQueries) if not name.startswith("_")]
 
 
 def described() -> set[str]:
@@ -34,24 +30,8 @@ def test_every_public_name_is_described(module: str) -> None:
     assert names - twins - described() == set()
 
 
-@pytest.mark.parametrize("name", EARLIER_CALLS)
-def test_an_earlier_call_of_a_table_names_its_successor(name: str) -> None:
-    advice = re.search(r"New programs should use `select\(\.\.\.\)\.(\w+)", inspect.getdoc(getattr(Table, name)) or "")
-    assert advice is not None
-    assert hasattr(Select, advice[1])
-
-
-@pytest.mark.parametrize("client", [TransactionClient, AsyncTransactionClient])
-def test_attempts_names_its_successor(client: type[TransactionClient | AsyncTransactionClient]) -> None:
-    assert "New programs should use `run`" in (inspect.getdoc(client.attempts) or "")
-
-
-def test_the_members_of_a_table_begin_with_select_and_the_earlier_calls_stand_apart() -> None:
+def test_the_members_of_a_table_are_listed_and_begin_with_select() -> None:
     section = (REFERENCE / "tables.md").read_text().split("::: pytikv.model.Table\n")[1].split("\n\n")[0]
     listed = re.findall(r"- (\w+)", section)
-    earlier = re.findall(r"::: pytikv.model.Table.(\w+)", (REFERENCE / "earlier-calls.md").read_text())
-    assert sorted(listed + earlier) == [name for name in dir(Table) if name[0] != "_"], (
-        "update docs/reference/tables.md"
-    )
+    assert sorted(listed) == [name for name in dir(Table) if name[0] != "_"], "update docs/reference/tables.md"
     assert listed[0] == "select"
-    assert set(earlier) == set(EARLIER_CALLS)
