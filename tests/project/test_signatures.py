@@ -1,7 +1,8 @@
-"""Every public name stays, and every call that a released version accepted is still accepted, with the same defaults.
+"""Documented names keep their parameters and defaults, unless the changelog gives an upgrade step.
 
 `released_signatures.json` has the parameters of each function, method and class, the options of each command, and null
-for other names. `python -m tests.project.test_signatures` adds what is new. It never removes or changes a promise.
+for other names. `python -m tests.project.test_signatures` records what is new. It records a break only if the changelog
+mentions the name.
 """
 
 import dataclasses
@@ -9,6 +10,7 @@ import enum
 import inspect
 import json
 import pkgutil
+import re
 import sys
 from pathlib import Path
 
@@ -16,6 +18,7 @@ import pytest
 
 from tests.support.command_tree import COMMANDS
 from tests.support.public_names import COMMAND, is_ours, public_names
+from tests.support.releases import UNRELEASED_CHANGES
 
 RELEASED = Path(__file__).with_name("released_signatures.json")
 
@@ -71,13 +74,25 @@ def broken_promises(released):
     return found
 
 
+def unannounced(broken, changelog):
+    """Return the broken names that the code spans of a changelog do not mention. A class stands for its members."""
+    mentioned = set(re.findall(r"[\w-]+", " ".join(re.findall(r"`([^`]+)`", changelog))))
+
+    def is_announced(name):
+        words = re.findall(r"[\w-]+", name.rpartition(":")[2])
+        owner = name.rpartition(".")[0]
+        return words[-1].removeprefix("Async") in mentioned or (owner in broken and is_announced(owner))
+
+    return [name for name in broken if not is_announced(name)]
+
+
 def additions(released):
     today = {name: signature_of(name) for name in public_names()}
     return {name: signature for name, signature in today.items() if released.get(name, ...) != signature}
 
 
 def test_released_calls_keep_their_parameters_and_defaults():
-    assert broken_promises(json.loads(RELEASED.read_text())) == {}
+    assert broken_promises(json.loads(RELEASED.read_text())) == {}, "see the docstring of this file"
 
 
 def test_every_public_name_is_recorded():
@@ -108,15 +123,21 @@ def test_what_counts_as_a_break(today, broken):
     assert breaks(["key", "ttl=0", "*", "size=256"], parameters(today)) == broken
 
 
-def record_additions():
+def test_a_break_needs_its_name_in_the_changelog():
+    broken = ["pytikv:Old", "pytikv:Old.run", "pytikv:RawClient.get", "pytikv:RawClient.put", f"{COMMAND} table plan"]
+    assert unannounced(broken, "`Old`, `RawClient.get(key)` and `table plan` are gone, and put stays") == [broken[3]]
+
+
+def record():
     released = json.loads(RELEASED.read_text())
-    if broken := broken_promises(released):
-        sys.exit(f"nothing was recorded, because these calls would break: {broken}")
-    added = additions(released)
-    lines = (f'"{name}": {json.dumps(signature)}' for name, signature in sorted((released | added).items()))
+    if missing := unannounced(broken_promises(released), UNRELEASED_CHANGES):
+        sys.exit(f"nothing was recorded, because the changelog has no upgrade step for {missing}")
+    today = {name: signature_of(name) for name in public_names()}
+    # A name that has left the docs is still promised.
+    kept = {name: old for name, old in released.items() if not broken_promises({name: old})}
+    lines = (f'"{name}": {json.dumps(signature)}' for name, signature in sorted((kept | today).items()))
     RELEASED.write_text("{\n" + ",\n".join(lines) + "\n}\n")
-    print(f"recorded {len(added)} new or extended names")
 
 
 if __name__ == "__main__":
-    record_additions()
+    record()

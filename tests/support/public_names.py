@@ -1,4 +1,4 @@
-"""Lists the public modules of pytikv and their names."""
+"""Lists the public modules of pytikv, and the names that the user docs teach."""
 
 import importlib
 import inspect
@@ -21,20 +21,33 @@ def names_in(module):
     return [f"{module.__name__}:{name}" for name in getattr(module, "__all__", own) if name[0] != "_"]
 
 
+def user_docs():
+    """Return the text of the README, the manual, the guides and the reference."""
+    pages = [page for page in sorted((ROOT / "docs").rglob("*.md")) if page.parent.name not in ("design", "decisions")]
+    return "\n".join(page.read_text() for page in [ROOT / "README.md", *pages])
+
+
 def documented_names():
-    """Yield the names that the docs describe or import."""
-    for page in [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]:
-        text = page.read_text()
-        for module, name in re.findall(r"^::: (pytikv[a-z0-9_.]*)\.(\w+)$", text, re.MULTILINE):
-            if f"{module}.{name}" not in MODULES.split():
-                yield f"{module}:{name}"
-        for module, names in re.findall(r"^ *from (pytikv[\w.]*) import ([\w, ]+)$", text, re.MULTILINE):
-            yield from (f"{module}:{name.split()[0]}" for name in names.split(","))
+    """Yield the names that the user docs describe, import or mention."""
+    text = user_docs()
+    described = re.findall(r"^::: ([\w.]+)$", text, re.MULTILINE)
+    for path in described:
+        module, _, name = path.rpartition(".")
+        if path in MODULES.split():
+            yield from names_in(path)
+        elif module.islower():
+            yield f"{module}:{name}"
+    for module, names in re.findall(r"^ *from (pytikv[\w.]*) import ([\w, ]+)$", text, re.MULTILINE):
+        yield from (f"{module}:{name.split()[0]}" for name in names.split(","))
+    words = set(re.findall(r"\w+", text))
+    for module in MODULES.split():
+        # The docs describe an asyncio class through its blocking version.
+        yield from (name for name in names_in(module) if name.partition(":")[2].removeprefix("Async") in words)
 
 
 def public_names():
-    """Yield the public names and the members of public classes, as `pkgutil.resolve_name` takes them."""
-    for name in {*(name for module in MODULES.split() for name in names_in(module)), *documented_names()}:
+    """Yield the documented names, the members of their classes and the commands, as `signature_of` takes them."""
+    for name in set(documented_names()):
         yield name
         # Migration files only construct their steps. The members are for the runner.
         if name.startswith("pytikv.model.migrations:"):

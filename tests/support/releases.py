@@ -16,6 +16,9 @@ _PAGE = (ROOT / "docs" / "reference" / "compatibility.md").read_text()
 RELEASES = re.findall(r"^\| (\S+) \| \d{4}-\d\d-\d\d \| `(\w+)` \|$", _PAGE, re.MULTILINE)
 """The version and the commit of each release, the newest first."""
 
+UNRELEASED_CHANGES = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1]
+"""The changelog's section on the changes since the newest release."""
+
 
 def _zipped(tree, *paths):
     done = subprocess.run(["git", "archive", "--format=zip", "-0", tree, *paths], cwd=ROOT, capture_output=True)
