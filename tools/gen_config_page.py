@@ -29,7 +29,7 @@ OBVIOUS = ("", "a string", "true or false", "labels", "addresses", "a callable t
 
 SECTIONS = {
     "Clients": ("ClientConfig", "Keywords of `connect`, parameters of the URL and keys of the TOML file"),
-    "Transactions": ("TxnOptions", "Keywords of `begin`, `run` and `attempts`"),
+    "Transactions": ("TxnOptions", "Keywords of `begin` and `run`"),
     "Snapshots": ("ReadOptions", "Keywords of `snapshot`"),
     "Circuit breaker": ("BreakerPolicy", "Fields of the option `breaker`"),
     "Bulkhead": ("BulkheadPolicy", "Fields of the option `bulkhead`"),

@@ -78,7 +78,7 @@ class SnapshotOptions(TypedDict, total=False):
 
 {snapshot}
 class TransactionOptions(TypedDict, total=False):
-    """Keywords of `begin`, `run` and `attempts` besides `pessimistic`: the fields of `TxnOptions`."""
+    """Keywords of `begin` and `run` besides `pessimistic`: the fields of `TxnOptions`."""
 
 {transaction}'''
 

@@ -124,7 +124,7 @@ class ConfigError(TikvError):
 
 
 class IncompleteWrite(TikvError):
-    """A batch or load of a strict client has not written all its items.
+    """A batch or load has not written all its items.
 
     `result` is the `BatchResult` or the `LoadReport`. The outcome is UNDETERMINED if some items may have been written.
     """

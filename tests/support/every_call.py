@@ -16,8 +16,8 @@ from typing import Any
 import pytikv
 from pytikv.client.pages import Paging
 from pytikv.client.regions.features import Feature
-from pytikv.model import Table
-from pytikv.model.patterns import Adaptive, Counter, GroupCommit, Lease, Sequence
+from pytikv.model import Sequence, Table
+from pytikv.model.patterns import Counter, GroupCommit, Lease
 
 KEYS = [b"a", b"k", b"u"]
 BORDERS = [b"h", b"p"]
@@ -203,18 +203,6 @@ async def insert(clients: Clients) -> None:
         await done(txn.rollback())
 
 
-async def attempts(clients: Clients) -> None:
-    tries = clients.db.attempts()
-    if hasattr(tries, "__aiter__"):
-        async for attempt in tries:
-            async with attempt as txn:
-                await txn.put(b"a", b"1")
-    else:
-        for attempt in tries:
-            with attempt as txn:
-                txn.put(b"a", b"1")
-
-
 async def too_late(clients: Clients) -> None:
     with pytikv.deadline(0):
         await done(clients.kv.batch_get(KEYS))
@@ -299,7 +287,6 @@ CALLS: dict[str, Use] = dict(
         admin("mvcc_by_start_ts", 1),
         admin("split", BORDERS),
         admin("scatter", []),
-        ("TransactionClient.attempts", attempts),
         ("TransactionClient.batch", row_batch),
         ("TransactionClient.set_gc_barrier TransactionClient.delete_gc_barrier", barrier),
         (
@@ -323,7 +310,6 @@ CALLS: dict[str, Use] = dict(
         ("Sequence.next", lambda clients: done(Sequence("every call").next(clients.db))),
         ("Lease.acquire", lease),
         ("GroupCommit.run", lambda clients: done(GroupCommit(clients.db).run(put_a))),
-        ("Adaptive.run", lambda clients: done(Adaptive(clients.db).run(put_a, keys=[b"a"]))),
     ]
 )
 """By the names of the methods that they use, and words that describe a variant."""

@@ -1,4 +1,4 @@
-"""A client of either twin that retries a body in either way, so that one coroutine tests all four.
+"""A client of either twin that retries a body, so that one coroutine tests both.
 
 A body awaits `done(...)` for each call. With a blocking client it never waits.
 """
@@ -16,7 +16,6 @@ from tests.support.every_call import done, inside, run_now
 from tests.support.rivals import as_rival
 
 TWINS = pytest.mark.parametrize("twin", ["blocking", "asyncio"])
-WAYS = pytest.mark.parametrize("way", ["run", "attempts"])
 STORES = pytest.mark.parametrize("kind", ["embedded", "served"])
 MODES = pytest.mark.parametrize("pessimistic", [False, True], ids=["optimistic", "pessimistic"])
 LEVELS = pytest.mark.parametrize("isolation", ["SI", "serializable"])
@@ -34,13 +33,12 @@ def places(new_module_place):
 class Program:
     """A client with keys of its own, which counts the attempts of `retried`."""
 
-    def __init__(self, place, twin, way, stack):
+    def __init__(self, place, twin, stack):
         self.prefix = b"program %d/" % next(_numbers)
         self.attempts = 0
         self.db = None
         self._place = place
         self._is_blocking = twin == "blocking"
-        self._way = way
         self._stack = stack
 
     async def connect(self, url=None, *, is_raw=False, **options):
@@ -60,16 +58,7 @@ class Program:
             self.attempts += 1
             await body(txn, *args)
 
-        if self._way == "run":
-            await done(self.db.run(self.function(counted), *args, attempts=attempts, **options))
-        elif self._is_blocking:
-            for txn in self.db.attempts(attempts, **options):
-                with txn:
-                    await counted(txn, *args)
-        else:
-            async for txn in self.db.attempts(attempts, **options):
-                async with txn:
-                    await counted(txn, *args)
+        await done(self.db.run(self.function(counted), *args, attempts=attempts, **options))
 
     async def lose(self, txn, times=1):
         """Let the first attempts fail with a conflict. Call it at the end of the body."""
@@ -99,12 +88,12 @@ class Program:
         await done((db or self.db).run(self.function(self.add), name, amount, **options))
 
 
-def play(script, place, twin="blocking", way="run", **options):
+def play(script, place, twin="blocking", **options):
     """Await `script(program)`. `options` are those of its client."""
 
     async def main():
         async with contextlib.AsyncExitStack() as stack:
-            program = Program(place, twin, way, stack)
+            program = Program(place, twin, stack)
             program.db = await program.connect(**options)
             await script(program)
 

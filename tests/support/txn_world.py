@@ -125,7 +125,8 @@ class Node(RoutedFake):
     # --- what tests do ------------------------------------------------------------------------------------------------
 
     def begin(self, **options: Any) -> AsyncTransaction:
-        return AsyncTransaction(self, TxnOptions(**options))
+        # These tests follow the requests of the commit protocol, to which a serializable commit adds its own.
+        return AsyncTransaction(self, TxnOptions(**{"isolation": "SI", **options}))
 
     async def do(self, coroutine: Any) -> Any:
         """Run a coroutine in this client's process, and return its result to the test."""

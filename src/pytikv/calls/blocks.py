@@ -1,4 +1,4 @@
-"""The transactions whose `with` block the running code is in. `run` and `attempts` have such a block too.
+"""The transactions whose `with` block the running code is in. `run` has such a block too.
 
 The blocks follow the context, so a task that is started inside a block sees it for as long as the transaction is open.
 Every transaction pays for this, so the usual case is kept short: a block that has none around it is emptied when its

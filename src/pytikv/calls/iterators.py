@@ -121,7 +121,10 @@ class UsedIterators:
         self._reported.add(type(iterator))
         retry = f"with the same {type(iterator).__name__}"
         harm = "The items that the failed attempt has taken from it may not come again"
-        error = InvalidArgument(f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}")
+        error = InvalidArgument(
+            f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. With strict=False, "
+            "this is a warning"
+        )
         text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"
         is_generator = inspect.isgenerator(iterator) or inspect.isasyncgen(iterator)
         if is_generator and id(iterator) not in self.committed:

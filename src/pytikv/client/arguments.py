@@ -1,7 +1,7 @@
 """Checks the arguments of calls before anything is sent. Errors name the argument and never show values.
 
 Keys and values must be `bytes`: text has no single encoding, and a mutable buffer could change during a retry. The
-empty key is allowed. Length limits are checked by the stores.
+empty key is allowed. Length limits are checked by the stores, and for raw keys by `client.raw.long_keys`.
 """
 
 from __future__ import annotations

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import dataclasses
+import logging
 from collections.abc import Hashable
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from pytikv.calls.outcome import settle
 from pytikv.errors import IncompleteWrite, Outcome, TikvError
 from pytikv.observe.redaction import quoting, redacted_error
 from pytikv.rt.tracebacks import to_keep, to_raise
-from pytikv.settings.strictness import Hazard, report
 
 ItemT = TypeVar("ItemT", bound=Hashable)
+
+logger: Final = logging.getLogger("pytikv")
 
 MAX_BYTES = 1 << 20
 """Default size of keys and values after which a batch writer sends them."""
@@ -48,19 +50,29 @@ class BatchResult(Generic[ItemT]):
             self.unprocessed.append(item)
 
 
-def report_errors(hazard: Hazard, result: BatchResult[Any], *, strict: bool) -> None:
-    """Report the errors of a batch, which a program may not look for in its result."""
+def raise_errors(result: BatchResult[Any]) -> None:
+    """Raise IncompleteWrite if items of a batch have failed, because a program may not look at its result."""
     if not result.errors:
         return
     first = next(iter(result.errors.values()))
-    counts = f"items written: {result.written}, failed: {len(result.errors)}"
     advice = "The written items stay. To go on without the others, catch IncompleteWrite and read its `result`"
-    error = IncompleteWrite(f"a batch has not written all its items ({counts}). {advice}. The first: {first}")
-    error.result, error.__cause__ = result, first
+    text = f"a batch has not written all its items ({_counts(result)}). {advice}. The first: {first}"
+    error = IncompleteWrite(text, result=result)
     settle(error, result.written + any(one.outcome is not Outcome.NOT_APPLIED for one in result.errors.values()))
-    head = f"a batch has ended with errors ({counts}), see its `result`. The first: "
-    text = quoting(head + str(first), head + redacted_error(first))
-    report(hazard, error, strict=strict, text=text)
+    raise error from first
+
+
+def log_errors(result: BatchResult[Any]) -> None:
+    """Log the failed items of a batch whose errors cannot be raised."""
+    if not result.errors:
+        return
+    first = next(iter(result.errors.values()))
+    head = f"a batch has ended with errors ({_counts(result)}), see its `result`. The first: "
+    logger.warning("%s", quoting(head + str(first), head + redacted_error(first)))
+
+
+def _counts(result: BatchResult[Any]) -> str:
+    return f"items written: {result.written}, failed: {len(result.errors)}"
 
 
 def unanswered() -> TikvError:

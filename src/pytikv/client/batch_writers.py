@@ -7,9 +7,8 @@ from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
 from pytikv.client.arguments import check_count
-from pytikv.client.batch_result import BatchResult, ItemT, report_errors
+from pytikv.client.batch_result import BatchResult, ItemT, log_errors, raise_errors
 from pytikv.rt.caller import CallerRuntime
-from pytikv.settings.strictness import Hazard
 
 CoreT = TypeVar("CoreT", bound="AsyncWriter[Any]")
 
@@ -17,13 +16,12 @@ CoreT = TypeVar("CoreT", bound="AsyncWriter[Any]")
 class AsyncWriter(Generic[ItemT]):
     """The base of the asyncio writers. The end of the block sends the rest, unless the block has failed."""
 
-    def __init__(self, max_items: int | None, max_bytes: int, *, strict: bool) -> None:
+    def __init__(self, max_items: int | None, max_bytes: int) -> None:
         self._max_items = sys.maxsize if max_items is None else check_count("max_items", max_items)
         self._max_bytes = check_count("max_bytes", max_bytes)
-        self._is_strict = strict
         self._is_closed = False
-        self._has_block = False
-        """Whether the writer is used in a `with` statement, whose end reports the errors."""
+        self._flush_raises = True
+        """False if the errors are reported later: by the end of a `with` block, or by a load."""
         self.result: BatchResult[ItemT] = BatchResult()
         """The result so far. Complete after the block."""
 
@@ -33,12 +31,12 @@ class AsyncWriter(Generic[ItemT]):
 
     def _flushed(self) -> BatchResult[ItemT]:
         """Return the result at the end of `flush`."""
-        if not self._has_block:
-            report_errors(Hazard.UNENDED_BATCH, self.result, strict=self._is_strict)
+        if self._flush_raises:
+            raise_errors(self.result)
         return self.result
 
     async def __aenter__(self) -> Self:
-        self._has_block = True
+        self._flush_raises = False
         return self
 
     async def __aexit__(
@@ -47,8 +45,11 @@ class AsyncWriter(Generic[ItemT]):
         if error is None:
             await self.flush()
         self._is_closed = True
-        # The block's own error must not be replaced.
-        report_errors(Hazard.DROPPED_ITEMS, self.result, strict=self._is_strict and error is None)
+        if error is None:
+            raise_errors(self.result)
+        else:
+            # The block's own error must not be replaced.
+            log_errors(self.result)
 
 
 class Writer(Generic[CoreT, ItemT]):
@@ -59,7 +60,7 @@ class Writer(Generic[CoreT, ItemT]):
         self._rt = rt
 
     def __enter__(self) -> Self:
-        self._core._has_block = True
+        self._core._flush_raises = False
         return self
 
     def __exit__(

@@ -35,6 +35,7 @@ class RawViewOptions(ViewOptions, total=False):
     """Keywords of `RawClient.with_options`, besides its named arguments."""
 
     retry_lost_writes: bool | None
+    max_key_size: int | None
     batch_put_bytes: int | None
     batch_keys: int | None
 
@@ -66,6 +67,7 @@ class ConnectOptions(TypedDict, total=False):
     match_labels: LabelsLike
     retry_lost_writes: bool
     atomic: bool
+    max_key_size: int
     cf: str
     ttl: bool | None
     cas_delete: bool

@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from pytikv._support.properties import cached_property
 from pytikv.calls.current import current_ambient, end_of_call
+from pytikv.calls.outcome import WriteCount, count_writes
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, Span, after_key
 from pytikv.client.raw.backend import Ttl, Write, cut_writes
+from pytikv.client.raw.long_keys import checked_size, delete_by_name, plan_range_deletion
 from pytikv.codec.columns import Columns
 from pytikv.embedded.store import MAX_SCAN_BYTES, EmbeddedView, Opened, open_embedded
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError, UnsupportedByServer
@@ -46,6 +48,7 @@ class EmbeddedRaw(EmbeddedView):
         self._cleaning = store.cleaning
         self._prefix = codec.prefix
         self.prefix_size = len(codec.prefix)
+        self.longest_key = config.max_key_size - self.prefix_size
         self._cf = config.cf
         self._atomic = config.atomic
         # Direct references for the fast path.
@@ -92,7 +95,9 @@ class EmbeddedRaw(EmbeddedView):
 
     async def delete(self, key: bytes) -> None:
         await self._begin()
-        await self._finish(self._raw.delete(self._prefix + key, cf=self._cf, for_cas=self._atomic))
+        key = self._prefix + key
+        is_atomic = self._atomic or len(key) > checked_size(self.config)
+        await self._finish(self._raw.delete(key, cf=self._cf, for_cas=is_atomic))
 
     async def get_ttl(self, key: bytes) -> int | None:
         await self._begin()
@@ -138,7 +143,8 @@ class EmbeddedRaw(EmbeddedView):
         return await self._write_all(list(cut_writes(writes, _BATCH_BYTES, _BATCH_KEYS)), apply, lambda write: write[0])
 
     async def batch_delete(self, keys: Sequence[bytes]) -> dict[bytes, TikvError]:
-        prefix, cf, atomic = self._prefix, self._cf, self._atomic
+        prefix, cf = self._prefix, self._cf
+        atomic = self._atomic or len(prefix) + max(map(len, keys)) > checked_size(self.config)
 
         def apply(part: Sequence[bytes]) -> int:
             return self._raw.batch_delete([prefix + key for key in part], cf=cf, for_cas=atomic)
@@ -202,8 +208,14 @@ class EmbeddedRaw(EmbeddedView):
 
     async def delete_range(self, start: bytes, end: bytes) -> None:
         await self._begin()
-        low, high = self.codec.encode_range(start, end)
-        await self._finish(await self.rt.run_blocking(lambda: self._raw.delete_range(low, high, cf=self._cf)))
+        plan = plan_range_deletion(*self.codec.encode_range(start, end), checked_size(self.config))
+        with WriteCount():
+            if plan.whole is not None:
+                low, high = plan.whole
+                await self._finish(await self.rt.run_blocking(lambda: self._raw.delete_range(low, high, cf=self._cf)))
+                count_writes()
+            for edge in plan.edges:
+                await delete_by_name(self, edge)
 
     async def checksum(self, start: bytes, end: bytes) -> Checksum:
         deadline = end_of_call(self.rt.now(), self.config)

@@ -1,8 +1,7 @@
-"""Lets the calls of one process that write the same keys run one after another, so that they do not conflict."""
+"""Lets the calls of one process that write the same key run one after another, so that they do not conflict."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from typing import Final
 
 from pytikv._support.interrupts import ignore_timeout
@@ -14,38 +13,37 @@ _MAX_STALL_S: Final = 1.0  # as long as TiKV lets a transaction wait for a lock
 
 
 class Turn:
-    """A call's place in the queues of its keys. `come` is set when it is first in every queue."""
+    """A call's entry in the wait queue of its key. `come` is set when it is first in the queue."""
 
-    __slots__ = ("come", "keys")
+    __slots__ = ("come", "key")
 
-    def __init__(self, keys: Collection[bytes]) -> None:
-        self.keys = keys if len(keys) == 1 else frozenset(keys)
+    def __init__(self, key: bytes) -> None:
+        self.key = key
         self.come: SharedFuture[None] | None = None  # None if the call did not have to wait
 
 
 class Turns:
-    """The queues of all keys that are in use. Any number of threads and tasks may share them.
-
-    A call joins all of its queues at once, so no two can wait for each other.
-    """
+    """The wait queues of all keys that are in use. Any number of threads and tasks may share them."""
 
     def __init__(self) -> None:
         self._mutex = mutex()
         self._queues: dict[bytes, list[Turn]] = {}
 
-    def join(self, keys: Collection[bytes]) -> Turn:
-        """Make a turn and `enter` with it."""
-        turn = Turn(keys)
-        self.enter(turn)
-        return turn
+    def enter(self, turn: Turn) -> None:
+        """Enter the queue of the turn's key. The caller may `wait`, and must `leave`."""
+        with self._mutex:
+            queue = self._queues.setdefault(turn.key, [])
+            if queue:
+                turn.come = SharedFuture()
+            queue.append(turn)
 
     async def wait(self, turn: Turn, rt: Runtime, until: float) -> bool:
-        """Wait until a turn has come or its queues stand still. Return False if neither happens before `until`."""
+        """Wait until a turn has come or its queue stands still. Return False if neither happens before `until`."""
         # Behind a call that is stuck, half of the time must remain for the own work.
         patience_s = min(_MAX_STALL_S, (until - rt.now()) / 2)
-        before: set[Turn] = set()
-        while turn.come is not None and (running := self.running_before(turn)) != before:
-            before, end = running, min(rt.now() + patience_s, until)
+        before = None
+        while turn.come is not None and (first := self._first(turn.key)) is not before:
+            before, end = first, min(rt.now() + patience_s, until)
             with ignore_timeout():
                 await rt.wait(turn.come, end)
                 return True
@@ -53,51 +51,19 @@ class Turns:
                 return False
         return True
 
-    def running_before(self, turn: Turn) -> set[Turn]:
-        """Return the turns at the heads of the queues that a turn waits in, directly or through other waiting turns.
-
-        While the result keeps changing, the queues move.
-        """
-        heads: set[Turn] = set()
-        waiting = [turn]
+    def _first(self, key: bytes) -> Turn:
         with self._mutex:
-            while waiting:
-                found = {self._queues[key][0] for key in waiting.pop().keys} - heads
-                heads |= found
-                waiting += found
-        return heads
+            return self._queues[key][0]
 
-    def enter(self, turn: Turn) -> None:
-        """Enter the queues of the turn's keys. The caller may `wait`, and must `leave`."""
+    def leave(self, turn: Turn) -> None:
+        """End a turn, even one that has not come. May be called again, and after an interrupted `enter`."""
         with self._mutex:
-            is_first = self._queues.keys().isdisjoint(turn.keys)
-            if not is_first:
-                turn.come = SharedFuture()
-            for key in turn.keys:
-                self._queues.setdefault(key, []).append(turn)
-
-    def leave(self, turn: Turn) -> int:
-        """End a turn, even one that has not come. Return how many calls wait for one of its keys.
-
-        May be called again, and after an interrupted `enter`.
-        """
-        waiting = 0
-        following: dict[Turn, None] = {}
-        with self._mutex:
-            for key in turn.keys:
-                queue = self._queues.get(key, [])
-                if turn in queue:
-                    queue.remove(turn)
-                if queue:
-                    following[queue[0]] = None
-                    waiting = max(waiting, len(queue))
-                else:
-                    self._queues.pop(key, None)
-            due = [other for other in following if self._is_first(other)] if following else []
-        for other in due:
-            if other.come is not None:
-                other.come.set_result(None)
-        return waiting
-
-    def _is_first(self, turn: Turn) -> bool:
-        return all(self._queues.get(key, [])[:1] == [turn] for key in turn.keys)
+            queue = self._queues.get(turn.key, [])
+            if turn in queue:
+                queue.remove(turn)
+            if not queue:
+                self._queues.pop(turn.key, None)
+                return
+            first = queue[0]
+        if first.come is not None:
+            first.come.set_result(None)

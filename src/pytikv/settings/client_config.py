@@ -22,6 +22,7 @@ from typing import Any, Final, Literal, NamedTuple, get_args
 
 from pytikv.calls.interceptors import Interceptor
 from pytikv.calls.service_classes import Sla
+from pytikv.codec.api import MAX_KEY_SIZE
 from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
 from pytikv.settings import kinds, places, policies
@@ -165,14 +166,22 @@ class ClientConfig(kinds.Checked):
     `zone=z1,host=h2`."""
 
     retry_lost_writes: bool = field(default=False, metadata=kinds.kind(kinds.boolean, view="raw"))
-    """Whether a raw put, a raw delete or any range deletion is resent if its response is lost. The write may then take
-    effect twice, and overwrite a value that another client wrote in between. If False, the call instead raises an error
-    with the outcome UNDETERMINED, which means that the write may or may not have happened. A write that `forwarding`
-    has sent through another store is never sent again, and always raises that error if its response is lost."""
+    """Whether a raw put, a raw delete or any range deletion is resent if its response is lost. If False, the call
+    raises an error with the outcome UNDETERMINED, which means that the write may or may not have happened. True is
+    unsafe if another client writes the same keys: the write may take effect twice, and the second time undo what that
+    client wrote in between. A write that `forwarding` has sent through another store is never sent again, and always
+    raises that error if its response is lost."""
 
     atomic: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="raw"))
-    """Whether raw puts and deletes are safe to mix with compare_and_swap on the same keys. If True, the store runs the
-    writes to a key one after another (TiKV's `for_cas`), which is slower."""
+    """Whether the store runs the raw writes to a key one after another (TiKV's `for_cas`). False is faster, but unsafe
+    for keys that any client swaps: `compare_and_swap`, `put_if_absent`, `increment` or `expire` can then undo a
+    concurrent `put` or `delete` of the same key, and neither call raises an error."""
+
+    max_key_size: int = field(default=MAX_KEY_SIZE, metadata=kinds.kind(kinds.integer(16, 8 << 20), view="raw"))
+    """Size in bytes of the longest raw key that the client writes. With API v2, four of these bytes are the prefix of
+    the keyspace. A put or swap of a longer key raises InvalidArgument before anything is sent. Set this option to the
+    stores' `storage.max-key-size` if you have changed that. TiKV does not check its limit in atomic writes, so with a
+    larger value it stores keys that other clients and tools cannot write. Reads and deletes accept keys of any size."""
 
     cf: str = field(default="", metadata=kinds.kind(kinds.text, view="raw"))
     """Column family of raw data, API v1 only: `default` (also the empty name), `lock` or `write`. In a cluster, `lock`
@@ -189,8 +198,8 @@ class ClientConfig(kinds.Checked):
     With a TiKV older than 9.0.0-beta.2, the deletion always raises that error."""
 
     retry: policies.RetryPolicy | None = field(default=None, metadata=kinds.kind(policies.retry_kind))
-    """How calls are retried: the number of attempts, the waits after each kind of error, and a budget for retries. With
-    None, calls are retried with the default waits until their deadline."""
+    """How calls are retried: the number of attempts, and the waits after each kind of error. With None, calls are
+    retried with the default waits until their deadline."""
 
     retry_budget: policies.RetryBudgetPolicy | None = field(
         default=None, metadata=kinds.kind(policies.retry_budget_kind)
@@ -294,13 +303,19 @@ class ClientConfig(kinds.Checked):
     isolation: DefaultIsolation = field(
         default="serializable", metadata=kinds.kind(kinds.choice(*get_args(DefaultIsolation)), view="all")
     )
-    """Default isolation level of transactions. It applies to `begin`, `run` and `attempts`, and to the `update` and
-    `delete` of a query that you call with the client instead of a transaction. A write of a single row with the client,
-    such as `table.put(db, record)`, is serializable at either level."""
+    """Default isolation level of transactions. It applies to `begin` and `run`, and to the `update` and `delete` of a
+    query that you call with the client instead of a transaction. `SI` (snapshot isolation) needs fewer requests, but
+    detects only conflicts between writes of the same key. So concurrent transactions can together break a rule over
+    several rows, such as a quota (write skew), even if one `Lease` guards them. In a pessimistic transaction with `SI`,
+    a plain `get` or a count returns the data from the transaction's start, and writing such a value back undoes newer
+    writes without an error: read with `get_for_update` there. A write of a single row with the client, such as
+    `table.put(db, record)`, is serializable at either level."""
 
     strict: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="all"))
-    """Whether the few checks that can misjudge a correct program raise errors. If False, they give warnings, and the
-    call continues. All other checks always raise."""
+    """Whether the few checks that can misjudge a correct program raise errors. If False, they give warnings and the
+    call continues, also where the check was right: a write may then stay after its transaction is rolled back, a retry
+    may skip items of an iterator, or a query may miss rows. So prefer `with_options(strict=False)` for the one call
+    that needs it. All other checks always raise, and no other option depends on this one."""
 
     disk_full: DefaultDiskFull = field(
         default="not_allowed", metadata=kinds.kind(kinds.choice("not_allowed", "almost_full"), view="all")
@@ -343,8 +358,6 @@ def view_options(*views: str) -> frozenset[str]:
 
 def check_config(config: ClientConfig) -> ClientConfig:
     """Return `config` if its options agree with each other and with the API version. Raises ConfigError."""
-    if config.retry_budget is not None and config.retry is not None and config.retry.budget is not None:
-        raise ConfigError("options 'retry_budget' and 'retry.budget' are the same: give only one of them")
     if config.api_version == 2 and config.cf:
         raise ConfigError("API v2 has no column families: leave cf empty, or use api_version=1")
     if config.service_class is not None and config.service_class not in config.sla:

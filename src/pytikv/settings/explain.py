@@ -23,7 +23,7 @@ GROUPS: Final = {
         idle_timeout keepalive_time keepalive_timeout max_message_bytes use_query_region interceptors""",
     "Time limits": "sla service_class rpc_timeout connect_timeout pd_timeout",
     "Failing stores": "retry_budget breaker bulkhead adaptive_limit hedge_after_ms hedge_ratio match_labels",
-    "Raw keys": "retry_lost_writes atomic cf ttl cas_delete",
+    "Raw keys": "retry_lost_writes atomic max_key_size cf ttl cas_delete",
     "Batches": "batch_put_bytes batch_keys batch_concurrency background_worker_size",
     "Shared clusters": "priority request_source resource_group resource_control resource_group_tag",
     "Storage": "sync gc_interval gc_life_time disk_full",

@@ -137,9 +137,6 @@ class RetryPolicy(options.Checked):
     kinds: Mapping[str, KindPolicy] = field(default_factory=dict, metadata=options.kind(_KINDS))
     """Waits by kind of error, such as `{"tikvServerBusy": KindPolicy(base_ms=20)}`."""
 
-    budget: RetryBudgetPolicy | None = field(default=None, metadata=options.kind(retry_budget_kind))
-    """The same as the option `retry_budget`."""
-
     def __hash__(self) -> int:
         return hash((self.max_attempts, self.total_ms, tuple(sorted(self.kinds.items(), key=lambda one: one[0]))))
 

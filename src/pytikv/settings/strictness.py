@@ -54,8 +54,6 @@ class Hazard(enum.Enum):
     SUBCLASS = "a record of a subclass would be read back as the table's class", Signal.NONE
     UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.NONE
     WRITE_BESIDE_TRANSACTION = "a table is given the client for a write inside a transaction's block", Signal.NONE
-    DROPPED_ITEMS = "a batch has ended without writing all its items", Signal.LOG
-    UNENDED_BATCH = "a batch without a `with` block has not written all its items", Signal.NONE
 
     # --- loads ---
     INCOMPLETE_LOAD = "a load has stopped before the end of its source", Signal.LOG
@@ -79,15 +77,7 @@ class Hazard(enum.Enum):
     DOUBTFUL_SWEEP = "a sweep has the expiry of an earlier release, or a restore writes to its table", Signal.LOG
 
     # --- the client ---
-    SWALLOWED_FAILURE = "the program would go on after a failed transaction of `attempts`", Signal.NONE
     REUSED_ITERATOR = "a retry gets a generator that has already given some of its items", Signal.WARNING
-    STALE_WRITE = "a task writes a key that another task of its transaction has changed since its read", Signal.WARNING
-    LATE_WRITE = "a task writes after the savepoint in which it was started has failed", Signal.WARNING
-    UNDONE_WRITE = "the rollback of a savepoint has undone a write from outside its block", Signal.WARNING
-    CLOSED_SAVEPOINT = "the rollback of a savepoint closes another that is still in use", Signal.NONE
-    DROPPED_EXPIRY = "a swap without a ttl removes the expiry of its key", Signal.NONE
-    SHARED_LEASE = "two holders use one Lease", Signal.WARNING
-    NO_TIMESTAMP = "the timestamp of a snapshot is read before it has one", Signal.WARNING
 
     def __init__(self, meaning: str, signal: Signal) -> None:
         self.meaning = meaning

@@ -76,7 +76,7 @@ def test_demo_json_and_again_with_fewer_rows(run: Run, tmp_path: Path) -> None:
     assert len(record["examples"]) == 6
     sales = record["sales"]
     assert [(one["buyers_a_flight"], one["strategy"]) for one in sales[:4]] == [
-        *((1, "optimistic"), (1, "pessimistic"), (1, "adaptive"), (2, "optimistic"))
+        *((1, "optimistic"), (1, "pessimistic"), (1, "grouped"), (2, "optimistic"))
     ]
     assert sales[-1]["buyers_a_flight"] == 8
     for sale in sales:
@@ -407,7 +407,7 @@ def test_levels_of_contention() -> None:
     ]
     names, series = seats.throughputs(reports)
     assert names == ["1", "4"]
-    assert series == {"optimistic": [0.0, 0.0], "pessimistic": [0.0, 0.0], "adaptive": [None, None]}
+    assert series == {"optimistic": [0.0, 0.0], "pessimistic": [0.0, 0.0], "grouped": [None, None]}
 
 
 # --- the data ---------------------------------------------------------------------------------------------------------

@@ -58,6 +58,9 @@ class RawBackend(Backend, Protocol):
     prefix_size: int
     """The bytes before the user's key in a wire key."""
 
+    longest_key: int
+    """Size of the longest user's key that may be written: the option `max_key_size` less `prefix_size`."""
+
     @property
     def txn_backend(self) -> TxnBackend:
         """A transactional backend on the same connections, for garbage collection. Both backends end together."""

@@ -13,7 +13,7 @@ memory to one batch.
 
 If a batch has several operations on one key, the last operation counts. Batches are sent in order; the keys within a
 batch have no order. Retryable failures are repeated, `_MAX_ATTEMPTS` times in all with growing waits and within the
-time of one call. Then they are reported in `result`, and the writer continues. An item that may have been applied is
+time of one call. Then they are noted in `result`, and the writer continues. An item that may have been applied is
 repeated only with `retry_lost_writes`, and its outcome stays UNDETERMINED unless the retry succeeds. If a flush is
 interrupted (KeyboardInterrupt, cancellation), items without a response are reported as unprocessed with an UNDETERMINED
 outcome. If the block ends with an exception, the collected items are not sent.
@@ -30,6 +30,7 @@ from pytikv.client.arguments import check_key, check_ttl, check_value
 from pytikv.client.batch_result import BatchResult, unanswered
 from pytikv.client.batch_writers import AsyncWriter, Writer
 from pytikv.client.raw.backend import RawBackend, Write
+from pytikv.client.raw.long_keys import key_too_long
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.errors import InvalidArgument, Outcome, TikvError
 from pytikv.rt.interface import Runtime
@@ -44,10 +45,11 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
     def __init__(
         self, rt: Runtime, backend: Callable[[], RawBackend], *, max_items: int | None, max_bytes: int
     ) -> None:
-        super().__init__(max_items, max_bytes, strict=backend().config.strict)
+        super().__init__(max_items, max_bytes)
         self._rt = rt
         self._backend = backend
         self._config = backend().config
+        self._longest_key = backend().longest_key
         self._waiting: dict[bytes, Write | None] = {}  # None: a deletion
         self._bytes = 0
 
@@ -65,6 +67,8 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
         """Like `put`, but send nothing, and return whether the batch is full."""
         check_key(key)
         check_value(value)
+        if len(key) > self._longest_key:
+            raise key_too_long(len(key), self._backend())
         return self._add(key, (key, value, 0 if ttl is None else check_ttl(ttl)), len(key) + len(value))
 
     def add_delete(self, key: bytes) -> bool:

@@ -53,8 +53,9 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
     ) -> SelfT:
         """Return a client with other options that shares the connections. None keeps an option.
 
-        Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, request_source, resource_group,
-        resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, strict, disk_full.
+        Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, max_key_size, request_source,
+        resource_group, resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, strict,
+        disk_full.
 
         `service_class` is an alternative to `timeout`. Raises ConfigError.
         """
@@ -81,8 +82,8 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
 
         With API v2, the space of replaced and expired values is freed only by `gc`.
 
-        Raises UnsupportedByServer if the store has no TTL. If the response is lost, the put is sent again, unless
-        `retry_lost_writes` is off or the put was forwarded. If the call still fails, the outcome is UNDETERMINED.
+        Raises InvalidArgument if the key is longer than `max_key_size`, and UnsupportedByServer if the store has no
+        TTL. If the response is lost, the error's outcome is UNDETERMINED; see the option `retry_lost_writes`.
         """
         # By hand: one test for a fork is much cheaper than the two properties.
         if self._is_inherited or not is_same_process[0]:
@@ -111,12 +112,12 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         """Write `value` if the present value of `key` is `expected`. Return whether this was done, and the value found.
 
         `expected=None` requires that the key does not exist. `value=None` deletes the key; stores that cannot do this
-        (TiKV up to 9.0.0-beta.2) raise UnsupportedByServer and keep the pair. Without `ttl`, an earlier expiry is
-        removed; `pytikv.KEEP` reads the expiry first and sets it again, which is not atomic. A strict client reads
-        it too, and raises InvalidArgument instead of removing it, unless `ttl` is 0.
+        (TiKV up to 9.0.0-beta.2) raise UnsupportedByServer and keep the pair. A swap replaces the key's expiry. So
+        without `ttl`, the call reads the expiry first, and raises InvalidArgument if there is one. Pass a new `ttl`, 0
+        for no expiry, or `pytikv.KEEP`, which reads the expiry and sets it again (not atomically).
 
-        Plain writes are ordered with a swap only if their client has `atomic=True`. A swap is never repeated after a
-        lost response: the outcome is then UNDETERMINED.
+        A swap can undo a concurrent write of a client with `atomic=False`. A swap is never repeated after a lost
+        response: the outcome is then UNDETERMINED.
         """
         return self._rt.run(self._core.compare_and_swap(key, expected, value, ttl))
 
@@ -134,18 +135,18 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         raised. The key keeps its expiry, but a call can move it by a second. If the key has no expiry, it expires after
         `ttl` seconds.
 
-        The call repeats a compare-and-swap until no other client interferes, or raises DeadlineExceeded. Plain writes
-        to the same key need `atomic=True`. After a lost response the outcome is UNDETERMINED: the sum was written once
-        or not at all.
+        The call repeats a compare-and-swap until no other client interferes, or raises DeadlineExceeded. It can undo a
+        concurrent write of a client with `atomic=False`. After a lost response the outcome is UNDETERMINED: the sum was
+        written once or not at all.
         """
         return self._rt.run(self._core.increment(key, by, ttl=ttl))
 
     def expire(self, key: bytes, ttl: int | None) -> bool:
         """Let `key` expire after `ttl` seconds (at least 1; None: never). Return whether the key exists.
 
-        The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Plain
-        writes to the same key need `atomic=True`. Another client's `increment` at the same time can restore the
-        earlier expiry, so give a counter its expiry with `increment(key, ttl=...)`.
+        The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Another
+        client's `increment` at the same time can restore the earlier expiry, so give a counter its expiry with
+        `increment(key, ttl=...)`.
         """
         return self._rt.run(self._core.expire(key, ttl))
 
@@ -154,7 +155,8 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
     ) -> RawBatchWriter:
         """Return a batch writer for a `with` statement. The writer sends puts and deletes in batches.
 
-        Errors of single keys are not raised, but listed in the writer's `result`.
+        If some keys fail, the others are still written, and the end of the block raises IncompleteWrite. Its `result`
+        lists the errors.
 
         `max_items` and `max_bytes` limit a batch. `concurrency` is the number of requests at once; None: the option
         batch_concurrency.
@@ -179,7 +181,8 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         """Write pairs, given as a mapping or as an iterable of (key, value[, ttl]). This is not a transaction.
 
         `ttl` applies to all pairs; use either this or a TTL per pair. If a key occurs twice, the last pair counts.
-        Raises BatchError if a part fails: `failed` maps its keys to their errors, and all other keys are written.
+        Raises BatchError if a part fails: `failed` maps its keys to their errors, and all other keys are written. A key
+        that is longer than `max_key_size` raises InvalidArgument, and nothing is written.
         """
         self._rt.run(self._core.batch_put(listed(pairs), ttl))
 

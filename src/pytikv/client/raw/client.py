@@ -32,6 +32,7 @@ from pytikv.client.pages import Page, Pages, Paging, Pair, ScanSpec, Span, drain
 from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, Ttl, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
+from pytikv.client.raw.long_keys import key_too_long
 from pytikv.client.raw.updates import ttl_to_keep
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.scanning import Scan
@@ -41,7 +42,6 @@ from pytikv.observe.redaction import containing, quote_error
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import view_options
-from pytikv.settings.strictness import Hazard, report
 from pytikv.types import KEEP, Checksum, CompareAndSwap, Keep, KeyRange
 
 if TYPE_CHECKING:
@@ -105,13 +105,18 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
     ) -> SelfT:
         """Return a client with other options that shares the connections. None keeps an option.
 
-        Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, request_source, resource_group,
-        resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, strict, disk_full.
+        Further options: service_class, rpc_timeout, match_labels, retry_lost_writes, max_key_size, request_source,
+        resource_group, resource_group_tag, batch_put_bytes, batch_keys, batch_concurrency, sync, isolation, strict,
+        disk_full.
 
         `service_class` is an alternative to `timeout`. Raises ConfigError.
         """
         named = {"cf": cf, "timeout": timeout, "replica_read": replica_read, "atomic": atomic, "priority": priority}
         return self._view({**named, **options})
+
+    def _check_key_size(self, size: int) -> None:
+        if size > self._backend.longest_key:
+            raise key_too_long(size, self._backend)
 
     # --- single keys --------------------------------------------------------------------------------------------------
 
@@ -126,14 +131,17 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
 
         With API v2, the space of replaced and expired values is freed only by `gc`.
 
-        Raises UnsupportedByServer if the store has no TTL. If the response is lost, the put is sent again, unless
-        `retry_lost_writes` is off or the put was forwarded. If the call still fails, the outcome is UNDETERMINED.
+        Raises InvalidArgument if the key is longer than `max_key_size`, and UnsupportedByServer if the store has no
+        TTL. If the response is lost, the error's outcome is UNDETERMINED; see the option `retry_lost_writes`.
         """
         if not isinstance(key, bytes):
             check_key(key)
         if not isinstance(value, bytes):
             check_value(value)
-        await self._backend.put(key, value, 0 if ttl is None else check_ttl(ttl))
+        backend = self._backend
+        if len(key) > backend.longest_key:
+            raise key_too_long(len(key), backend)
+        await backend.put(key, value, 0 if ttl is None else check_ttl(ttl))
 
     async def delete(self, key: bytes) -> None:
         """Delete `key`. The key need not exist. Lost responses are treated as in `put`."""
@@ -163,34 +171,30 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         """Write `value` if the present value of `key` is `expected`. Return whether this was done, and the value found.
 
         `expected=None` requires that the key does not exist. `value=None` deletes the key; stores that cannot do this
-        (TiKV up to 9.0.0-beta.2) raise UnsupportedByServer and keep the pair. Without `ttl`, an earlier expiry is
-        removed; `pytikv.KEEP` reads the expiry first and sets it again, which is not atomic. A strict client reads
-        it too, and raises InvalidArgument instead of removing it, unless `ttl` is 0.
+        (TiKV up to 9.0.0-beta.2) raise UnsupportedByServer and keep the pair. A swap replaces the key's expiry. So
+        without `ttl`, the call reads the expiry first, and raises InvalidArgument if there is one. Pass a new `ttl`, 0
+        for no expiry, or `pytikv.KEEP`, which reads the expiry and sets it again (not atomically).
 
-        Plain writes are ordered with a swap only if their client has `atomic=True`. A swap is never repeated after a
-        lost response: the outcome is then UNDETERMINED.
+        A swap can undo a concurrent write of a client with `atomic=False`. A swap is never repeated after a lost
+        response: the outcome is then UNDETERMINED.
         """
         check_key(key)
         if expected is not None:
             check_bytes("expected", expected)
         if value is not None:
             check_value(value)
+            self._check_key_size(len(key))
         elif expected is None:
             raise InvalidArgument("expected and value are both None: there is nothing to delete")
         elif ttl is not None and ttl is not KEEP:
             raise InvalidArgument("a deletion (value=None) has no ttl")
         seconds = await self._present_ttl(key, value) if ttl is KEEP else check_ttl(ttl)
-        if ttl is None and expected is not None and self._backend.config.strict:
-            await self._report_expiry(key, value)
-        return await self._backend.compare_and_swap(key, expected, value, seconds)
-
-    async def _report_expiry(self, key: bytes, value: bytes | None) -> None:
-        if await self._present_ttl(key, value):
-            error = InvalidArgument(
+        if ttl is None and expected is not None and await self._present_ttl(key, value):
+            raise InvalidArgument(
                 f"{format_key(key)} expires, and a swap without a ttl would end that. Nothing was written: pass "
                 "ttl=pytikv.KEEP, a new ttl, or ttl=0 for no expiry"
             )
-            report(Hazard.DROPPED_EXPIRY, error, strict=self._backend.config.strict)
+        return await self._backend.compare_and_swap(key, expected, value, seconds)
 
     async def _present_ttl(self, key: bytes, value: bytes | None) -> Ttl:
         return 0 if value is None else await ttl_to_keep(self._connection, self._backend, key) or 0
@@ -202,6 +206,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         """
         check_key(key)
         check_value(value)
+        self._check_key_size(len(key))
         done = await self._backend.compare_and_swap(key, None, value, check_ttl(ttl))
         return None if done.swapped else done.previous if done.previous is not None else b""
 
@@ -212,20 +217,21 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         raised. The key keeps its expiry, but a call can move it by a second. If the key has no expiry, it expires after
         `ttl` seconds.
 
-        The call repeats a compare-and-swap until no other client interferes, or raises DeadlineExceeded. Plain writes
-        to the same key need `atomic=True`. After a lost response the outcome is UNDETERMINED: the sum was written once
-        or not at all.
+        The call repeats a compare-and-swap until no other client interferes, or raises DeadlineExceeded. It can undo a
+        concurrent write of a client with `atomic=False`. After a lost response the outcome is UNDETERMINED: the sum was
+        written once or not at all.
         """
         check_key(key)
+        self._check_key_size(len(key))
         check_count("by", by, low=updates.MIN_INTEGER, high=updates.MAX_INTEGER)
         return await self._update("raw_increment", updates.increment, key, by, check_ttl(ttl))
 
     async def expire(self, key: bytes, ttl: int | None) -> bool:
         """Let `key` expire after `ttl` seconds (at least 1; None: never). Return whether the key exists.
 
-        The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Plain
-        writes to the same key need `atomic=True`. Another client's `increment` at the same time can restore the
-        earlier expiry, so give a counter its expiry with `increment(key, ttl=...)`.
+        The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Another
+        client's `increment` at the same time can restore the earlier expiry, so give a counter its expiry with
+        `increment(key, ttl=...)`.
         """
         check_key(key)
         if not (seconds := check_ttl(ttl)) and ttl is not None:
@@ -243,7 +249,8 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
     ) -> AsyncRawBatchWriter:
         """Return a batch writer for a `with` statement. The writer sends puts and deletes in batches.
 
-        Errors of single keys are not raised, but listed in the writer's `result`.
+        If some keys fail, the others are still written, and the end of the block raises IncompleteWrite. Its `result`
+        lists the errors.
 
         `max_items` and `max_bytes` limit a batch. `concurrency` is the number of requests at once; None: the option
         batch_concurrency.
@@ -280,10 +287,12 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         """Write pairs, given as a mapping or as an iterable of (key, value[, ttl]). This is not a transaction.
 
         `ttl` applies to all pairs; use either this or a TTL per pair. If a key occurs twice, the last pair counts.
-        Raises BatchError if a part fails: `failed` maps its keys to their errors, and all other keys are written.
+        Raises BatchError if a part fails: `failed` maps its keys to their errors, and all other keys are written. A key
+        that is longer than `max_key_size` raises InvalidArgument, and nothing is written.
         """
         writes = check_pairs(pairs, ttl)
         if writes:
+            self._check_key_size(max([len(key) for key, _, _ in writes]))
             _report("batch_put", len(writes), await self._backend.batch_put(writes))
             note_committed(pairs)
 

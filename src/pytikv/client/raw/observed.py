@@ -26,10 +26,12 @@ class ObservedRaw:
     So the result of `with_config` records nothing, because its client wraps the result again.
     """
 
-    __slots__ = ("_run", "inner")
+    __slots__ = ("_run", "inner", "longest_key")
 
     def __init__(self, inner: RawBackend, telemetry: Telemetry) -> None:
         self.inner = inner
+        # Each put reads this, and `__getattr__` is slow.
+        self.longest_key = inner.longest_key
         self._run = telemetry.run
 
     def __getattr__(self, name: str) -> Any:

@@ -4,8 +4,7 @@ Single keys and reads in one region use the *fast path* of `client.requests.remo
 `client.requests.by_region`.
 
 Ranges are processed region by region. In API v1 a range may be open, but requests need an end. Reads use `ABOVE_ALL`, a
-key above all that TiKV accepts. Deletions, where the length is checked, use the largest allowed key, and then delete
-this key too.
+key above all that TiKV accepts. Deletions, where the length is checked, follow `long_keys`.
 
 The column families of transactions are read-only: see `arguments.refused_family`.
 """
@@ -26,6 +25,7 @@ from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.pages import Page, PageSize, Span, after_key, fewer
 from pytikv.client.pieces import after_piece, first_piece
 from pytikv.client.raw.backend import Ttl, Write, cut_writes
+from pytikv.client.raw.long_keys import checked_size, delete_by_name, plan_range_deletion
 from pytikv.client.regions.cache import CachedRegion
 from pytikv.client.regions.features import Feature
 from pytikv.client.regions.store_errors import check_pairs, check_text, check_written, key_refusal, raw_error
@@ -33,7 +33,7 @@ from pytikv.client.requests.by_region import ItemT, KeyOf, Piece, Send, halves, 
 from pytikv.client.requests.cluster import Cluster, cluster_config, connect_cluster
 from pytikv.client.requests.remote_view import RemoteView
 from pytikv.client.requests.sender import Call, RegionStale
-from pytikv.codec.api import ABOVE_ALL, MAX_KEY_SIZE, KeyCodec
+from pytikv.codec.api import ABOVE_ALL, KeyCodec
 from pytikv.codec.columns import Columns, decode_batch, decode_columns
 from pytikv.codec.hot_raw import UNUSUAL, decode_get, encode_delete, encode_get, encode_pairs, encode_put
 from pytikv.errors import ConfigError, TikvError, UnsupportedByServer
@@ -47,7 +47,6 @@ from pytikv.types import Checksum, CompareAndSwap, KeyRange
 if TYPE_CHECKING:
     from pytikv.client.txn.backend.interface import TxnBackend
 
-_LARGEST: Final = b"\xff" * MAX_KEY_SIZE
 _TTL_REQUESTS: Final = 64
 
 
@@ -60,6 +59,8 @@ class RemoteRaw(RemoteView):
         super().__init__(cluster, config, codec)
         self._prefix = codec.prefix
         self.prefix_size = len(codec.prefix)
+        self.longest_key = config.max_key_size - self.prefix_size
+        self._checked_size = checked_size(config)
         self._cf = config.cf.encode()
         self._get_size = PageSize(config.batch_keys, config.batch_keys)
 
@@ -101,7 +102,8 @@ class RemoteRaw(RemoteView):
         if self._cf:
             self._check_writable()
         key = self._prefix + key
-        return self._send(rpcs.RAW_DELETE, key, encode_delete(key, self.config.atomic, self._cf), _read_delete)
+        is_atomic = self.config.atomic or len(key) > self._checked_size
+        return self._send(rpcs.RAW_DELETE, key, encode_delete(key, is_atomic, self._cf), _read_delete)
 
     async def get_ttl(self, key: bytes) -> int | None:
         return await self._ttl(key, self._call()) or None
@@ -284,17 +286,18 @@ class RemoteRaw(RemoteView):
         self._check_writable()
 
         async def send(region: CachedRegion, piece: Piece, call: Call) -> None:
-            request = kvrpcpb.RawDeleteRangeRequest(
-                start_key=piece.start_key, end_key=piece.end_key or _LARGEST, cf=self.config.cf
-            )
-            if piece.end_key or piece.start_key < _LARGEST:
+            plan = plan_range_deletion(piece.start_key, piece.end_key, self._checked_size)
+            if plan.whole is not None:
+                low, high = plan.whole
+                request = kvrpcpb.RawDeleteRangeRequest(start_key=low, end_key=high, cf=self.config.cf)
                 await self._write(rpcs.RAW_DELETE_RANGE, region, request.SerializeToString(), call)
-            # In API v1, the request for an open range ends at the largest key and so excludes that key.
-            if not piece.end_key:
-                await self._write(rpcs.RAW_DELETE, region, encode_delete(_LARGEST, self.config.atomic, self._cf), call)
+            edges.extend(plan.edges)
 
+        edges: list[Span] = []
         with WriteCount():
             await self._over_range(start, end, send)
+            for edge in edges:
+                await delete_by_name(self, edge)
 
     async def _write(self, rpc: rpcs.Rpc, region: CachedRegion, body: bytes, call: Call) -> bytes:
         """Send one of several writes of a call, and return the response. Raises the error in the response."""
@@ -521,7 +524,8 @@ class DeleteBatch(Batch[bytes]):
         return _cut_keys(keys, self._config.batch_keys)
 
     def encode(self, keys: Sequence[bytes]) -> bytes:
-        request = kvrpcpb.RawBatchDeleteRequest(keys=keys, cf=self._config.cf, for_cas=self._config.atomic)
+        is_atomic = self._config.atomic or max(map(len, keys)) > checked_size(self._config)
+        request = kvrpcpb.RawBatchDeleteRequest(keys=keys, cf=self._config.cf, for_cas=is_atomic)
         return request.SerializeToString()
 
 

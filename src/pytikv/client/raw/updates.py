@@ -66,7 +66,7 @@ async def _in_turn(
     connection: Connection, backend: RawBackend, key: bytes, update: Callable[[_Tries], Awaitable[T]]
 ) -> T:
     """Run `update` when it is the call's turn. All its requests share one deadline."""
-    rt, turns, turn = connection.rt, connection.turns, Turn((key,))
+    rt, turns, turn = connection.rt, connection.turns, Turn(key)
     began = rt.now()
     until = end_of_call(began, backend.config)
     # A swap that starts at the last moment would end as UNDETERMINED.

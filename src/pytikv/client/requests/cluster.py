@@ -192,12 +192,15 @@ def _pool(
 
 def _guards(rt: Runtime, config: ClientConfig) -> Guards | None:
     """Return the guards for the options, or None if no option needs them."""
-    retry_budget = config.retry_budget or (config.retry.budget if config.retry is not None else None)
-    wanted = (config.breaker, config.bulkhead, config.adaptive_limit, retry_budget)
+    wanted = (config.breaker, config.bulkhead, config.adaptive_limit, config.retry_budget)
     if all(one is None for one in wanted):
         return None
     return Guards(
-        rt, breaker=config.breaker, bulkhead=config.bulkhead, limit=config.adaptive_limit, retry_budget=retry_budget
+        rt,
+        breaker=config.breaker,
+        bulkhead=config.bulkhead,
+        limit=config.adaptive_limit,
+        retry_budget=config.retry_budget,
     )
 
 

@@ -10,9 +10,8 @@ be used any more, and their locks expire.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, get_args
 
-from pytikv._support.typing import deprecated
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
@@ -25,7 +24,6 @@ from pytikv.client.txn.missing_methods import NeedsTransaction
 from pytikv.client.txn.options import TxnOptions, read_options, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
-from pytikv.client.txn.retries.blocks import BlockLoop
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.retries.turns import Turns
 from pytikv.client.txn.snapshot import AsyncSnapshot
@@ -33,7 +31,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
-from pytikv.settings.client_config import ClientConfig, view_options
+from pytikv.settings.client_config import ClientConfig, DefaultIsolation, view_options
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 if TYPE_CHECKING:
@@ -48,8 +46,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 SelfT = TypeVar("SelfT", bound="AsyncTransactionClient")
-_DEFAULT_OPTIONS = txn_options({})
-_USUAL_OPTIONS = {"SI": _DEFAULT_OPTIONS, "serializable": txn_options({"isolation": "serializable"})}
+_USUAL_OPTIONS = {level: txn_options({"isolation": level}) for level in get_args(DefaultIsolation)}
 """The options of a transaction without arguments, by the client's isolation."""
 _MAX_ATTEMPTS = 1_000_000
 
@@ -124,18 +121,13 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
 
     def _txn_options(self, pessimistic: bool, options: Mapping[str, Any]) -> TxnOptions:
         """Return the options for the arguments of `begin`. Raises WrongType, InvalidArgument."""
-        if self._backend.config.isolation != "SI":
-            options = {"isolation": self._backend.config.isolation, **options}
-        if pessimistic is False:
-            return txn_options(options) if options else _DEFAULT_OPTIONS
-        return txn_options({"pessimistic": pessimistic, **options})
+        isolation = self._backend.config.isolation
+        if pessimistic is False and not options:
+            return _USUAL_OPTIONS[isolation]
+        return txn_options({"isolation": isolation, "pessimistic": pessimistic, **options})
 
     def _transaction(self, pessimistic: bool, options: Mapping[str, Any]) -> AsyncTransaction:
-        backend = self._backend
-        if pessimistic is False and not options and (usual := _USUAL_OPTIONS.get(backend.config.isolation)):
-            txn = self._factories.transaction(backend, usual)
-        else:
-            txn = self._factories.transaction(backend, self._txn_options(pessimistic, options))
+        txn = self._factories.transaction(self._backend, self._txn_options(pessimistic, options))
         txn._connection = self._connection
         return txn
 
@@ -176,24 +168,6 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         """Like `run`, with options that are made for each attempt."""
         return run_retried(self._factories.retried, self._backend, fn, args, tries, options)
 
-    @deprecated("Use db.run(function).")
-    def attempts(
-        self, attempts: int | None = None, *, pessimistic: bool = False, **options: Unpack[TransactionOptions]
-    ) -> AsyncAttempts:
-        """Return a loop of transactions that ends with the first success. This is `run` for a block.
-
-        This is an earlier call. New programs should use `run`, whose retries do not depend on the code around it.
-
-            async for txn in db.attempts():
-                async with txn:
-                    ...
-
-        Put everything inside the `async with` block. If you leave the block with `return` or `break` and the commit
-        fails, the error is raised, not retried. Otherwise like `run`.
-        """
-        wanted = self._txn_options(pessimistic, options)
-        return AsyncAttempts(self, wanted, self._attempts(attempts))
-
     def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> AsyncSnapshot:
         """Return the data as of the timestamp `ts`, to read only. `options` are the fields of `ReadOptions`.
 
@@ -212,9 +186,9 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
     ) -> AsyncBatchWriter:
         """Return a batch writer for records of tables (`pytikv.model.batch`), for a `with` statement.
 
-        Errors of single records are not raised, but listed in the writer's `result`; a strict client then raises
-        IncompleteWrite at the end of the block. `max_items` and `max_bytes` limit a transaction. `concurrency` is the
-        number of transactions at once.
+        If some records fail, the others are still written, and the end of the block raises IncompleteWrite. Its
+        `result` lists the errors. `max_items` and `max_bytes` limit a transaction. `concurrency` is the number of
+        transactions at once.
         """
         return AsyncBatchWriter(self, max_items=max_items, max_bytes=max_bytes, concurrency=concurrency)
 
@@ -292,24 +266,3 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         responds, and DeadlineExceeded if none has a safe timestamp yet.
         """
         return await self._backend.safe_timestamp(self._deadline())
-
-
-class AsyncAttempts:
-    """The iterator of `AsyncTransactionClient.attempts`, for one `async for` loop."""
-
-    __slots__ = ("__weakref__", "_client", "_loop", "_options")
-
-    def __init__(self, client: AsyncTransactionClient, options: TxnOptions, attempts: Attempts) -> None:
-        self._client = client
-        self._options = options
-        self._loop = BlockLoop(attempts, self)
-
-    def __aiter__(self) -> AsyncAttempts:
-        return self
-
-    async def __anext__(self) -> AsyncTransaction:
-        while self._loop.wants_more():
-            txn = self._client._factories.attempt(self._client._backend, self._options, self._loop)
-            if await self._loop.begin(txn):
-                return txn
-        raise StopAsyncIteration

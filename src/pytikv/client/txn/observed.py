@@ -7,8 +7,7 @@ the call `txn_turn`, with a step of kind ``turn`` that names the key or range (`
 
 Every other record has `start_ts`. Those of transactions have `mode` (optimistic, pessimistic, pipelined), and
 `isolation` unless it is SI. Calls on several keys have `keys`, their number. A commit has `outcome` (not_applied,
-applied, undetermined), also after a cancellation, and `commit_ts`. The calls within `run` and `attempts` have
-`retries_conflicts`.
+applied, undetermined), also after a cancellation, and `commit_ts`. The calls within `run` have `retries_conflicts`.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from typing import Any, Final, TypeVar
 from pytikv.client.arguments import check_keys
 from pytikv.client.observed import ObservedPages
 from pytikv.client.pages import Pages, ScanSpec
-from pytikv.client.txn.factories import AsyncAttempt, Factories
+from pytikv.client.txn.factories import Factories
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
@@ -137,12 +136,6 @@ class ObservedRetried(ObservedTransaction):
         return super()._facts() | {"retries_conflicts": True}
 
 
-class ObservedAttempt(ObservedRetried, AsyncAttempt):
-    """A transaction of `attempts` that records its calls."""
-
-    __slots__ = ()
-
-
 class ObservedSnapshot(AsyncSnapshot):
     """A snapshot that records its calls."""
 
@@ -176,4 +169,4 @@ class ObservedSnapshot(AsyncSnapshot):
         return ObservedPages(pages, partial(_record, self, "snapshot_scan", pages.next_page))
 
 
-OBSERVED: Final = Factories(ObservedTransaction, ObservedAttempt, ObservedSnapshot, ObservedRetried)
+OBSERVED: Final = Factories(ObservedTransaction, ObservedSnapshot, ObservedRetried)

@@ -30,7 +30,7 @@ class SnapshotOptions(TypedDict, total=False):
 
 
 class TransactionOptions(TypedDict, total=False):
-    """Keywords of `begin`, `run` and `attempts` besides `pessimistic`: the fields of `TxnOptions`."""
+    """Keywords of `begin` and `run` besides `pessimistic`: the fields of `TxnOptions`."""
 
     isolation: TxnIsolation
     priority: Priority | None

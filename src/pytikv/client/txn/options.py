@@ -190,14 +190,13 @@ class ReadOptions:
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class TxnOptions:
-    """Options of a transaction. Each is a keyword of `begin`, `run` and `attempts`. Raises WrongType,
-    InvalidArgument."""
+    """Options of a transaction. Each is a keyword of `begin` and `run`. Raises WrongType, InvalidArgument."""
 
     pessimistic: bool = field(default=False, metadata=_FLAG)
     """Whether `put`, `insert`, `delete` and `lock_keys` lock their keys at once, so that the commit meets no conflict.
     If False, conflicts appear at the commit, as WriteConflict."""
 
-    isolation: TxnIsolation = field(default="SI", metadata=_kind(_choice(*get_args(TxnIsolation))))
+    isolation: TxnIsolation = field(default="serializable", metadata=_kind(_choice(*get_args(TxnIsolation))))
     """With `SI` (snapshot isolation), the transaction reads the data as it was at `start_ts`. With `RC` (read
     committed), each read sees the newest committed data. `serializable` reads like `SI`, and its commit raises
     ReadConflict if anything that it has read has changed. At every level, reads see the transaction's own writes. If

@@ -8,7 +8,7 @@ that request. With isolation `RC` and no given timestamp, each read fetches its 
 from __future__ import annotations
 
 from collections.abc import Coroutine, Generator, Iterable
-from typing import Any, Final
+from typing import Any
 
 from pytikv.calls.current import end_of_call
 from pytikv.client.arguments import check_key, check_keys, refuse_unix_time
@@ -20,13 +20,7 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.reads.read_only import ReadOnly
 from pytikv.errors import InvalidArgument, UnsupportedByServer
-from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp, Versioned
-
-_NO_TIMESTAMP: Final = (
-    "the snapshot has no timestamp yet, so `ts` is None, which watches and other snapshots take for the present: "
-    "use `snapshot = await db.snapshot()`"
-)
 
 
 class AsyncSnapshot(AsyncScans, ReadOnly):
@@ -57,16 +51,14 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         return f"<AsyncSnapshot ts={self._known_ts()}>"
 
     @property
-    def ts(self) -> Timestamp | None:
+    def ts(self) -> Timestamp:
         """The timestamp. With isolation `RC`, that of the last read.
 
-        If none was given, await the snapshot or a read first. Before that it is None, with a warning, and
-        a strict client raises InvalidArgument.
+        If none was given, await the snapshot or a read first. Before that, this raises InvalidArgument.
         """
         if self._last_ts is None:
-            error, strict = InvalidArgument(_NO_TIMESTAMP), self._backend.config.strict
-            report(Hazard.NO_TIMESTAMP, error, strict=strict, category=RuntimeWarning, stacklevel=2)
-        return self._known_ts()
+            raise InvalidArgument("the snapshot has no timestamp yet: use `snapshot = await db.snapshot()`")
+        return Timestamp(self._last_ts)
 
     def _known_ts(self) -> Timestamp | None:
         return None if self._last_ts is None else Timestamp(self._last_ts)

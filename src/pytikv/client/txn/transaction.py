@@ -75,7 +75,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Calls of
     several tasks, as in `asyncio.gather`, run one after another. If another task has changed a key since this task read
-    it, a write of that key gives a RuntimeWarning, or with a strict client raises InvalidArgument.
+    it, a write of that key raises InvalidArgument.
     """
 
     __slots__ = (
@@ -114,9 +114,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes
         )
         # A blocking transaction has no tasks.
-        self._writes = self._WRITES(
-            backend, buffer, None if backend.rt.exclusive_connections else Tracker(backend.config.strict)
-        )
+        self._writes = self._WRITES(backend, buffer, None if backend.rt.exclusive_connections else Tracker())
         self._made_reads: TransactionReads | None = None
         self._start_ts: Timestamp | None = None
         self._id: Timestamp | None = None  # the start_ts in its locks and records
@@ -422,8 +420,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
 
         Its `rollback()` undoes them without an exception. Keys that were locked stay locked. Not for pipelined
-        transactions. If it undoes a write of an asyncio task outside the block, the commit gives a RuntimeWarning, or
-        with a strict client raises InvalidArgument.
+        transactions. If it undoes a write of an asyncio task outside the block, the commit raises InvalidArgument.
         """
         if self._life.state is not OPEN:
             raise InvalidArgument(f"the transaction {self._life.state.value}")

@@ -85,7 +85,8 @@ class Transitions:
             is_written = False
             try:
                 # A build writes the row with each step, so an optimistic transaction could lose for ever.
-                async with OwnTransaction(self._backend, TxnOptions(pessimistic=attempt > 2)) as txn:
+                options = TxnOptions(isolation="SI", pessimistic=attempt > 2)
+                async with OwnTransaction(self._backend, options) as txn:
                     value = await (txn.get_for_update(self._key) if txn.is_pessimistic else txn.get(self._key))
                     row = CatalogRow.decode(value)
                     require_own_schema(self._declaration, row)

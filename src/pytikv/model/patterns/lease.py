@@ -34,7 +34,6 @@ from pytikv.client.txn.for_tables.access import (
     backend_of,
     conditions_of,
     is_serializable,
-    is_strict,
     now_ts,
     run_own,
     snapshot_at,
@@ -48,7 +47,6 @@ from pytikv.model.storage.dispatch import in_client, in_transaction, refuse_clie
 from pytikv.model.storage.tuples import decode, encode
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.running_task import running_task
-from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp
 
 _MIN_TTL_S: Final = 0.1
@@ -149,7 +147,7 @@ class Lease:
         """Try to acquire the lease. Return whether this object holds it now.
 
         If it held the lease before, it gets a new token and holds it for `ttl_s` from now. The holder is the
-        object, so this gives a warning if another thread or task acquired it.
+        object, so this raises InvalidArgument if another thread or task acquired it.
         """
         return in_client(db, self._acquire)
 
@@ -265,7 +263,10 @@ class Lease:
         if is_held and not self._owns(old, txn.start_ts):
             return None
         if is_held and caller != self._acquired_by:
-            self._report_sharing(is_strict(txn))
+            raise InvalidArgument(
+                f"lease {self.name!r} is held by another thread or task through the same object, which keeps it: give "
+                "each its own Lease, or extend it with renew"
+            )
         # A restore may have taken the row back to before tokens that are still in use. Fewer than 1,000 are given
         # out in a millisecond, so all of those are below the restore's time in microseconds.
         restored = Timestamp(await last_restore(txn, [(self._key, self._key + b"\0")]))
@@ -274,12 +275,6 @@ class Lease:
         await self._write(txn, token, new.end_ms)
         claim = self._claim = Claim(old, new, continues_tenure=is_held and token == old.token + 1)
         return claim
-
-    def _report_sharing(self, strict: bool) -> None:
-        held = f"lease {self.name!r} is held by another thread or task through the same object"
-        advice = "give each its own Lease, or extend it with renew"
-        error, text = InvalidArgument(f"{held}, which keeps it: {advice}"), f"{held}, and now by both: {advice}"
-        report(Hazard.SHARED_LEASE, error, strict=strict, text=text, category=RuntimeWarning)
 
     async def _renew(self, db: AsyncTransactionClient) -> None:
         if not await self._hold(db, self._renew_once):

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _MEMORY = "embedded://:memory:"
 _MISMATCHES_SHOWN = 5
 _BAR_WIDTH = 24
-_STYLES = {"optimistic": "cyan", "pessimistic": "yellow", "adaptive": "green"}
+_STYLES = {"optimistic": "cyan", "pessimistic": "yellow", "grouped": "green"}
 _TITLES = {
     "get": "flights.get",
     "by_iata": "airports.by(iata)",
@@ -86,7 +86,7 @@ def demo(
 
     The tables are in pytikv.tools.demo.tables. They remain in the store and replace those of an earlier run. The
     demo also shows that rules hold when guests race, and that two releases can share a table. With --compare, seats are
-    sold with optimistic, pessimistic and adaptive transactions, from one flight per buyer to one flight for all.
+    sold with optimistic, pessimistic and grouped transactions, from one flight per buyer to one flight for all.
     Without the package rocksdict, the temporary store is in memory.
     """
     import tempfile
@@ -303,7 +303,7 @@ def _print_comparison(report: DemoReport) -> None:
     """Print bookings per second by level of contention, and the number of retries."""
     output.styled(f"Seats booked per second by {report.sales[0].buyers} concurrent buyers", "bold")
     output.line("  optimistic: start again if another buyer was faster; pessimistic: wait for the lock;")
-    output.line("  adaptive: buyers of the same flight take turns")
+    output.line("  grouped: buyers of the same flight share a commit")
     rows = [
         (sale.strategy, sale.latencies.per_second, f"{sale.latencies.per_second:,.0f}, {sale.retries:,} retries")
         for sale in report.sales

@@ -3,15 +3,15 @@
 Each buyer is a thread with a purse that wants one of the flights. Buyers are distributed evenly, so `buyers / flights`
 of them want the same row. To book a seat, a transaction reads the flight's offer for update, waits for `think_s`,
 inserts a row for the next free seat, moves the fare from the purse to the offer, and writes the offer back. All
-`STRATEGIES` (see `pytikv.model.patterns`) use the same function: *optimistic* transactions detect conflicts on commit
-and start again, *pessimistic* transactions wait for the offer's lock, and *adaptive* transactions take turns if they
-want the same flight.
+`STRATEGIES` use the same function: *optimistic* transactions detect conflicts on commit and start again, *pessimistic*
+transactions wait for the offer's lock, and *grouped* bookings of one flight share a commit (`GroupCommit`).
 
 Buyers continue until their flight is sold out. Audits during and after the sale read everything in one snapshot and
 check that no seat has two owners, that sold and free seats add up, that purses match the seats of their buyers, and
 that no money was lost or created.
 
-A buyer abandons a booking after `Sale.attempts` attempts, and stops after `Sale.limit_s`.
+A buyer abandons a booking after `Sale.attempts` attempts (grouped: after the client's timeout), and stops after
+`Sale.limit_s`.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from typing import Any, Final
 
 from pytikv import Snapshot, Transaction, TransactionClient
 from pytikv.errors import TikvError
-from pytikv.model.patterns import Adaptive
+from pytikv.model.patterns import GroupCommit
 from pytikv.tools.demo import tables
 from pytikv.tools.demo.latency import Latencies
 from pytikv.tools.demo.tables import Offer, Purse, Seat
 
-STRATEGIES: Final = ("optimistic", "pessimistic", "adaptive")
+STRATEGIES: Final = ("optimistic", "pessimistic", "grouped")
 FARE: Final = 120
 PURSE: Final = 1_000_000
 _AUDITS: Final = 5
@@ -192,10 +192,9 @@ class _Market:
 
 def _runner(db: TransactionClient, sale: Sale) -> Callable[[Callable[[Transaction], None], str], object]:
     """Return a function that runs its argument in a transaction with the sale's strategy."""
-    if sale.strategy == "adaptive":
-        adaptive = Adaptive(db, attempts=sale.attempts)
-        layout = tables.offers.rows.layout
-        return lambda fn, flight: adaptive.run(fn, keys=[layout.row_key(layout.encoded(flight))])
+    if sale.strategy == "grouped":
+        group = GroupCommit(db)
+        return lambda fn, flight: group.run(fn, key=flight)
     return lambda fn, flight: db.run(fn, attempts=sale.attempts, pessimistic=sale.strategy == "pessimistic")
 
 

@@ -220,8 +220,9 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         concurrency: int,
         expect_new: bool = False,
     ) -> None:
+        super().__init__(max_items, max_bytes)
         # A load reports its errors itself.
-        super().__init__(max_items, max_bytes, strict=db._backend.config.strict and not expect_new)
+        self._flush_raises = not expect_new
         check_count("concurrency", concurrency, low=1, high=1024)
         self._db = db
         self._concurrency = concurrency
@@ -285,7 +286,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
 
     def _check_class(self, table: TableLike[R], record: R) -> None:
         if type(record) is not table.cls:
-            table.rows.writer.check_class(record, self._is_strict)
+            table.rows.writer.check_class(record, True)
 
     async def add_with_id(self, table: TableLike[R], record: R) -> Item:
         """Like `add`, with an id of the table's sequence that no waiting record has."""
@@ -308,7 +309,8 @@ class AsyncBatchWriter(AsyncWriter[Item]):
     def _add(self, operation: Operation) -> Item:
         if self._is_closed:
             raise InvalidArgument("the batch has ended: begin another")
-        if self._is_strict:
+        # A load is checked once, when it begins.
+        if not self._is_load:
             check_write(self._db._backend, "a batch", operation.item[0])
         self._waiting[operation.place] = operation
         self.waiting_bytes += operation.size

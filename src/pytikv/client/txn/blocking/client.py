@@ -4,17 +4,15 @@
 (`rt.caller`).
 
 Any number of threads may share a client or a snapshot. A transaction serves one thread at a time, and a scan belongs to
-the thread that iterates. `run` and `attempts` call the program's own code, so they have their own loops, with the same
-retry rules (`retries`).
+the thread that iterates. `run` calls the program's own code, so it has its own loop, with the same retry rules
+(`retries`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
-from pytikv._support.typing import deprecated
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.txn.admin.blocking import Administration
 from pytikv.client.txn.batches.record_batches import BatchWriter
@@ -25,11 +23,7 @@ from pytikv.client.txn.missing_methods import NeedsTransaction
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, plain_result, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
-from pytikv.client.txn.retries.blocks import BlockLoop
-from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.introspection.loops import position_of_block
-from pytikv.rt.caller import CallerRuntime
 from pytikv.types import Timestamp
 
 if TYPE_CHECKING:
@@ -40,7 +34,7 @@ if TYPE_CHECKING:
     from pytikv.client.watch.blocking import Watch
     from pytikv.client.watch.changes import Change
 
-__all__ = ["Snapshot", "Transaction", "TransactionAttempts", "TransactionClient"]
+__all__ = ["Snapshot", "Transaction", "TransactionClient"]
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -132,25 +126,6 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         wanted = self._core._txn_options(pessimistic, options)
         return self._run(fn, args, self._core._attempts(attempts), lambda: wanted)
 
-    # By hand: the loop is a plain iterator.
-    @deprecated("Use db.run(function).")
-    def attempts(
-        self, attempts: int | None = None, *, pessimistic: bool = False, **options: Unpack[TransactionOptions]
-    ) -> TransactionAttempts:
-        """Return a loop of transactions that ends with the first success. This is `run` for a block.
-
-        This is an earlier call. New programs should use `run`, whose retries do not depend on the code around it.
-
-            for txn in db.attempts():
-                with txn:
-                    ...
-
-        Put everything inside the `with` block. If you leave the block with `return` or `break` and the commit fails,
-        the error is raised, not retried. Otherwise like `run`.
-        """
-        wanted = self._core._txn_options(pessimistic, options)
-        return TransactionAttempts(self._core, self._rt, self._core._attempts(attempts), wanted)
-
     # By hand: a blocking snapshot has its timestamp when this method returns.
     def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> Snapshot:
         """Return the data as of the timestamp `ts`, to read only. `options` are the fields of `ReadOptions`.
@@ -166,9 +141,9 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
     def batch(self, *, max_items: int | None = None, max_bytes: int = MAX_BYTES, concurrency: int = 8) -> BatchWriter:
         """Return a batch writer for records of tables (`pytikv.model.batch`), for a `with` statement.
 
-        Errors of single records are not raised, but listed in the writer's `result`; a strict client then raises
-        IncompleteWrite at the end of the block. `max_items` and `max_bytes` limit a transaction. `concurrency` is the
-        number of transactions at once.
+        If some records fail, the others are still written, and the end of the block raises IncompleteWrite. Its
+        `result` lists the errors. `max_items` and `max_bytes` limit a transaction. `concurrency` is the number of
+        transactions at once.
         """
         return BatchWriter(
             self._core.batch(max_items=max_items, max_bytes=max_bytes, concurrency=concurrency), self._rt
@@ -246,50 +221,3 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         responds, and DeadlineExceeded if none has a safe timestamp yet.
         """
         return self._rt.run(self._core.safe_timestamp())
-
-
-class _Attempt(Transaction):
-    """A transaction whose `with` block suppresses errors that will be retried."""
-
-    __slots__ = ("_loop",)
-
-    def __init__(self, core: AsyncTransaction, rt: CallerRuntime, loop: BlockLoop) -> None:
-        super().__init__(core, rt)
-        self._loop = loop
-
-    def __exit__(  # type: ignore[override]  # a plain transaction suppresses nothing
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> bool:
-        self._loop.before_exit(position_of_block())
-        try:
-            super().__exit__(kind, error, traceback)
-        except BaseException as failure:
-            # A serializable transaction may also replace the error of its body.
-            if self._loop.after_exit(self._core, failure, is_of_commit=error is None):
-                return True
-            raise
-        return self._loop.after_exit(self._core, error, is_of_commit=False)
-
-
-class TransactionAttempts:
-    """The iterator of `TransactionClient.attempts`, for one `for` loop."""
-
-    __slots__ = ("__weakref__", "_core", "_loop", "_options", "_rt")
-
-    def __init__(
-        self, core: AsyncTransactionClient, rt: CallerRuntime, attempts: Attempts, options: TxnOptions
-    ) -> None:
-        self._core = core
-        self._loop = BlockLoop(attempts, self)
-        self._options = options
-        self._rt = rt
-
-    def __iter__(self) -> TransactionAttempts:
-        return self
-
-    def __next__(self) -> Transaction:
-        while self._loop.wants_more():
-            core = self._core._factories.retried(self._core._backend, self._options)
-            if self._rt.run(self._loop.begin(core)):
-                return _Attempt(core, self._rt, self._loop)
-        raise StopIteration

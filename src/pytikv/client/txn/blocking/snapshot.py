@@ -36,10 +36,7 @@ class Snapshot(Scans[AsyncSnapshot], ReadOnly):
     @property
     def ts(self) -> Timestamp:
         """The timestamp."""
-        ts = self._core.ts
-        # `snapshot` has fetched the timestamp.
-        assert ts is not None
-        return ts
+        return self._core.ts
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it does not exist."""

@@ -134,8 +134,7 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
         """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
 
         Its `rollback()` undoes them without an exception. Keys that were locked stay locked. Not for pipelined
-        transactions. If it undoes a write of an asyncio task outside the block, the commit gives a RuntimeWarning, or
-        with a strict client raises InvalidArgument.
+        transactions. If it undoes a write of an asyncio task outside the block, the commit raises InvalidArgument.
         """
         return self._core.savepoint()
 

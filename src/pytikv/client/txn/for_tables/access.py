@@ -22,7 +22,7 @@ from pytikv.client.txn.factories import PLAIN
 from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as ParallelReads
 from pytikv.client.txn.for_tables.parallel_reads import ReadsAhead as ReadsAhead
 from pytikv.client.txn.operations.reads import QueryView
-from pytikv.client.txn.options import ReadOptions, TxnOptions, txn_options
+from pytikv.client.txn.options import ReadOptions, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN as NOT_GIVEN
 from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
 from pytikv.client.txn.retries.arguments import check_keywords as check_keywords
@@ -98,7 +98,7 @@ def for_deleting(db: AsyncTransactionClient) -> AsyncTransactionClient:
 
 
 def is_strict(one: object) -> bool:
-    """Return whether this is a strict client, or a transaction or snapshot of one. See `settings.strictness`."""
+    """Return the option `strict` of a client, or of a transaction's or snapshot's client. See `strictness`."""
     if isinstance(one, (TransactionClient, Transaction, Snapshot)):
         one = one._core
     return isinstance(one, (AsyncTransactionClient, AsyncTransaction, AsyncSnapshot)) and one._backend.config.strict
@@ -137,27 +137,15 @@ async def run_own(db: AsyncTransactionClient, work: Callable[[AsyncTransaction],
 async def run_alone(
     backend: TxnBackend, work: Callable[[AsyncTransaction], Awaitable[T]], *, causal: bool = False
 ) -> T:
-    """Like `run_own`, for code that has no client. The transaction is independent of the caller's."""
+    """Like `run_own`, for code that has no client. The transaction is independent of the caller's, and uses SI."""
     factories = PLAIN
     if Telemetry in backend.shared:
         from pytikv.client.txn.observed import OBSERVED
 
         factories = OBSERVED
     tries = Attempts(backend, None, is_own=True)
-    return await run_retried(factories.retried, backend, work, (), tries, lambda: txn_options({"causal": causal}))
-
-
-def run_with_options(
-    db: TransactionClient | AsyncTransactionClient,
-    fn: Callable[..., Any],
-    args: tuple[object, ...],
-    attempts: int | None,
-    options: Callable[[], TxnOptions],
-) -> Any:
-    """Like `db.run`, but `options` says before each attempt whether it is pessimistic."""
-    core = core_of(db)
-    tries = core._attempts(attempts)
-    return db._run(fn, args, tries, lambda: core._txn_options(options().pessimistic, {}))
+    options = txn_options({"isolation": "SI", "causal": causal})
+    return await run_retried(factories.retried, backend, work, (), tries, lambda: options)
 
 
 def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, WatchPlan, Callable[[], Coroutine[Any, Any, Feed]]]:

@@ -131,7 +131,7 @@ class TransactionWrites:
         self._note(writes)
 
     def _check(self, writes: Mapping[bytes, bytes | None]) -> None:
-        """Report writes that the running task should not make. A strict client raises InvalidArgument."""
+        """Raise InvalidArgument for writes that the running task must not make."""
         if self.tracker is not None:
             self.tracker.check(writes)
             if self.savepoints is not None:
@@ -191,7 +191,7 @@ class TransactionWrites:
         """Return a block whose writes can be undone."""
         if self.savepoints is None:
             on_undo = None if self.tracker is None else self.tracker.undid
-            self.savepoints = Savepoints(self.buffer, on_undo, self.backend.config.strict)
+            self.savepoints = Savepoints(self.buffer, on_undo)
         return Savepoint(self.savepoints)
 
     async def lock(self, keys: Sequence[bytes], wish: engine.LockWish) -> dict[bytes, engine.Found]:

@@ -1,4 +1,4 @@
-"""The attempts of one call of `run`, one loop over `attempts`, or one transaction that the library retries itself.
+"""The attempts of one call of `run`, or of one transaction that the library retries itself.
 
     begin -> the program's code -> admit -> commit -> end
                       `-> failed -> wait -> begin ...
@@ -15,7 +15,7 @@ their transactions: the inner transactions that they committed (`state.nesting`)
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -65,8 +65,6 @@ class Attempts:
     made = 0
     lost_writes = 0
     """How many attempts have had a conflict that a lock would prevent, since the last one whose reads had changed."""
-    can_repeat: Callable[[], bool] | None = None
-    """Tells whether the program's code would really run again after a failed commit. None: it would."""
     likely_keys: Sequence[bytes] = ()
     """The keys that the attempt before has read. One that holds up a queue fetches them in one round trip."""
     replaceable_keys: Container[bytes] = ()
@@ -213,8 +211,7 @@ class Attempts:
 
     def _may_stop(self, writes: TransactionWrites) -> bool:
         # Stopping would repeat the inner transactions.
-        has_effects = writes.nest is not None and writes.nest.applied > 0
-        return not has_effects and (self.can_repeat is None or self.can_repeat())
+        return writes.nest is None or writes.nest.applied == 0
 
     def _has_time_to_queue(self) -> bool:
         now, deadline = self._backend.rt.now(), current_deadline()
@@ -229,7 +226,7 @@ class Attempts:
 
     # --- after a failure ----------------------------------------------------------------------------------------------
 
-    def failed(self, error: BaseException, txn: AsyncTransaction, fn: object = None, args: Sequence[Any] = ()) -> bool:
+    def failed(self, error: BaseException, txn: AsyncTransaction, fn: object, args: Sequence[Any]) -> bool:
         """Note that an attempt of `fn(txn, *args)` failed. Return whether to `wait` and retry, or else to raise.
 
         Raises InvalidArgument if the retry would get an iterator that is used up.

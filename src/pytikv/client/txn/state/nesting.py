@@ -284,7 +284,7 @@ def _repeated_conflict(key: bytes) -> WriteConflict:
 
 
 # --- open blocks ------------------------------------------------------------------------------------------------------
-# The guard against a client that stands in for the transaction of a strict client, inside its block.
+# The guard against a client that stands in for a transaction, inside its block.
 #
 # A table's call that is given the client there is no part of the transaction, which is nearly always a slip.
 #
@@ -292,11 +292,13 @@ def _repeated_conflict(key: bytes) -> WriteConflict:
 # task belongs to it, and the call is refused. Any other task may be awaited in a way that cannot be followed, or may be
 # meant to run beside the transaction, so it gets a warning. Once the transaction has ended, the task is free.
 
+_UNSEEN: Final = "misses the transaction's writes, and the commit does not check it"
+
 
 def _guarded(backend: TxnBackend) -> list[Member]:
-    """Return the surrounding transactions that a strict client with the same connection has begun."""
+    """Return the surrounding transactions that a client with the same connection has begun."""
     around: list[Member] = surrounding_transactions()
-    return [txn for txn in around if txn._backend.shared is backend.shared and txn._backend.config.strict]
+    return [txn for txn in around if txn._backend.shared is backend.shared]
 
 
 def check_read(backend: TxnBackend) -> None:
@@ -310,11 +312,12 @@ def _report_read(backend: TxnBackend) -> None:
     if _is_inside_block(backend):
         error = InvalidArgument(
             f"{slip} inside a transaction, so it would miss the transaction's writes, and the commit would not check "
-            "it: pass the transaction, or db.snapshot() to read outside it"
+            "it: pass the transaction, or db.snapshot() to read outside it. With strict=False, this is a warning"
         )
-        report(Hazard.READ_BESIDE_TRANSACTION, error, strict=backend.config.strict)
-    elif backend.config.strict:
-        _warn_task(slip, "it misses the transaction's writes, and the commit does not check it", "db.snapshot()")
+        text = f"{slip} inside a transaction, so it {_UNSEEN}: pass the transaction, or db.snapshot()"
+        report(Hazard.READ_BESIDE_TRANSACTION, error, strict=backend.config.strict, text=text)
+    else:
+        _warn_task(slip, f"it {_UNSEEN}", "db.snapshot()")
 
 
 def check_write(backend: TxnBackend, operation: str, table: str) -> None:
@@ -329,10 +332,11 @@ def _report_write(backend: TxnBackend, operation: str, table: str) -> None:
         error = InvalidArgument(
             f"{slip} inside a transaction, so a rollback would not undo it. Nothing was written: pass the transaction "
             "to a call that takes one, or write after the block. A db.run of its own inside the block stays too, but "
-            "is repeated with each attempt"
+            "is repeated with each attempt. With strict=False, this is a warning"
         )
-        report(Hazard.WRITE_BESIDE_TRANSACTION, error, strict=backend.config.strict)
-    elif backend.config.strict:
+        text = f"{slip} inside a transaction, so a rollback will not undo it: {_REMEDY}"
+        report(Hazard.WRITE_BESIDE_TRANSACTION, error, strict=backend.config.strict, text=text)
+    else:
         _warn_task(slip, "a rollback will not undo it", "a db.run of its own")
 
 

@@ -6,10 +6,8 @@ that were locked stay locked until the transaction ends. Nothing is sent, so one
 Each block has a stage of the buffer. Stages form a stack, but the blocks of several tasks end in any order. So:
 
 * The stage of a block that has succeeded stays until the stages above it are gone.
-* A rollback undoes all writes since its block began. If one came from outside the block, the commit reports it.
-* A task that is started inside a block belongs to it, and its writes after the block has failed are reported.
-
-Both are hazards, because a worker may write for a block that it was not started in, or outlive the one that it was.
+* A rollback undoes all writes since its block began. If one came from outside the block, the commit is refused.
+* A task that is started inside a block belongs to it, and its writes after the block has failed are refused.
 """
 
 from __future__ import annotations
@@ -23,7 +21,6 @@ from typing import Final
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.state.sharing.ledger import Change
 from pytikv.errors import InvalidArgument
-from pytikv.settings.strictness import Hazard, report
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -53,13 +50,10 @@ class _Stage:
 class Savepoints:
     """The savepoints of one transaction. `on_undo` gets the changes of `wrote` when they are rolled back."""
 
-    __slots__ = ("_buffer", "_failed", "_on_undo", "_robbed", "_stages", "_strict")
+    __slots__ = ("_buffer", "_failed", "_on_undo", "_robbed", "_stages")
 
-    def __init__(
-        self, buffer: WriteBuffer, on_undo: Callable[[Sequence[Change]], None] | None, strict: bool = False
-    ) -> None:
+    def __init__(self, buffer: WriteBuffer, on_undo: Callable[[Sequence[Change]], None] | None) -> None:
         self._buffer = buffer
-        self._strict = strict
         self._on_undo = on_undo
         self._stages: list[_Stage] = []
         self._failed: set[_Block] = set()
@@ -67,12 +61,12 @@ class Savepoints:
         """Writers whose writes were undone by a block that is not around them."""
 
     def check_write(self) -> None:
-        """Report a write of code that belongs to a block that has failed."""
+        """Raise InvalidArgument for a write of code that belongs to a block that has failed."""
         if not self._failed.isdisjoint(_scope.get()):
-            cause = "this task was started in a savepoint that has failed"
-            error = InvalidArgument(f"{cause}, so it cannot write any more")
-            warning = f"{cause}, but its later writes are kept: start it before the block, or cancel it"
-            report(Hazard.LATE_WRITE, error, strict=self._strict, text=warning, category=RuntimeWarning)
+            raise InvalidArgument(
+                "this task was started in a savepoint that has failed, so it cannot write any more: if it must outlive "
+                "the block, start it before the block"
+            )
 
     def wrote(self, changes: Sequence[Change]) -> None:
         """Note writes of the running code."""
@@ -81,13 +75,12 @@ class Savepoints:
             self._stages[-1].changes += changes
 
     def check_commit(self) -> None:
-        """Report a write that is missing although none of its blocks has failed."""
+        """Raise InvalidArgument if a write is missing although none of its blocks has failed."""
         if any(self._failed.isdisjoint(writer) for writer in self._robbed):
-            cause = "the rollback of a savepoint also undid writes of another task"
-            advice = "let no other task write while a savepoint is open"
-            error = InvalidArgument(f"{cause}, so nothing was committed: {advice}")
-            warning = f"{cause}, and the commit goes on without them: {advice}"
-            report(Hazard.UNDONE_WRITE, error, strict=self._strict, text=warning, category=RuntimeWarning)
+            raise InvalidArgument(
+                "the rollback of a savepoint also undid writes of another task, so nothing was committed: let no other "
+                "task write while a savepoint is open"
+            )
 
     def enter(self, block: _Block) -> None:
         """Begin a block around the running code."""
@@ -108,14 +101,13 @@ class Savepoints:
         while self._stages and self._stages[-1].block.has_ended:
             self._release_top()
 
-    def report_inner_blocks(self, block: _Block) -> None:
-        """Report open blocks inside a block that is about to be rolled back, since that closes them."""
+    def refuse_inner_blocks(self, block: _Block) -> None:
+        """Raise InvalidArgument if a block has open blocks inside it, because its rollback would close them."""
         if any(block in stage.outer and not stage.block.has_ended for stage in self._stages):
-            error = InvalidArgument(
+            raise InvalidArgument(
                 "another savepoint is open inside this one, and could not undo its later writes after this rollback. "
                 "Nothing was undone: let the inner block end first"
             )
-            report(Hazard.CLOSED_SAVEPOINT, error, strict=self._strict)
 
     def undo(self, block: _Block) -> bool:
         """Undo the writes since a block began, and close the blocks inside it. Return False if it is closed itself."""
@@ -184,7 +176,7 @@ class Savepoint:
         """Undo the writes of the block so far. The block continues and may write again."""
         block = self._block
         if block is not None and not block.has_ended:
-            self._all.report_inner_blocks(block)
+            self._all.refuse_inner_blocks(block)
         if block is None or block.has_ended or not self._all.undo(block):
             raise InvalidArgument("this savepoint is closed")
 

@@ -1,7 +1,7 @@
-"""Keeps the `Ledger` of an asyncio transaction, and reports stale writes.
+"""Keeps the `Ledger` of an asyncio transaction, and refuses stale writes.
 
-A stale write need not be wrong. Two tasks that both store 90 may have meant to take 10 each from 100, or to set the
-same value, and a task may mean to replace what its worker wrote. The calls are the same, so this is a hazard.
+A write is stale if another task has changed the key since this task read it. Two tasks that both store 90 may have
+meant to take 10 each from 100. A task that means to replace the other's write shows that by reading the key again.
 
 A call of a table or pattern takes several operations, and declares them as one `TableCall`. If it writes, what it reads
 for that never reaches the program, so it does not count as a read.
@@ -19,7 +19,6 @@ from pytikv.client.txn.state.sharing.ledger import Caller, Change, Fields, Ledge
 from pytikv.errors import InvalidArgument, format_key
 from pytikv.introspection.tasks import runs_one_call
 from pytikv.rt.running_task import running_task
-from pytikv.settings.strictness import Hazard, report
 
 
 class Intent(NamedTuple):
@@ -56,10 +55,9 @@ table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", defau
 class Tracker:
     """Follows the callers of one transaction."""
 
-    __slots__ = ("_first", "_has_warned", "_is_shared", "_strict", "ledger")
+    __slots__ = ("_first", "_has_warned", "_is_shared", "ledger")
 
-    def __init__(self, strict: bool) -> None:
-        self._strict = strict
+    def __init__(self) -> None:
         self.ledger = Ledger()
         self._first: object = None
         self._is_shared = False
@@ -100,7 +98,7 @@ class Tracker:
             self.ledger.note_range(caller, start, end, moment)
 
     def check(self, writes: Mapping[bytes, bytes | None]) -> None:
-        """Report the first of the writes that is stale."""
+        """Raise InvalidArgument if one of the writes is stale."""
         if not self._is_shared:
             return
         if self.ledger.has_forgotten and not self._has_warned:
@@ -109,20 +107,10 @@ class Tracker:
         caller, intent = self._call()
         for key, value in writes.items():
             if self.ledger.is_stale(caller, key, value, intent.fields) and not intent.is_derived(key):
-                self._report_stale(caller, key)
-                return
-
-    def _report_stale(self, caller: Caller, key: bytes) -> None:
-        error = InvalidArgument(
-            f"another task of this transaction changed key {format_key(key)} after this task had read it, and this "
-            f"write would lose that change: {_ADVICE}"
-        )
-        # Python shows and remembers each distinct text, so the warning names the code and not the key.
-        warning = (
-            f"another task of this transaction changed a key after {described(caller)} had read it, and this write "
-            f"replaces that change: {_ADVICE}"
-        )
-        report(Hazard.STALE_WRITE, error, strict=self._strict, text=warning, category=RuntimeWarning)
+                raise InvalidArgument(
+                    f"another task of this transaction changed key {format_key(key)} after this task had read it, and "
+                    f"this write would lose that change: {_ADVICE}"
+                )
 
     def wrote(self, writes: Mapping[bytes, bytes | None], *, may_be_undone: bool) -> Sequence[Change]:
         """Note writes, and return their changes."""
@@ -172,14 +160,6 @@ def count_call() -> Caller:
         caller.calls += 1
     _creator.set((caller, caller.calls))
     return caller
-
-
-def described(caller: Caller) -> str:
-    """Describe a caller by the function that its task runs, for a message."""
-    task = caller.task()
-    if task is None:
-        return "this task"
-    return f"the task of {getattr(task.get_coro(), '__qualname__', 'a coroutine')}"
 
 
 def _register(task: Any) -> Caller:
