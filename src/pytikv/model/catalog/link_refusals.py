@@ -30,14 +30,6 @@ def no_index(link: Link) -> SchemaError:
     )
 
 
-def only_partial_index(link: Link) -> SchemaError:
-    """A table with rows and without migrations gets a reference that only a partial index serves."""
-    return SchemaError(
-        f"{_reference(link)} was not stored, because the release before it could delete parents without finding their "
-        "children in a partial index. Add the reference with a migration, or first with an index of all rows"
-    )
-
-
 def needed_index(link: Link, index: str) -> SchemaError:
     """The only index of a link is dropped."""
     return SchemaError(

@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, run_alone, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.followed import Followed, refuse_followed
 from pytikv.model.catalog.leases import Leases, is_alone, lease
@@ -65,7 +64,6 @@ class Linking:
 
         async def store(txn: AsyncTransaction, row: CatalogRow) -> None:
             now = int(txn.start_ts)
-            await self._refuse_partial(txn, row, links)
             row.links, row.original = row.links_of(self._place), ""
             unaware = [parent for parent in sorted(parents) if await self._list(txn, row, parent, is_child=True)]
             row.distrust(now, lambda link: link.target.place in unaware, is_new=True)
@@ -83,19 +81,6 @@ class Linking:
         undated = [link for link in row.links if link.known == UNDATED]
         await self._revoke(parents)
         return await self._transitions.change(date)
-
-    async def _refuse_partial(self, txn: AsyncTransaction, row: CatalogRow, links: Sequence[Link]) -> None:
-        """Raise SchemaError if only a partial index serves a link that an earlier release of the table lacks.
-
-        Without migrations, version 0.5 takes such a link for one that its own release has given up, and ignores it.
-        """
-        if row.schema or row.original:
-            return
-        declaration = self._declaration
-        whole = [form for form in (declaration.rows, *declaration.forms.values()) if not form.get("partial")]
-        new = [link for link in links if not link.among(row.links) and not any(map(link.is_served_by, whole))]
-        if new and not await is_empty(txn, declaration.layout.everything()):
-            raise link_refusals.only_partial_index(new[0])
 
     async def _create(self, parents: set[Place]) -> None:
         """Give the declared parents their first catalog rows, if they have none."""

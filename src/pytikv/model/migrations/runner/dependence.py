@@ -20,9 +20,7 @@ from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Run
-from pytikv.model.migrations.steps.fields import FieldStep
 from pytikv.model.migrations.steps.references import AddReference
-from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropCheck
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schemas.evolution import check_schema
@@ -49,7 +47,6 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
         if blocked := [file for file in files if file in opening]:
             yield task, min(blocked)
     if waiting:
-        yield from _renamed_rules(folder, state, due)
         yield from _blockers_in_schemas(_schemas_in(state), due, opening)
 
 
@@ -78,7 +75,7 @@ def with_checks_dropped_early(folder: Folder, state: State, pending: Sequence[Ta
     return [dataclasses.replace(task, is_after=False) if is_in_the_way(task) else task for task in pending]
 
 
-# --- functions, adoptions, expiry and rollbacks -----------------------------------------------------------------------
+# --- functions, adoptions and expiry ----------------------------------------------------------------------------------
 
 
 def _needs(later: Task, waiting: Task) -> bool:
@@ -124,25 +121,6 @@ def _parents_of(step: MigrationStep) -> list[str]:
     if isinstance(step, CreateTable):
         return [ref.parent for ref in step.schema.refs]
     return [step.reference.parent] if isinstance(step, AddReference) else []
-
-
-def _renamed_rules(folder: Folder, state: State, due: Sequence[Task]) -> Iterator[tuple[Task, int]]:
-    """After a rollback, pytikv 0.5 would finish a rule of its release under the old name, and so stop all writes."""
-    now, before = _schemas_in(state), [task for task in _steps_among(due) if not task.is_after]
-    rules = [task for task in _steps_among(due) if task.is_after and not isinstance(task.step, FieldStep)]
-    for at, rename in enumerate(before):
-        then = _Trial(now, [before[: at + 1]]).schemas if isinstance(rename.step, RenameField) else {}
-        for task in rules:
-            old, new = now.get(task.place.name), then.get(task.place.name)
-            is_renamed = old and new and step_for(old, task) == task.step != step_for(new, task)
-            if is_renamed and _has_release(folder, state, task):
-                yield task, rename.file
-
-
-def _has_release(folder: Folder, state: State, task: Task) -> bool:
-    """Tell whether the store has applied a whole folder with a step. An interrupted `apply` does not count."""
-    counts = range(task.file + 1, state.folder.position.applied + 1)
-    return any(Folder(folder.migrations[:count]).version in state.folder.versions for count in counts)
 
 
 # --- all other steps --------------------------------------------------------------------------------------------------
