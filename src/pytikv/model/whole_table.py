@@ -225,11 +225,11 @@ class TableUpkeep(Generic[R]):
 
         The table may be in use. Rows are stored as `upgrade` returns them. Alternatively, `convert` may change each
         record, except its key (RowError); until then, programs read the rows unconverted. Rows with text keys do not
-        store a version, so each call converts all of them. A rewritten row loses the fields and groups that the class
-        no longer has. On a cluster it first waits about 2 s, until all programs have noticed the migration.
+        store a version, so each call converts all of them. `upgrade` and `convert` need `strict=False`. On a cluster
+        the call first waits about 2 s, until all programs have noticed the migration.
 
-        A strict client deletes only the fields that `apply` has retired, and that no program has written since. It also
-        stores the defaults that rows lack, after which these defaults may change.
+        Without `convert`, it deletes the fields that `apply` has retired, and that no program has written since. It
+        also stores the defaults that rows lack, after which these defaults may change.
 
         If rows keep a removed field, a warning in the log names it. `drop` deletes such fields from all rows, whichever
         program they belong to. Name a nested field by its class, as in "Address.zip". Raises SchemaError if the

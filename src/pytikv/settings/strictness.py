@@ -63,18 +63,13 @@ class Hazard(enum.Enum):
 
     # --- declarations ---
     IGNORED_DECLARATION = "a class declares a rule that its table does not keep", Signal.WARNING
-    INDEXED_CLOCK = "a property or condition of an index reads the clock", Signal.NONE
-    STAMPED_FIELD = "the code of a class sets a stored field to the present time at each read", Signal.NONE
     SHARED_TEXT_KEYS = "a check finds that the indexes of two tables have the same text keys", Signal.LOG
 
     # --- changed classes and stored values ---
     UNREVIEWED_CHANGE = "a class has changed in a way that can give wrong values", Signal.NONE
-    STOPPING_WRITE = "a write would take an index out of use, or add a row that others cannot read", Signal.NONE
-    FINISHED_RENAME = "a class reads a field under a name that is no longer written", Signal.NONE
     LAZY_UPGRADE = "a table converts its rows when they are read", Signal.NONE
     CONVERTING_MIGRATION = "a migration converts rows by their version", Signal.NONE
     WRONG_ENTRY = "an index entry does not match its row, so queries may miss rows", Signal.LOG
-    DOUBTFUL_SWEEP = "a sweep has the expiry of an earlier release, or a restore writes to its table", Signal.LOG
 
     # --- the client ---
     REUSED_ITERATOR = "a retry gets a generator that has already given some of its items", Signal.WARNING

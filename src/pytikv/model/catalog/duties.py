@@ -1,7 +1,7 @@
 """Compare a declaration with a catalog row: what a writer must maintain, and what a reader may use. No I/O.
 
 A writer maintains every live index of the catalog. If it does not declare one, or declares it otherwise, it follows the
-catalog's form, provided that the index consists of plain fields that its class has. A strict writer can also maintain
+catalog's form, provided that the index consists of plain fields that its class has. A writer can also maintain
 an index over fields that its class lacks; see `borrowed`. Otherwise the index is *blocked*: it must be taken out of use
 before the write. A writer also maintains its declared indexes that are not live, so that unique values are checked
 among the rows that it writes.
@@ -95,7 +95,7 @@ class Duty(NamedTuple):
     schema: str = ""
     """The digest of the stored schema, if the table is managed."""
     borrowed: Mapping[str, Borrowed] = {}
-    """The indexes that a strict writer computes from stored values. They are not in `layout`."""
+    """The indexes that a writer computes from stored values. They are not in `layout`."""
     first: tuple[Any, ...] = ()
     """The participants that the catalog's rules put before those of the table; see `rows.participants`."""
     last: tuple[Any, ...] = ()

@@ -38,13 +38,16 @@ class IgnoredRules:
         return self._judged[1]
 
     def report(self, *, strict: bool) -> None:
-        """Raise SchemaError at each use by a strict client. Warn at the first use by another."""
+        """Raise SchemaError at each use. With `strict=False`, warn at the first use instead."""
         if not self.remedies or (self._has_warned and not strict):
             return
         self._has_warned = self._has_warned or not strict
         table, cls = f"table {self._schema.name!r}", self._records.cls.__name__
         lines = "".join(f"\n  {remedy}" for remedy in self.remedies)
-        error = SchemaError(f"{table} would ignore rules of class {cls}, so nothing was read or written:{lines}")
+        error = SchemaError(
+            f"{table} would ignore rules of class {cls}, so nothing was read or written:{lines}\n"
+            "If these rules are meant for another database, connect with strict=False"
+        )
         report(Hazard.IGNORED_DECLARATION, error, strict=strict, text=f"{table} ignores rules of class {cls}:{lines}")
 
     def _remedy(self, rule: Rule) -> str:

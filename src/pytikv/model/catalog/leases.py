@@ -120,7 +120,9 @@ class Leases:
         self.introduced: set[str] = set()
         """The declarations that were compared with the row."""
         self.admitted: dict[str, str] = {}
-        """How strict clients may use the table, by the digests of their descriptions; see `admission`."""
+        """How declarations may use the table, by the digests of their descriptions; see `admission`."""
+        self.waived: set[tuple[str, str]] = set()
+        """The digests and uses that `admission` has refused, and of which a client with `strict=False` has warned."""
         self.doubts: dict[str, tuple[View | None, Any]] = {}
         """The `Doubt` of each admitted declaration that has one, and the view during which it was last confirmed."""
         self.allowed: set[Hashable] = set()
@@ -128,7 +130,7 @@ class Leases:
         self.findings: weakref.WeakKeyDictionary[object, Any] = weakref.WeakKeyDictionary()
         """What `upgrade_proofs` has found out, for each declaration."""
         self.doubted: set[str] = set()
-        """The indexes with a wrong entry that was logged."""
+        """The indexes with a wrong entry of which a client has warned."""
         self.unchecked: frozenset[str] = frozenset()
         """The unique indexes that were logged as not built."""
         self.linked: set[Hashable] = set()
@@ -205,6 +207,7 @@ class Leases:
             self.last_value = view.value or self.last_value
             if view.value is None:
                 self.admitted.clear()  # another release may create the table
+                self.waived.clear()
                 self.allowed.clear()
             self.latest, self._read_at_s = view, began_s
         return view

@@ -156,6 +156,9 @@ class Catalog:
         if isinstance(guard := conditions.get(self), _Guard):
             return guard.duty
         backend = backend_of(txn)
+        if self.ignored is not None:
+            # A view of this connection with `strict=False` may have prepared the writes.
+            self.ignored.report(strict=backend.config.strict)
         leases = Leases.of(backend, self.key)
         view = leases.cached(txn.start_ts)
         if view is None or self.identity not in leases.introduced:
@@ -304,14 +307,16 @@ class Catalog:
             raise self._not_ready(row, index, _UNMIGRATED)
         doubted = Leases.of(backend, self.key).doubted
         if backend.config.strict or index not in doubted:
-            report(Hazard.WRONG_ENTRY, free_of_values(self._wrong_entry(index)), strict=backend.config.strict)
+            self._report_wrong_entry(index, strict=backend.config.strict)
             doubted.add(index)
 
-    def _wrong_entry(self, index: str) -> SchemaError:
-        return SchemaError(
+    def _report_wrong_entry(self, index: str, *, strict: bool) -> None:
+        text = (
             f"index {index!r} of table {self._schema.name!r} has an entry that does not match its row, so queries "
             "may also miss rows: call table.check(db, repair=True)"
         )
+        error = SchemaError(f"{text}. To read past such entries until then, use db.with_options(strict=False)")
+        report(Hazard.WRONG_ENTRY, free_of_values(error), strict=strict, text=text)
 
     # --- reports ------------------------------------------------------------------------------------------------------
 

@@ -38,7 +38,7 @@ class Stored(NamedTuple):
     digest: str
     earlier: tuple[str, ...] = ()
     releases: Mapping[str, Any] = {}
-    """What strict clients have noted, as it is stored. `releases` decodes it."""
+    """The admitted releases and their reviews, as they are stored. `releases` decodes them."""
 
     def is_of(self, declared: Description) -> bool:
         """Tell whether this is the description of a declaration, so that storing that would change nothing."""
@@ -99,7 +99,7 @@ def encode(description: Description, earlier: Sequence[str] = ()) -> bytes:
 
 
 def with_releases(value: bytes, releases: Mapping[str, Any]) -> bytes:
-    """Return a stored value with other notes of strict clients. All else stays, also what a later version has added."""
+    """Return a stored value with other `releases`. All else stays, also what a later version has added."""
     return _json(json.loads(value) | {"releases": releases}) if releases else value
 
 

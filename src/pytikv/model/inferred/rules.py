@@ -66,13 +66,13 @@ class InferredRules:
         self.read_checks = ReadChecks(declaration, stored, self.comparisons, self.admission)
         self._declared_upgrades = stored.upgrades
         self._lost_upgrades: frozenset[int] = frozenset()
-        self._prepared: dict[bool, tuple[Duty, Duty]] = {}
-        """The catalog's last duty that needed no `Comparisons.settle`, and the writer's, by whether it is strict."""
+        self._prepared: tuple[Duty, Duty] | None = None
+        """The catalog's last duty that needed no `Comparisons.settle`, and the writer's."""
         self._same_expiry: bytes | None = None
         """The last stored description that was found to have the declared expiry."""
 
     async def admit(self, backend: TxnBackend) -> None:
-        """Raise SchemaError if a strict client must wait for a review."""
+        """Raise SchemaError if the declaration must wait for a review."""
         await self.admission.require(backend)
 
     async def introduce(self, backend: TxnBackend, view: View) -> View:
@@ -96,7 +96,7 @@ class InferredRules:
         await self.admission.renew(backend, view)
         if self.admission.has_doubts:
             self._catalog.record_checks = self.read_checks
-        if backend.config.strict and view.row.renamed:
+        if view.row.renamed:
             await self.comparisons.refuse_old_names(backend, view.row)
         return not self._catalog.duty_of(view).moved and not await self.comparisons.misread(backend, view)
 
@@ -142,9 +142,8 @@ class InferredRules:
 
     def known_duty(self, backend: TxnBackend, leases: Leases, view: View, duty: Duty) -> Duty | None:
         """Return the duty of a writer, or None if it needs `prepare_writes`."""
-        strict = backend.config.strict
-        last = self._prepared.get(strict)
-        if last is None or last[0] is not duty or (strict and not self.admission.lets_write(leases)):
+        last = self._prepared
+        if last is None or last[0] is not duty or not self.admission.lets_write(backend, leases):
             return None
         if duty.moved or duty.new_groups or (duty.unchecked and duty.unchecked != leases.unchecked):
             return None
@@ -160,7 +159,8 @@ class InferredRules:
             with contextlib.suppress(BecameManaged):
                 await UnmanagedTransitions(self._declaration, backend).add_groups()
             view = await self._catalog.load(backend)
-        if await self.comparisons.settle(backend, view):
+        is_admitted = self.admission.is_admitted(backend)
+        if await self.comparisons.settle(backend, view, is_admitted=is_admitted):
             view = await self._catalog.load(backend)
         if view.row.schema:
             raise aborted(self._schema.name)
@@ -168,8 +168,8 @@ class InferredRules:
         while (duty := await self._writers_duty(backend, view.row, plain := self._catalog.duty_of(view))).blocked:
             await self.sharing.abandon(backend, duty.blocked)
             view = await self._catalog.load(backend)
-        if self.comparisons.is_settled(backend, view):
-            self._prepared[backend.config.strict] = (plain, duty)
+        if self.comparisons.is_settled(view, is_admitted=is_admitted):
+            self._prepared = (plain, duty)
         leases = Leases.of(backend, self._catalog.key)
         if (duty.links or duty.children) and self._relations(duty) not in leases.linked:
             await self._prepare_links(backend, duty, warns=not is_upkeep)
@@ -182,10 +182,8 @@ class InferredRules:
         return view, duty
 
     async def _writers_duty(self, backend: TxnBackend, row: CatalogRow, duty: Duty) -> Duty:
-        """Add to a duty what a strict writer does for the fields that its class lacks."""
-        if not backend.config.strict:
-            return duty
-        last = self._prepared.get(True)
+        """Add to a duty what a writer does for the fields that its class lacks."""
+        last = self._prepared
         if last is not None and last[0] is duty:
             return last[1]
         stored, declared = await self.comparisons.stored(backend, row), self.comparisons.declared

@@ -54,16 +54,11 @@ class OmittedFields(Participant):
         return not self._omits_fields
 
     def keys(self, write: Write[Any]) -> Sequence[bytes]:
-        return write.places() if write.kind == PUT and self._reads(write) else ()
-
-    def _reads(self, write: Write[Any]) -> bool:
-        # Without omitted fields, only nested records can have further members. These are not worth a round trip that
-        # the same put would not take without migrations.
-        return self._omits_fields or write.is_strict or bool(write.duty.indexes)
+        return write.places() if write.kind == PUT else ()
 
     def revise(self, write: Write[Any]) -> None:
         has_groups = bool(write.encoder.schema.groups)
-        for row in write.rows if write.kind != UPDATE and self._reads(write) else ():
+        for row in write.rows if write.kind != UPDATE else ():
             # An expired row counts as deleted. A new row with a single value was encoded with its fills.
             old = None if row.is_expired else row.old
             if row.new is not None and (self._has_more(old) if old else has_groups and self._omits_fields):

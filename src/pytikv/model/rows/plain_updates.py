@@ -57,14 +57,14 @@ class PlainUpdates(Generic[R]):
             return False
         return all(one.allows_plain_updates for one in rows.writer.way.participants_for(duty))
 
-    async def migrate(self, values: Mapping[bytes, bytes], *, keeps_unknown: bool) -> dict[bytes, bytes]:
+    async def migrate(self, values: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
         """Write rows of older versions with the present one. Return the new values of the rows that were plain."""
         written = self._with_new_heads(values)
         for row_key, stored in values.items():
             if row_key in written:
                 continue
             try:
-                value = self._migrated(stored, keeps_unknown)
+                value = self._migrated(stored)
             except RowError:
                 continue
             if value is not None:
@@ -86,13 +86,13 @@ class PlainUpdates(Generic[R]):
         triples = zip(values, stored, again, strict=True)
         return {row_key: new for row_key, old, new in triples if new == codec.head + old[len(head) :]}
 
-    def _migrated(self, stored: bytes, keeps_unknown: bool) -> bytes | None:
+    def _migrated(self, stored: bytes) -> bytes | None:
         codec = self._codec
         (upgraded,) = self._rows.stored.upgraded((stored,))
         old = codec.decode_one(upgraded)
         new, value = codec.settled(old)
         value = value or codec.encode(new)
-        if keeps_unknown and codec.opened(value) != codec.opened(upgraded):
+        if codec.opened(value) != codec.opened(upgraded):
             value = self._merged(upgraded, old, new, ())
         # An upgrade or a default may have given the row other entries.
         before = codec.stored_part(stored, self._fixed)

@@ -139,9 +139,9 @@ class Writer(Generic[R]):
         write = self.request(INSERT if must_be_new else PUT, PROGRAM, records)
         return [new.record for new in await self.way.run(txn, write)]
 
-    async def replace(self, txn: AsyncTransaction, records: Sequence[R], *, are_changed: bool) -> None:
-        """Write the records of stored rows again. Only if they `are_changed`, this raises their revisions."""
-        await self.way.run(txn, self.request(PUT, CONVERT if are_changed else UPKEEP, records))
+    async def put_converted(self, txn: AsyncTransaction, records: Sequence[R]) -> None:
+        """Write the converted records of stored rows. This raises their revisions."""
+        await self.way.run(txn, self.request(PUT, CONVERT, records))
 
     def check_changes(self, changes: Mapping[str, Any]) -> None:
         """Raise RowError if an update names an unknown field or one that the table sets, or has a value of SQL."""

@@ -240,12 +240,13 @@ class Check(TableJob):
         if self._schema.is_text:
             self._shared = await sharers(await self._db.snapshot(), self._schema, names)
         for index, other in self._shared.items():
-            error = SchemaError(
+            text = (
                 f"index {index!r} of table {self._schema.name!r} shares its text keys with table {other!r}, so queries "
                 "can be wrong, and a repair only adds missing entries: copy one table to another prefix, truncate it, "
                 "and repair the other"
             )
-            strictness.report(strictness.Hazard.SHARED_TEXT_KEYS, free_of_values(error), strict=self._db.config.strict)
+            error = free_of_values(SchemaError(f"{text} with db.with_options(strict=False)"))
+            strictness.report(strictness.Hazard.SHARED_TEXT_KEYS, error, strict=self._db.config.strict, text=text)
 
     def _passes(self, after: bytes | None) -> dict[str | None, Spans]:
         """Return the keys to read of the rows (None) and of each index. Raises InvalidArgument for a foreign key."""

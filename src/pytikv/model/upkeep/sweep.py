@@ -54,9 +54,8 @@ from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, read_batch, repeatable
 from pytikv.model.upkeep.claims import Claims
-from pytikv.model.upkeep.sweep_guard import SweepGuard, SweepRefused
+from pytikv.model.upkeep.sweep_guard import SweepGuard
 from pytikv.model.upkeep.table_job import TableJob
-from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp
 
 # --- sweep positions --------------------------------------------------------------------------------------------------
@@ -132,9 +131,8 @@ _ATTEMPTS: Final = 20
 class Unattended:
     """The state of periodic sweeps that run outside the table's own programs, as in `pytikv maintain`.
 
-    Such sweeps always use `SweepGuard`, even if the client is not strict. A sweep that deletes nothing keeps its
-    `position` here, and once an hour in the table's note. That position is valid as long as the
-    position key in the store has the value `stored`.
+    A sweep that deletes nothing keeps its `position` here, and once an hour in the table's note. That position is valid
+    as long as the position key in the store has the value `stored`.
     """
 
     stored: bytes | None = None
@@ -180,13 +178,12 @@ class Sweep(TableJob):
         self._steps = Steps(self._db, pace.batch)
         self._guard = SweepGuard(rows, allows_new=unattended is None)
         self._unattended = unattended
-        self._is_guarded = unattended is not None or self._backend.config.strict
         self._seen = self._deleted = 0
 
     async def run(self, full: bool = False) -> Progress:
         """Delete the rows that are expired now. Raises SchemaError if the index is not built, and SweepRefused."""
         # Loading the catalog may write, so this comes first.
-        await self._check()
+        await self._guard.check(await self._db.snapshot())
         await self._follow_schema()
         if self._schema.expiry_index is None:
             # The class declares an expiry that only `finish` will bring.
@@ -210,28 +207,15 @@ class Sweep(TableJob):
 
     async def _keep(self, positions: Positions, position: Position, *, went_back: bool) -> None:
         if self._unattended is None or self._deleted:
-            await repeatable(self._db, self._guarded, self._store, positions, position, attempts=_ATTEMPTS)
+            await repeatable(self._db, self._guard.run, self._store, positions, position, attempts=_ATTEMPTS)
             return
         self._unattended.stored, self._unattended.position = positions.stored, position
         # Only the first sweep of an hour goes back. A new process then passes at most one hour's entries again.
         if went_back:
             await positions.note(self._db, position)
 
-    async def _check(self) -> None:
-        try:
-            await self._guard.check(await self._db.snapshot())
-        except SweepRefused as error:
-            report(Hazard.DOUBTFUL_SWEEP, error, strict=self._is_guarded)
-
-    async def _guarded(
-        self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts
-    ) -> T:
-        if self._is_guarded:
-            return await self._guard.run(work, txn, *args)
-        return await work(txn, *args)
-
     async def _run_step(self, steps: Steps, work: Callable[[AsyncTransaction, int], Awaitable[T]], most: int) -> T:
-        return await steps.run(lambda txn, size: self._guarded(txn, work, size), most)
+        return await steps.run(lambda txn, size: self._guard.run(txn, work, size), most)
 
     async def _last_position(self, snapshot: AsyncSnapshot, positions: Positions) -> Position:
         kept = self._unattended

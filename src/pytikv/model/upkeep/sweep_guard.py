@@ -62,7 +62,7 @@ class SweepGuard:
         if difference:
             raise self._refusal(difference, "sweep with the newest release, after pytikv table apply")
 
-    async def run(self, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], txn: AsyncTransaction, *args: *Ts) -> T:
+    async def run(self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts) -> T:
         """Do the work of a transaction between two checks."""
         # On a half-restored table, the work itself could fail or store a description.
         await self.check(txn)

@@ -1,8 +1,11 @@
-"""Let a strict client use a table only if its class cannot misread the rows, or somebody has reviewed the change.
+"""Let a client use a table only if its class cannot misread the rows, or somebody has reviewed the change.
 
 `description.verdicts` decides, and `description.releases` remembers. A connection asks once for each declaration. It
 does not keep a refusal, so `accept` takes effect at the next call. A class with changed validators or hooks is
 admitted, and `doubts` decides whether its reads must be compared with the stored rows.
+
+`strict=False` *waives* a refusal: the client warns and goes on. The declaration is not admitted by that, so clients
+without the option still refuse it.
 """
 
 from __future__ import annotations
@@ -71,7 +74,7 @@ _ONLY_READS: Final = "only reads"
 
 
 class Review(NamedTuple):
-    """How a declaration stands with strict clients."""
+    """Which changes of a declaration need a review, and which have had it."""
 
     changes: tuple[Difference, ...] = ()
     """The differences that need a review, whether they have had it or not."""
@@ -93,6 +96,11 @@ class Review(NamedTuple):
         """The differences that still need a review."""
         return [one for one in self.changes if self.waits_for(one)]
 
+    @property
+    def blocking(self) -> list[Difference]:
+        """The `refused` differences that block the whole table, and not just single writes."""
+        return [one for one in self.refused if one not in self.harms]
+
     def waits_for(self, difference: Difference) -> bool:
         """Tell whether a difference still needs a review."""
         doubted = {(one.change, one.name) for one in self.doubt.steps} if self.doubt else ()
@@ -111,14 +119,15 @@ class Review(NamedTuple):
         return self._replace(changes=(*self.changes, *found))
 
 
-def _upgrade_refusal(table: str, version: int) -> str:
-    """Return why a strict client refuses `upgrade=`, and how to remove it."""
-    return (
-        f"table {table!r} declares upgrade=, which a strict client refuses because it changes values without a write. "
-        "To finish the upgrade, stop the releases of older versions, and run pytikv table apply or pytikv.model.apply "
-        f"with this declaration and a client that is not strict. Then remove upgrade=, and keep version={version}. For "
-        "a new conversion, add a field and backfill it"
+def _report_upgrade(table: str, version: int, *, strict: bool) -> None:
+    fault = f"table {table!r} declares upgrade=, which changes values without a write"
+    error = SchemaError(
+        f"{fault}. For a new conversion, add a field and backfill it. To finish this upgrade, stop the releases of "
+        "older versions, and run pytikv table apply or pytikv.model.apply with strict=False. Then remove upgrade=, and "
+        f"keep version={version}"
     )
+    text = f"{fault}: remove upgrade= when pytikv table apply has converted the rows, and keep version={version}"
+    report(Hazard.LAZY_UPGRADE, error, strict=strict, text=text)
 
 
 class Admission:
@@ -150,7 +159,7 @@ class Admission:
 
     def doubt(self, backend: TxnBackend) -> Doubt | None:
         """Return what the reads of a client must compare, or None. Call `renew` first."""
-        if not self.has_doubts or not backend.config.strict:
+        if not self.has_doubts:
             return None
         found: Doubt | None = Leases.of(backend, self._key).doubts.get(self._name, (None, None))[1]
         return found
@@ -158,7 +167,7 @@ class Admission:
     async def renew(self, backend: TxnBackend, view: View) -> None:
         """Check, once for each view of the catalog row, whether the code in doubt has been accepted meanwhile."""
         doubts = Leases.of(backend, self._key).doubts
-        if not doubts or not backend.config.strict or (known := doubts.get(self._name)) is None:
+        if not doubts or (known := doubts.get(self._name)) is None:
             return
         self.has_doubts = True
         if known[0] is not None and known[0] is not view:
@@ -174,22 +183,36 @@ class Admission:
         else:
             doubts[self._name] = (view, doubt)
 
-    def lets_write(self, leases: Leases) -> bool:
-        """Tell whether a strict client may write without a further step."""
-        return leases.admitted.get(self._name) == WRITES
+    def is_admitted(self, backend: TxnBackend) -> bool:
+        """Return True if the declaration has passed `require` without a waiver."""
+        return self._name in Leases.of(backend, self._key).admitted
+
+    def lets_write(self, backend: TxnBackend, leases: Leases) -> bool:
+        """Return True if a client may write without a further step."""
+        return leases.admitted.get(self._name) == WRITES or self._is_waived(backend, leases, WRITES)
+
+    def _is_waived(self, backend: TxnBackend, leases: Leases, use: str) -> bool:
+        # All views of a connection share its leases, whatever their options.
+        return not backend.config.strict and (self._name, use) in leases.waived
 
     async def require(self, backend: TxnBackend) -> None:
-        """Raise SchemaError if a strict client must not use the table."""
-        if not backend.config.strict:
+        """Raise SchemaError if the declaration must not use the table."""
+        leases = Leases.of(backend, self._key)
+        if self._name in leases.admitted or self._is_waived(backend, leases, READS):
             return
-        if self._name not in Leases.of(backend, self._key).admitted:
-            await share(backend, (self._key, self._name), lambda: self._admit(backend))
+        refused = await share(backend, (self._key, self._name), lambda: self._admit(backend))
+        if refused is not None:
+            self._refuse(refused, strict=backend.config.strict)
+            leases.waived.add((self._name, READS))
 
-    async def _admit(self, backend: TxnBackend) -> None:
+    async def _admit(self, backend: TxnBackend) -> Review | None:
+        """Admit the declaration, or return the review that keeps it from reading."""
         review = await self.review(backend)
-        of_readers = tuple(one for one in review.changes if one not in review.of_writers)
-        self.refuse(review._replace(changes=of_readers), strict=backend.config.strict)
+        self._refuse_clocks()
         self._keep(backend, review.doubt, None)
+        of_readers = review._replace(changes=tuple(one for one in review.changes if one not in review.of_writers))
+        if self._is_refused(of_readers):
+            return of_readers
         use = _ONLY_READS if any(map(review.waits_for, review.of_writers)) else READS
         # Once its use is noted, a release is never refused again. So note nothing while its writes await a review.
         if review.is_new and use == READS:
@@ -197,40 +220,56 @@ class Admission:
             with contextlib.suppress(TikvError):
                 await self._note_use(backend, READS)
         Leases.of(backend, self._key).admitted.setdefault(self._name, use)
+        return None
 
-    def refuse(self, review: Review, *, strict: bool) -> None:
-        """Raise SchemaError for a strict client if the declaration has upgrades, unreviewed changes or a clock."""
+    def _is_refused(self, review: Review) -> bool:
+        return bool(self._comparisons.declared.upgrades or review.blocking)
+
+    def _refuse(self, review: Review, *, strict: bool) -> None:
+        """Report the upgrades and the unreviewed changes of the declaration."""
         declared = self._comparisons.declared
         if declared.upgrades:
-            report(Hazard.LAZY_UPGRADE, SchemaError(_upgrade_refusal(declared.name, declared.version)), strict=strict)
+            _report_upgrade(declared.name, declared.version, strict=strict)
+        if blocking := review.blocking:
+            _report_unreviewed(declared.name, self._declaration.cls, blocking, strict=strict)
+
+    def _refuse_clocks(self) -> None:
+        table = self._declaration.schema.name
         for name, index in self._declaration.schema.indexes.items():
             if any(map(reads_clock, self._declaration.index_functions(index))):
-                report(Hazard.INDEXED_CLOCK, _indexed_clock(declared.name, name), strict=strict)
+                raise _indexed_clock(table, name)
         if stamped := _stamped_fields(self._declaration.cls):
-            report(Hazard.STAMPED_FIELD, _stamped(declared.name, stamped[0]), strict=strict)
-        if refused := [one for one in review.refused if one not in review.harms]:
-            error = _unreviewed(declared.name, self._declaration.cls, refused)
-            report(Hazard.UNREVIEWED_CHANGE, error, strict=strict)
+            raise _stamped(table, stamped[0])
+
+    def check(self, review: Review, *, strict: bool) -> None:
+        """Raise SchemaError if the declaration has ignored rules, a clock, upgrades or unreviewed changes."""
+        if self._ignored is not None:
+            self._ignored.report(strict=strict)
+        self._refuse_clocks()
+        self._refuse(review, strict=strict)
 
     def objection(self) -> str:
-        """Return why a strict client refuses the declaration whatever the store has, or an empty text."""
+        """Return why the declaration is refused whatever the store has, or an empty text."""
         try:
-            if self._ignored is not None:
-                self._ignored.report(strict=True)
-            self.refuse(Review(), strict=True)
+            self.check(Review(), strict=True)
         except SchemaError as error:
             return str(error)
         return ""
 
     async def note_writer(self, backend: TxnBackend, *, is_upkeep: bool = False) -> None:
-        """Prepare the writes of a strict client that has passed `require`. Upkeep may precede the deployment."""
-        if not backend.config.strict:
-            return
+        """Prepare the writes of a client. Raises SchemaError like `require`. Upkeep may precede the deployment."""
         leases, digest = Leases.of(backend, self._key), self._name
-        if leases.admitted.get(digest) == _ONLY_READS:
-            self.refuse(await self.review(backend), strict=True)
+        if self.lets_write(backend, leases):
+            return
+        if leases.admitted.get(digest) != READS:
+            review = await self.review(backend)
+            if self._is_refused(review):
+                self._refuse(review, strict=backend.config.strict)
+                leases.waived.add((digest, WRITES))
+                return
+            self._keep(backend, review.doubt, None)
             leases.admitted[digest] = READS
-        if not is_upkeep and leases.admitted.get(digest) != WRITES:
+        if not is_upkeep:
             with contextlib.suppress(Followed):
                 await share(backend, (self._key, digest, WRITES), lambda: self._note_use(backend, WRITES))
             leases.admitted[digest] = WRITES
@@ -373,7 +412,7 @@ class Admission:
             edited, changes = edit(releases, stored, row), dict[bytes, bytes]()
             if edited != releases:
                 value = await txn.get(place.description_key)
-                # pytikv 0.3.0 may run beside this version, and needs its own members.
+                # `Facts.with_earlier` still reads the members that pytikv 0.3.0 has stored.
                 changes[place.description_key] = with_releases(value or b"", {**stored.releases, **edited.encode()})
             if held is not None and row != CatalogRow.decode(held):
                 changes[self._key] = row.encode()
@@ -388,7 +427,7 @@ class Admission:
 def _indexed_clock(table: str, index: str) -> SchemaError:
     return SchemaError(
         f"index {index!r} of table {table!r} reads the clock, so its entries go out of date and queries would miss "
-        "rows. A strict client does not use the table: index the time itself, and compare it in the query"
+        "rows. The table was not used: index the time itself, and compare it in the query"
     )
 
 
@@ -404,18 +443,18 @@ def _stamped_fields(cls: type) -> list[str]:
 def _stamped(table: str, field: str) -> SchemaError:
     return SchemaError(
         f"the class of table {table!r} sets {field} to the present time whenever it builds a record, so each read "
-        "would replace the stored value. A strict client does not use the table: give the field a default_factory, "
+        "would replace the stored value. The table was not used: give the field a default_factory, "
         "set it only if it is None, or declare it as updated="
     )
 
 
-def _unreviewed(table: str, cls: type, refused: list[Difference]) -> SchemaError:
+def _report_unreviewed(table: str, cls: type, refused: list[Difference], *, strict: bool) -> None:
     subjects = {one: f"{table}.{one.name}" if one.name else table for one in refused}
     reasons = "; ".join(f"{subject}: {one.reason}" for one, subject in subjects.items())
-    advice = way_to_accept(table, cls, refused)
-    error = SchemaError(
-        f"table {table!r} has changed in a way that can give wrong values, so a strict client does not use it "
-        f"({reasons}). Correct the declaration. If it is right, {advice}"
-    )
+    fault = f"table {table!r} has changed in a way that can give wrong values"
+    advice = f"Correct the declaration. If it is right, {way_to_accept(table, cls, refused)}"
+    error = SchemaError(f"{fault}, so it was not used ({reasons}). {advice}")
     # A reason may quote a row.
-    return free_of_values(containing(error, quoting(reasons, "pytikv table plan shows how")))
+    error = free_of_values(containing(error, quoting(reasons, "pytikv table plan shows how")))
+    text = f"{fault} ({', '.join(dict.fromkeys(subjects.values()))}; pytikv table plan shows how). {advice}"
+    report(Hazard.UNREVIEWED_CHANGE, error, strict=strict, text=text)

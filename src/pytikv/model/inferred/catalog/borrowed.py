@@ -31,7 +31,7 @@ from pytikv.model.storage.text_layout import declared_layout
 
 
 def with_borrowed_indexes(declaration: Declaration, row: CatalogRow, duty: Duty, stored: Description) -> Duty:
-    """Add to the `duty` of a row the indexes that a strict writer can borrow."""
+    """Add to the `duty` of a row the indexes that a writer can borrow."""
     lenders = [stored, *(its for _, its in reversed(Facts.of(row).described(stored)))] if duty.blocked else []
     in_use = Facts.of(row).in_use(stored)
     borrowed = {name: one for name in duty.blocked if (one := _borrowed(declaration, row, name, lenders, in_use))}
@@ -47,7 +47,7 @@ def with_borrowed_indexes(declaration: Declaration, row: CatalogRow, duty: Duty,
 
 
 def lost_indexes(declaration: Declaration, row: CatalogRow, stored: Description) -> dict[str, str]:
-    """Return the indexes that some write of a strict client cannot maintain, each with the reason."""
+    """Return the indexes that some write cannot maintain, each with the reason."""
     duty = declaration.duty(row)
     borrowed = with_borrowed_indexes(declaration, row, duty, stored).borrowed
     kept = {name for name, one in borrowed.items() if one.takes_new_rows}

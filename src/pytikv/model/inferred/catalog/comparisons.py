@@ -35,7 +35,6 @@ from pytikv.model.records.framing import codec_of
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows
 from pytikv.model.storage.walk import read_batch
-from pytikv.settings.strictness import Hazard, report
 
 
 class Comparisons:
@@ -50,7 +49,7 @@ class Comparisons:
         self._confirmed: tuple[View | None, Misread | None] = (None, None)
         """The last view for which the rows were asked, and their answer."""
         self._settled: dict[bool, bytes | None] = {}
-        """The last value of the catalog row for which `settle` had nothing to do, by whether the client is strict."""
+        """The last value of the catalog row for which `settle` had nothing to do, by its `is_admitted`."""
 
     @cached_property
     def declared(self) -> Description:
@@ -110,32 +109,31 @@ class Comparisons:
         finished = {} if stored is None else finished_renames(stored, Facts.of(row), row.renamed)
         for old, new in finished.items():
             if old in names and new not in names and new not in declared.renamed:
-                report(Hazard.FINISHED_RENAME, _old_name(declared.name, old, new), strict=True)
+                raise _old_name(declared.name, old, new)
 
-    def is_settled(self, backend: TxnBackend, view: View) -> bool:
+    def is_settled(self, view: View, *, is_admitted: bool) -> bool:
         """Tell whether `settle` is known to have nothing to do."""
-        return view.value is not None and view.value == self._settled.get(backend.config.strict)
+        return view.value is not None and view.value == self._settled.get(is_admitted)
 
-    async def settle(self, backend: TxnBackend, view: View) -> bool:
+    async def settle(self, backend: TxnBackend, view: View, *, is_admitted: bool) -> bool:
         """Before a write, store the description or note the writer, if that is due. Return whether it was."""
-        strict = backend.config.strict
-        if self.is_settled(backend, view) or await self._is_noted(backend, view.row):
-            self._settled[strict] = view.value
+        if self.is_settled(view, is_admitted=is_admitted) or await self._is_noted(backend, view.row, is_admitted):
+            self._settled[is_admitted] = view.value
             return False
-        self._settled[strict] = await run_repeatable(backend, lambda txn: self._offer(txn, is_strict=strict))
+        self._settled[is_admitted] = await run_repeatable(backend, lambda txn: self._offer(txn, is_admitted))
         return True
 
-    async def _is_noted(self, backend: TxnBackend, row: CatalogRow) -> bool:
+    async def _is_noted(self, backend: TxnBackend, row: CatalogRow, is_admitted: bool) -> bool:
         stored, declared = await self.stored(backend, row), self.declared
         if stored is declared:
             return True
         if stored is None or _is_other_table(stored, declared) or await self._possible(backend, row):
             return False
         noted = copy.copy(row)
-        note_writer(noted, stored, declared, is_strict=backend.config.strict)
+        note_writer(noted, stored, declared, is_admitted=is_admitted)
         return noted == row
 
-    async def _offer(self, txn: AsyncTransaction, *, is_strict: bool) -> bytes | None:
+    async def _offer(self, txn: AsyncTransaction, is_admitted: bool) -> bytes | None:
         """Store the description or note the writer, and return the value of the catalog row."""
         declared = self.declared
         if await is_managed(txn, declared.place):
@@ -152,7 +150,7 @@ class Comparisons:
                 # The digest may be missing, because the first releases drop it when they write the catalog row.
                 row.description = stored.digest
                 Facts.of(row).with_earlier(stored).store_in(row)
-                note_writer(row, stored.description, declared, is_strict=is_strict)
+                note_writer(row, stored.description, declared, is_admitted=is_admitted)
 
             await edit_row(txn, declared.place, note)
         else:
@@ -172,7 +170,7 @@ class Comparisons:
 def _old_name(table: str, old: str, new: str) -> SchemaError:
     return SchemaError(
         f"the field {old!r} of table {table!r} was renamed to {new!r}, and rows are written without the old name by "
-        f"now, so a strict client does not use the table with this class: rename the field to {new!r}"
+        f"now, so this class cannot use the table: rename the field to {new!r}"
     )
 
 

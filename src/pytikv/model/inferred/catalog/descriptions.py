@@ -89,13 +89,13 @@ async def write_description(txn: AsyncTransaction, description: Description, sto
     await edit_row(txn, place, edit)
 
 
-def note_writer(row: CatalogRow, stored: Description, writer: Description, *, is_strict: bool) -> None:
-    """Record in a catalog row that a program writes the table without replacing its stored description."""
-    Memory.of(row).after_write(stored, writer, is_strict=is_strict).store_in(row)
-    Facts.of(row).after_use(stored, writer, WRITES if is_strict else UNREVIEWED).store_in(row)
-    # A strict client reports the fields that it omits only when it writes such a row; see `rows.fewer_fields`.
-    if not is_strict:
-        Facts.of(row).with_gaps(Facts.of(row).gaps(stored, writer)).store_in(row)
+def note_writer(row: CatalogRow, stored: Description, writer: Description, *, is_admitted: bool) -> None:
+    """Record in a catalog row that a program writes the table without replacing its stored description.
+
+    A writer that is not admitted is recorded as unreviewed, so that its changes excuse no later release.
+    """
+    Memory.of(row).after_write(stored, writer, is_admitted=is_admitted).store_in(row)
+    Facts.of(row).after_use(stored, writer, WRITES if is_admitted else UNREVIEWED).store_in(row)
 
 
 async def note_repair(backend: TxnBackend, description: Description, indexes: frozenset[str]) -> None:
@@ -126,7 +126,7 @@ async def save_description(backend: TxnBackend, description: Description) -> boo
     """Store a description, whatever the table had. Return whether it had another one or none.
 
     Other programs notice the change within a lease. If the new description retires fields that they use, this call
-    waits for that long. Their writers must first record those fields again, or a strict `migrate` would remove them.
+    waits for that long. Their writers must first record those fields again, or `migrate` would remove them.
     """
     place = description.place
     leases = Leases.of(backend, place.catalog_key)

@@ -1,4 +1,4 @@
-"""Decide whether a strict client must compare the records that it reads with their rows. No I/O.
+"""Decide whether a client must compare the records that it reads with their rows. No I/O.
 
 It must do so while the code that its class runs in a read is *in doubt*: it is not the code that the rows were written
 with, and nobody has accepted it. `rows.read_checks` does the comparing.
@@ -12,15 +12,15 @@ A query never compares the rows that a wrong index makes it miss. So these chang
 * the function of a partial index, an indexed property, or a validator of an indexed field. If the table has a partial
   index or an indexed property, all fields count as indexed;
 * a hook such as `__post_init__` whose old or new code names an indexed field or iterates over all fields. An old hook
-  counts as naming all fields unless it has run in a strict client of pytikv 0.4.0 or later. A program without the
+  counts as naming all fields unless pytikv 0.4.0 or later has admitted it. A program without the
   affected indexes may still read, and may write if it has none of the named fields;
 * the removal of accepted code, before `migrate` has stored its results;
 * both the validator and the serializer of a field, or the annotations or class of a field that a serializer stores.
 
-They are detected only if the previous release has used a strict client on the same version of Python.
+They are detected only if the previous release was admitted on the same version of Python.
 
 Rewording the message of a `raise`, an `assert` or a logging call needs no review, once the old wording has been applied
-or has written with a strict client of a pytikv after 0.4. A message that is passed to a helper counts as code.
+or was admitted as a writer by a pytikv after 0.4. A message that is passed to a helper counts as code.
 """
 
 from __future__ import annotations

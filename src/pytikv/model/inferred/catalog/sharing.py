@@ -1,9 +1,9 @@
-"""Keep a strict writer from breaking other programs of its table, whose fields and indexes its class may lack.
+"""Keep a writer from breaking other programs of its table, whose fields and indexes its class may lack.
 
-These writes of a strict client raise `SchemaError`:
+These writes raise `SchemaError`:
 
 * adding a row without a field that has no constant default, unless a newer release with all applied fields has given it
-  one and has written with a strict client;
+  one and has written after its review;
 * adding a row without an indexed field for which the classes in use have different defaults;
 * a write that would take an index out of use;
 * a put or update without the table's `revision=`, if the class has that field or is a protobuf message.
@@ -11,7 +11,7 @@ These writes of a strict client raise `SchemaError`:
 `accept` allows such a write, at the cost of the other programs, so a script should import the service's class instead.
 `apply` allows it too, unless the field or index belongs to another service. A release that was applied earlier needs
 neither. If it adds rows without a required field, it logs a warning: backfill them before you deploy the newer release
-again. A class that a strict client of pytikv 0.3.0 has used is subject only to the rules about indexes.
+again. A class that pytikv 0.3.0 has admitted is subject only to the rules about indexes.
 """
 
 from __future__ import annotations
@@ -37,7 +37,6 @@ from pytikv.model.inferred.catalog.descriptions import (
 from pytikv.model.inferred.catalog.doubts import way_to_accept
 from pytikv.model.inferred.description.changes import Change, Difference
 from pytikv.model.inferred.description.facts import Facts
-from pytikv.settings.strictness import Hazard, report
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -73,8 +72,7 @@ class Sharing:
 
     async def abandon(self, backend: TxnBackend, indexes: Mapping[str, str]) -> None:
         """Take indexes out of use that the writer cannot maintain, each with the reason. Raises SchemaError."""
-        if backend.config.strict:
-            await self.require_review(backend, [Difference(Change.INDEX_ABANDONED, name) for name in indexes])
+        await self.require_review(backend, [Difference(Change.INDEX_ABANDONED, name) for name in indexes])
 
         def choose(row: CatalogRow) -> dict[str, str]:
             return {name: indexes[name] for name in self._declaration.duty(row).blocked if name in indexes}
@@ -93,11 +91,7 @@ class Sharing:
         review = await self._admission.review(backend)
         for one in review.refused:
             if (self._comparisons.digest, one.change, one.name) in wanted:
-                report(
-                    Hazard.STOPPING_WRITE,
-                    _stopping(self._declaration.schema.name, self._declaration.cls, one),
-                    strict=True,
-                )
+                raise _stopping(self._declaration.schema.name, self._declaration.cls, one)
         if fields := [one.name for one in review.omitted if one in harms]:
             logger.warning(_ROLLED_BACK, self._declaration.schema.name, ", ".join(map(repr, fields)))
         # An index that is not ready needs no review, but it may become ready.

@@ -16,13 +16,14 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, is_strict
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.crews import check_workers
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.transitions import Transitions, refuse_managed
 from pytikv.model.errors import SchemaError, shown
+from pytikv.model.inferred.catalog.admission import Review
 from pytikv.model.inferred.catalog.descriptions import note_repair, save_description
 from pytikv.model.inferred.catalog.doubts import Doubt, recoded_by
 from pytikv.model.inferred.changes.migrating import RowMigration
@@ -60,8 +61,7 @@ def plan(db: Any, tables: Tables, *, sample: int | None = SAMPLE) -> Any:
     Due are storing the description, a migration, the build or repair of an index, the drop of an index that the table
     does not declare, and checking or removing a reference. Unsafe are stored rows that do not fit the declaration, and
     each difference from the stored description that is not known to be safe while two releases run. A note points to
-    what may be a mistake. `Step.is_refused` tells whether a strict client would refuse the table. If `db` is strict,
-    or strict clients use the table, each such step is unsafe.
+    what may be a mistake. `Step.is_refused` tells whether clients would refuse the table. Each such step is unsafe.
 
     About `sample` rows of each table are read, from all its regions, however large it is. None reads all rows.
     """
@@ -110,8 +110,9 @@ def apply(
     transaction of `batch` rows. `jobs`, `rate` and `executor` are those of `Table.build_index`.
 
     Raises SchemaError if the stored rows do not fit a declaration. That table is left as it is, and the others are done
-    first. A change that is unsafe only for the release before is logged and applied, so stop that release first. A
-    strict client also refuses a table with a change that `accept` has not stored.
+    first. The same holds for a table with `upgrade=`, or with a change that `accept` has not stored; with
+    `strict=False`, these two only give a warning. A change that is unsafe only for the release before is logged and
+    applied, so stop that release first.
     """
     return in_client(db, _apply, _checked(tables, sample), sample, Pace(batch, jobs, rate, executor), on_progress)
 
@@ -125,13 +126,13 @@ def accept(
     db: AsyncTransactionClient, tables: Tables, names: Iterable[str], *, sample: int | None = SAMPLE
 ) -> Coroutine[Any, Any, list[Step]]: ...
 def accept(db: Any, tables: Tables, names: Iterable[str], *, sample: int | None = SAMPLE) -> Any:
-    """Store that some unsafe steps or notes of `plan` were reviewed, so that strict clients may use these declarations.
+    """Store that some unsafe steps or notes of `plan` were reviewed, so that clients may use these declarations.
 
     `names` are the subjects of the steps, such as "user.status". The review holds only for exactly these declarations.
     Returns the steps. It does no harm to repeat the call, or to name a field whose change needs no review.
 
     Raises InvalidArgument and stores nothing for an unknown name, or for that of stored rows that do not fit.
-    Raises SchemaError for a table that strict clients refuse in any case, such as one with `upgrade=`.
+    Raises SchemaError for a table that no review can admit, such as one with `upgrade=` unless `strict` is False.
     """
     listed: list[Any] = take_all(names) if isinstance(names, Iterable) and not isinstance(names, str) else [None]
     if not all(isinstance(name, str) for name in listed):
@@ -182,11 +183,8 @@ async def _apply(
 
 
 def _refusals(db: AsyncTransactionClient, table: Table[Any], planned: TablePlan) -> list[str]:
-    admission = rules_of(table.rows.catalog).admission
-    if is_strict(db) and (objection := admission.objection()):
-        return [objection]
     try:
-        admission.refuse(planned.review, strict=is_strict(db))
+        rules_of(table.rows.catalog).admission.check(planned.review, strict=backend_of(db).config.strict)
     except SchemaError as error:
         return [str(error)]
     return []
@@ -232,9 +230,9 @@ async def _carry_out(
 
 
 async def _settle_code(db: AsyncTransactionClient, table: Table[Any], planned: TablePlan) -> None:
-    """Store whether code in doubt changes any row. If strict clients are in use, `plan_of` has tried all rows."""
+    """Store whether code in doubt changes any row. `plan_of` has tried all rows."""
     admission = rules_of(table.rows.catalog).admission
-    if admission.code and planned.review.doubt and (is_strict(db) or planned.review.releases.known):
+    if admission.code and planned.review.doubt:
         mark = admission.code.doubted if planned.changed_rows else admission.code.original
         await admission.accept(backend_of(db), [mark])
 
@@ -275,16 +273,18 @@ async def accept_steps(
     db: AsyncTransactionClient, tables: list[Table[Any]], subjects: list[str], sample: int | None
 ) -> list[Step]:
     """Store that the steps with some subjects were reviewed, and return them. All names are checked first."""
-    # A strict client's plan has all the steps that one would refuse.
-    strict = db.with_options(strict=True)
     named = [table for table in tables if any(f"{one}.".startswith(f"{table.name}.") for one in subjects)]
-    plans = {table: await plan_of(strict, table, sample, None) for table in named}
+    for table in named:
+        rules_of(table.rows.catalog).admission.check(Review(), strict=backend_of(db).config.strict)
+    plans = {table: await plan_of(db, table, sample, None) for table in named}
     for subject in subjects:
         _check(subject, plans)
 
     accepted: list[Step] = []
     for table, planned in plans.items():
-        shown = {one: step for one, step in planned.warnings.items() if step.subject in subjects}
+        objection = rules_of(table.rows.catalog).admission.objection()
+        reviewable = {one: step for one, step in planned.warnings.items() if step.reason != objection}
+        shown = {one: step for one, step in reviewable.items() if step.subject in subjects}
         if shown:
             await _store(backend_of(db), table, planned.review.doubt, shown)
         accepted += [replace(step, is_refused=False, is_accepted=True, stops_clients=False) for step in shown.values()]
@@ -308,8 +308,6 @@ def _check(subject: str, plans: dict[Table[Any], TablePlan]) -> None:
     open_steps: set[str] = set()
     earlier: set[str] = set()
     for table, planned in plans.items():
-        if objection := rules_of(table.rows.catalog).admission.objection():
-            raise SchemaError(objection)
         for step in planned.misfits:
             if step.subject == subject:
                 raise InvalidArgument(f"nothing was accepted, because the stored rows do not fit: {step}")

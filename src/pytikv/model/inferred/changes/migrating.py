@@ -22,12 +22,8 @@ from pytikv.jobs.engine import Job
 from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.stored import forget_jobs
 from pytikv.model.catalog.row import CatalogRow, version_mark
-from pytikv.model.description.matching import TOP
 from pytikv.model.errors import RowError, shown
 from pytikv.model.inferred.changes.settled_fields import SettledFields
-from pytikv.model.inferred.description.evidence import records_within
-from pytikv.model.inferred.description.memory import Memory, Names
-from pytikv.model.inferred.rules import rules_of
 from pytikv.model.records.renames import resolved
 from pytikv.model.rows.participants import read_to_write
 from pytikv.model.rows.plain_updates import PlainUpdates
@@ -53,9 +49,6 @@ class _Migration(NamedTuple):
     """What the steps of a migration do besides rewriting older rows."""
 
     convert: _Convert | None
-    keeps_unknown: bool
-    removed_names: Names
-    removed_groups: Collection[str]
     fields: SettledFields | None
 
 
@@ -70,13 +63,14 @@ class _OlderRow(Exception):
     """Ends the search for a row of an older version."""
 
 
-def _conversion_refused(table: str) -> InvalidArgument:
-    return InvalidArgument(
-        f"table {table!r} was not migrated: a strict client refuses convert, which can miss rows or convert them twice "
-        "while programs write. Add a field, and fill it with table.select().allow_scan().backfill(db, function). To "
-        "finish a conversion that has begun, call migrate once more with "
-        'db.with_options(strict=False, isolation="serializable")'
+def _report_conversion(table: str, *, strict: bool) -> None:
+    fault = "convert can miss rows or convert them twice while programs write"
+    advice = "Add a field, and fill it with table.select().allow_scan().backfill(db, function)"
+    error = InvalidArgument(
+        f"table {table!r} was not migrated, because {fault}. {advice}. To finish a conversion that has begun, call "
+        "migrate once more with db.with_options(strict=False)"
     )
+    report(Hazard.CONVERTING_MIGRATION, error, strict=strict, text=f"table {table!r}: {fault}. {advice}")
 
 
 class RowMigration(TableJob):
@@ -84,22 +78,18 @@ class RowMigration(TableJob):
 
     _migration: _Migration
 
-    @property
-    def _is_strict(self) -> bool:
-        return self._backend.config.strict
-
     async def migrate(
         self, convert: _Convert | None = None, *, keeps_unknown: bool = False, drop: Collection[str] = ()
     ) -> Progress:
         """Rewrite all rows of older schema versions, converted by `convert` if given.
 
-        With `keeps_unknown`, which excludes `convert`, stored fields and groups that the class lacks are not deleted.
+        With `keeps_unknown` or `convert`, no stored field or group is deleted. Otherwise `SettledFields` chooses them.
         """
         version, upgrades_to = self._declaration.version, self._declaration.upgrades_to
         if convert is not None and drop:
             raise InvalidArgument("migrate takes either convert or drop: call it once for each")
         if convert is not None:
-            report(Hazard.CONVERTING_MIGRATION, _conversion_refused(self._schema.name), strict=self._is_strict)
+            _report_conversion(self._schema.name, strict=self._backend.config.strict)
         if convert is not None and upgrades_to == version != 0:
             raise InvalidArgument(
                 f"table {self._schema.name!r} has an upgrade to version {version}, so convert would miss the rows "
@@ -112,13 +102,12 @@ class RowMigration(TableJob):
             )
         await self._check_workers(convert)
         marks = self._declaration.marks
-        view = await self._catalog.load(self._backend)
-        fields = None if keeps_unknown or convert is not None else await self._settled_fields(drop)
-        # Other programs may use some of the unknown fields, so a strict client leaves them to `fields`.
-        keeps_unknown = keeps_unknown or self._is_strict
-        removed_groups = () if keeps_unknown or not version else self._declaration.duty(view.row).other_groups
-        removed_names = {} if keeps_unknown else await self._removed_names(view.row)
-        self._migration = _Migration(convert, keeps_unknown, removed_names, removed_groups, fields)
+        await self._catalog.load(self._backend)
+        fields = None
+        if not keeps_unknown and convert is None:
+            fields = SettledFields(self._db, self._rows, self._pace, drop)
+            await fields.prepare()
+        self._migration = _Migration(convert, fields)
         began = await self._transitions.begin(marks) if marks else {}
         progress = await self._walk(began)
         if upgrades_to:
@@ -126,14 +115,10 @@ class RowMigration(TableJob):
             await self._delete_notes()
         return progress
 
-    async def _settled_fields(self, drop: Collection[str]) -> SettledFields | None:
-        fields = SettledFields(self._db, self._rows, self._pace, drop)
-        return fields if await fields.prepare() else None
-
     async def _walk(self, began: dict[str, int]) -> Progress:
         place, version, rows = self._schema.place, self._declaration.version, self._layout.ranges(None)
         fields = self._migration.fields
-        kind = _UPGRADE if self._migration.keeps_unknown and fields is None else "migrate"
+        kind = _UPGRADE if self._migration.convert is None and fields is None else "migrate"
         label = label_of(place, kind, f"@{version}", f"table {place.name} to version {version}")
         # Versions up to 0.3.0 keep their position in the catalog.
         mark = version_mark(self._declaration.upgrades_to)
@@ -169,17 +154,17 @@ class RowMigration(TableJob):
         return await walk.run_passes(ledger, passes, after=after, finish=finish)
 
     async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-        convert, keeps_unknown, removed_names, removed_groups, fields = self._migration
+        convert, fields = self._migration
         values = dict(found)
         await note_scanned(txn, values)
         older = self._older(values)
-        plain = await self._rewrite_plainly(txn, older, keeps_unknown) if convert is None else {}
+        plain = await self._rewrite_plainly(txn, older) if convert is None else {}
         others = self._stored.all_at({key: value for key, value in older.items() if key not in plain})
-        changed = await self._rewrite(txn, others, convert, keeps_unknown)
-        tidied = await self._tidy(txn, found, removed_names, removed_groups)
+        changed = await self._rewrite(txn, others, convert)
+        tidied = await self._tidy(txn, found)
         if fields is not None:
-            # The rows that have lost their unknown fields above are read again, from the transaction's buffer.
-            rewritten = [] if keeps_unknown else [*older, *tidied]
+            # The rows that an upgrade has changed above are read again, from the transaction's buffer.
+            rewritten = [row.row_key for row in others if self._stored.is_old(row.values[0])]
             tidied |= await fields.step(txn, values | plain | await txn.batch_get(rewritten))
         if changed:
             upgraded = dict.fromkeys(sorted(changed), self._declaration.upgrades_to)
@@ -231,18 +216,14 @@ class RowMigration(TableJob):
         except RowError as error:
             raise self._stored.named(error, row_key) from None
 
-    async def _rewrite_plainly(
-        self, txn: AsyncTransaction, older: Mapping[bytes, bytes], keeps_unknown: bool
-    ) -> dict[bytes, bytes]:
+    async def _rewrite_plainly(self, txn: AsyncTransaction, older: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
         """Like `_rewrite`, for those rows whose entries stay. Return their new values."""
         updates = PlainUpdates(self._rows, txn)
         if not older or not updates.are_possible(await self._catalog.duty(txn, is_upkeep=True)):
             return {}
-        return await updates.migrate(older, keeps_unknown=keeps_unknown)
+        return await updates.migrate(older)
 
-    async def _rewrite(
-        self, txn: AsyncTransaction, old: Sequence[StoredRow], convert: _Convert | None, keeps_unknown: bool
-    ) -> set[str]:
+    async def _rewrite(self, txn: AsyncTransaction, old: Sequence[StoredRow], convert: _Convert | None) -> set[str]:
         """Write rows again with the present version. Return the indexes whose entries an upgrade changed."""
         changed: set[str] = set()
         if not old:
@@ -265,57 +246,31 @@ class RowMigration(TableJob):
                 fields = ", ".join(self._schema.key_fields)
                 raise self._rows.records.error(f"cannot be migrated: convert changed a key ({fields}): {shown(record)}")
             records.append(record)
-        if keeps_unknown:
+        if convert is None:
             await self._rows.writer.update_rows(txn, [row.encoded_key for row in old], {}, self._declaration.version)
         else:
-            await self._rows.writer.replace(txn, records, are_changed=convert is not None)
+            await self._rows.writer.put_converted(txn, records)
         return changed
 
-    async def _removed_names(self, row: CatalogRow) -> Names:
-        """Return the names of the removed fields, if this release is known to be the newest."""
-        comparisons = rules_of(self._catalog).comparisons
-        stored = await comparisons.stored(self._backend, row)
-        if stored is None or self._schema.is_text or stored.version >= self._declaration.version:
-            return {}
-        return Memory.of(row).removed_names(stored, comparisons.declared)
-
-    async def _tidy(
-        self, txn: AsyncTransaction, found: Sequence[Found], names: Names, groups: Collection[str]
-    ) -> set[bytes]:
-        """Delete removed fields and groups, and store the present names, also in rows of the present version.
-
-        Return the keys of the rows that this has changed.
-        """
+    async def _tidy(self, txn: AsyncTransaction, found: Sequence[Found]) -> set[bytes]:
+        """Store the present names, also in rows of the present version. Return the keys of the changed rows."""
         changed: set[bytes] = set()
-        # The update of an older release keeps the version of a row.
-        if names:
-            has_removed = functools.partial(self._has_any, names)
-            changed |= await self._rewrite_current(txn, found, has_removed, keeps_unknown=False)
-        changed |= await self._delete_groups(txn, found, groups)
         # A release from before a rename leaves the present names stale.
         if self._declaration.renamed and not self._schema.is_text:
-            changed |= await self._rewrite_current(txn, found, self._has_stale_name, keeps_unknown=True)
+            changed = await self._rewrite_stale_names(txn, found)
         await self._rename_in_entries(txn, [row_key for row_key, _ in found])
         return changed
 
-    async def _rewrite_current(
-        self, txn: AsyncTransaction, found: Sequence[Found], is_due: Callable[[_Fields], bool], keeps_unknown: bool
-    ) -> set[bytes]:
-        """Write those rows of the present version again whose stored fields pass a test. Return their keys."""
+    async def _rewrite_stale_names(self, txn: AsyncTransaction, found: Sequence[Found]) -> set[bytes]:
+        """Write those rows of the present version again that have a stale name. Return their keys."""
         codec, due = self._rows.codec, []
         own = {key: value for key, value in found if codec.version_of(value) == self._declaration.version}
         for row in await self._stored.whole(txn.batch_get, self._stored.all_at(own)):
             with contextlib.suppress(RowError):  # `check` reports such a row
-                if is_due(plain_fields(codec, self._rows.records, row.values)):
+                if self._has_stale_name(plain_fields(codec, self._rows.records, row.values)):
                     due.append(row)
-        await self._rewrite(txn, due, None, keeps_unknown)
+        await self._rewrite(txn, due, None)
         return {row.row_key for row in due}
-
-    def _has_any(self, names: Names, fields: _Fields) -> bool:
-        declared, records = rules_of(self._catalog).comparisons.declared, [(TOP, fields)]
-        for field in declared.fields.values():
-            records += records_within(declared, field.schema, fields.get(field.stored_name))
-        return any(not members.keys().isdisjoint(names.get(record, ())) for record, members in records)
 
     def _has_stale_name(self, fields: _Fields) -> bool:
         current = resolved(dict(fields), self._declaration.renamed)
@@ -340,19 +295,6 @@ class RowMigration(TableJob):
                 and claims.owner(entry.key, there[entry.key]) == row_key
             }
             await write_all(txn, outdated)
-
-    async def _delete_groups(
-        self, txn: AsyncTransaction, found: Sequence[Found], groups: Collection[str]
-    ) -> set[bytes]:
-        """Delete groups, also in rows of the present version: a `put` raises the version and keeps unknown groups."""
-        if not groups:
-            return set()
-        version_of, version = self._rows.codec.version_of, self._declaration.version
-        rows = self._stored.all_at({key: value for key, value in found if version_of(value) <= version})
-        owners = {self._layout.group_key(row.encoded_key, group): row.row_key for row in rows for group in groups}
-        stored = await read_to_write(txn, list(owners))
-        await write_all(txn, dict.fromkeys(stored))
-        return {owners[key] for key in stored}
 
     async def needs_migration(self) -> bool:
         """Tell whether a row has an older version than the class. If none has, this reads all rows."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, is_strict, now_ts, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, now_ts, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.duties import IndexStatus
@@ -73,11 +73,11 @@ class Step:
     when: str = AFTER
     """When it is due: "before" or "after" the deployment, in a "later" release, or with the old release "stopped"."""
     is_refused: bool = dataclasses.field(default=False, compare=False, repr=False)
-    """Whether a strict client refuses the table, or rows of the sample, because of this step."""
+    """Whether clients refuse the table, or rows of the sample, because of this step."""
     is_accepted: bool = dataclasses.field(default=False, compare=False, repr=False)
     """Whether `accept` has stored this step as reviewed."""
     stops_clients: bool = dataclasses.field(default=False, compare=False, repr=False)
-    """Whether it is refused, and the client of `plan` is strict or strict clients use the table."""
+    """The same as `is_refused`."""
 
     @property
     def subject(self) -> str:
@@ -104,7 +104,7 @@ class TablePlan:
     """Whether no migration is due, and the catalog does not say so yet. Later samples may not be the whole table."""
     review: Review = dataclasses.field(default_factory=Review)
     stopped: list[Difference] = dataclasses.field(default_factory=list)
-    """The writes that wait for an index. They need a decision where strict clients are in use."""
+    """The writes that wait for an index."""
     changed_rows: dict[str, str] = dataclasses.field(default_factory=dict)
     """The fields that the class reads with other values than the sampled rows store, each with an example."""
     warnings: dict[Difference, Step] = dataclasses.field(default_factory=dict)
@@ -115,21 +115,18 @@ class TablePlan:
 
 async def plan_of(db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None) -> TablePlan:
     """Return the steps of a table. With the `pace` of `apply`, proofs may read all rows and not only the sample."""
-    # The sample must be read also with a class that a strict client refuses.
-    plain = db.with_options(strict=False, isolation="SI") if is_strict(db) else db
     review = await rules_of(table.rows.catalog).admission.review(backend_of(db))
-    is_used_strictly = is_strict(db) or bool(review.releases.known)
-    if pace is not None and review.doubt is not None and is_used_strictly:
+    if pace is not None and review.doubt is not None:
         sample = None  # `apply` ends the doubt, so no row may come back changed
-    planned = await _plan_of(plain, table, sample, pace, review, strict=is_strict(db))
+    planned = await _plan_of(db, table, sample, pace, review)
     ignored = review.doubt.accepted_fields if review.doubt else ()
     changed_rows = {field: text for field, text in planned.changed_rows.items() if field not in ignored}
     planned = dataclasses.replace(planned, changed_rows=changed_rows, review=review.with_changed_rows(changed_rows))
-    return dataclasses.replace(planned, warnings=_warnings(table, planned, is_used_strictly))
+    return dataclasses.replace(planned, warnings=_warnings(table, planned))
 
 
-def _warnings(table: Table[Any], planned: TablePlan, is_used_strictly: bool) -> dict[Difference, Step]:
-    """Return all changes that need a decision, each with a strict client's verdict. `accept` stores only these."""
+def _warnings(table: Table[Any], planned: TablePlan) -> dict[Difference, Step]:
+    """Return all changes that need a decision, each with the verdict of its review. `accept` stores only these."""
     review = planned.review
     risky = {(one.change, one.name): one for one in review.changes}
     doubted = {(one.change, one.name): one for one in (review.doubt.steps if review.doubt else ())}
@@ -137,45 +134,37 @@ def _warnings(table: Table[Any], planned: TablePlan, is_used_strictly: bool) -> 
     with_rows = {kind: risky[kind] for kind in doubted.keys() & risky.keys()}
     found = [with_rows.get((one.change, one.name), one) for one in planned.found]
     actions = {one: one.change.verdict for one in found}
-    if is_used_strictly:
-        # A strict client reads no rows at first, so it can object to what the sample has shown to be safe.
-        listed = {(one.change, one.name) for one in found}
-        missing = [one for kind, one in (doubted | risky).items() if kind not in listed]
-        actions |= {_with_finding(one, rows_fit=not planned.misfits): "note" for one in missing}
-        actions |= {one: one.change.verdict for one in planned.stopped}
-        actions |= {one: "note" for one in review.omitted if (one.change, one.name) not in listed}
+    # The review reads no rows, so it can object to what the sample has shown to be safe.
+    listed = {(one.change, one.name) for one in found}
+    missing = [one for kind, one in (doubted | risky).items() if kind not in listed]
+    actions |= {_with_finding(one, rows_fit=not planned.misfits): "note" for one in missing}
+    actions |= {one: one.change.verdict for one in planned.stopped}
+    actions |= {one: "note" for one in review.omitted if (one.change, one.name) not in listed}
 
     steps = {}
     for one, action in actions.items():
         when = BEFORE if one.reason.endswith(_UNAFFECTED) else one.change.when
         steps[one] = step = Step(table.name, action, one.name, one.reason, when, is_accepted=not review.waits_for(one))
         if not step.is_accepted and (one.change, one.name) in risky:
-            steps[one] = _refused(step, is_used_strictly)
-    if is_used_strictly and (objection := rules_of(table.rows.catalog).admission.objection()):
-        steps[Difference(Change.OTHER, "", objection)] = _refused(Step(table.name, "", "", objection, BEFORE), True)
+            steps[one] = _refused(step)
+    if objection := rules_of(table.rows.catalog).admission.objection():
+        steps[Difference(Change.OTHER, "", objection)] = _refused(Step(table.name, "", "", objection, BEFORE))
     return steps
 
 
-def _refused(step: Step, is_used_strictly: bool) -> Step:
-    action = "unsafe" if is_used_strictly else step.action
-    return dataclasses.replace(step, action=action, is_refused=True, stops_clients=is_used_strictly)
+def _refused(step: Step) -> Step:
+    return dataclasses.replace(step, action="unsafe", is_refused=True, stops_clients=True)
 
 
 def _with_finding(difference: Difference, *, rows_fit: bool) -> Difference:
-    """Add what the sample has shown to a change that only the review of a strict client has found."""
+    """Add what the sample has shown to a change that only the review has found."""
     if rows_fit and difference.change in _NEED_ALL_ROWS:
         return difference._replace(reason=difference.reason + _UNAFFECTED)
     return difference
 
 
 async def _plan_of(
-    db: AsyncTransactionClient,
-    table: Table[Any],
-    sample: int | None,
-    pace: Pace | None,
-    review: Review,
-    *,
-    strict: bool,
+    db: AsyncTransactionClient, table: Table[Any], sample: int | None, pace: Pace | None, review: Review
 ) -> TablePlan:
     backend, catalog = backend_of(db), table.rows.catalog
     stored = await _release_before(db, table)
@@ -210,7 +199,7 @@ async def _plan_of(
             await backend.rt.sleep(len(page) / pace.rate)
 
     blocked = catalog.declaration.duty(row).blocked
-    if strict and stored is not None:
+    if stored is not None:
         blocked = lost_indexes(catalog.declaration, row, stored.description)
     findings = _Findings(
         table,
@@ -438,14 +427,14 @@ class _Findings:
         return _WHOSE.format(", ".join(lacking)) if lacking else ""
 
     def _removals(self, stored: Description) -> str:
-        """Return a sentence about the fields that `apply` lets a strict `migrate` delete, or an empty text."""
+        """Return a sentence about the fields that `apply` lets `migrate` delete, or an empty text."""
         facts, declared = Facts.of(self.row), self.table.description
         known = [stored, *(its for _, its in facts.described(stored))]
         removed = facts.removed_by(stored, declared) & frozenset().union(*map(lineage_names, known))
         # The fields of a nested record go with the field that contains it.
         names = [name for name in removed if "/" not in name or name.partition("/")[0] not in removed]
         listed = ", ".join(repr(name.replace("/", ".")) for name in sorted(names))
-        return f". This one has removed {listed}, which a strict migrate may delete after apply" if names else ""
+        return f". This one has removed {listed}, which migrate may delete after apply" if names else ""
 
     def _upkeep(self, recoded: frozenset[str], *, migrates: bool, may_write_early: bool) -> Iterator[Step]:
         for name, reason in self.links.to_remove():

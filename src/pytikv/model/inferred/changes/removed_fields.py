@@ -1,6 +1,6 @@
 """Decide which stored fields a `migrate` deletes, and which it keeps although the class has removed them. No I/O.
 
-A strict `migrate` deletes a field that the applied class lacks if no index has it, no program has written with it since
+`migrate` deletes a field that the applied class lacks if no index has it, no program has written with it since
 `apply`, and one of these holds:
 
 * Every applied class had the field until it was removed.

@@ -1,6 +1,6 @@
 """What a migration does to fields: it deletes those that `removed_fields` chooses, and reports those that stay.
 
-A strict client also stores missing defaults, and the values that accepted code reads, so that a later release can
+It also stores missing defaults, and the values that accepted code reads, so that a later release can
 change both. When it has passed all rows, the catalog knows that no row lacks a field (`description.facts`).
 """
 
@@ -76,7 +76,6 @@ class SettledFields(TableJob):
 
     def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, drop: Collection[str]) -> None:
         super().__init__(db, rows, pace, None)
-        self._is_strict = self._backend.config.strict
         self._drop = named_fields(drop, self._comparisons.declared)
         self._began = 0
         self._filling: frozenset[str] = frozenset()
@@ -94,20 +93,17 @@ class SettledFields(TableJob):
             self._logged |= {(message, name) for name in new}
             logger.warning(message.format(names=", ".join(map(repr, new)), table=self._schema.name))
 
-    async def prepare(self) -> bool:
-        """Check `drop` against the catalog, and tell whether the steps have anything to do. Raises SchemaError."""
+    async def prepare(self) -> None:
+        """Check `drop` against the catalog. Raises SchemaError."""
         planned = await self._removal(self._backend)
-        if self._rows.records.kind == "protobuf" and self._is_strict:
+        if self._rows.records.kind == "protobuf":
             self._warn(_KEEPS_PROTOBUF, _texts(planned.kept))
         if self._drop:
             memory = Memory.of((await self._catalog.load(self._backend)).row)
             self._warn(_UNKNOWN, _texts(self._drop) - _texts(memory.retired) - _texts(memory.undescribed))
-        return self._is_strict or any(planned)
 
     async def begin(self, *, is_continued: bool) -> None:
         """Announce the fields that will be in every row, and wait until all writers know that they must report gaps."""
-        if not self._is_strict:
-            return
         comparisons = self._comparisons
 
         async def announce(txn: AsyncTransaction, row: CatalogRow) -> None:
@@ -219,8 +215,6 @@ class SettledFields(TableJob):
 
     async def finish(self) -> None:
         """Store what the migration has shown about all rows."""
-        if not self._is_strict:
-            return
 
         async def end(txn: AsyncTransaction, row: CatalogRow) -> None:
             facts, stored = Facts.of(row), await self._comparisons.stored(self._backend, row)
@@ -236,10 +230,8 @@ class SettledFields(TableJob):
 
         await self._transitions.change(end)
 
-    async def retired_names(self) -> list[str] | None:
-        """Return what the steps would delete now, or None if they only report."""
-        if not self._is_strict and not self._drop:
-            return None
+    async def retired_names(self) -> list[str]:
+        """Return what the steps would delete now."""
         names, groups, _, _ = await self._removal(self._backend)
         return [*sorted(f"{record}/{name}" for record in names for name in names[record]), *sorted(groups)]
 
@@ -252,7 +244,7 @@ class SettledFields(TableJob):
         # Comparing the descriptions takes as long as a step, and the catalog row rarely changes.
         if self._last_removal is None or self._last_removal[0] != view.value:
             stored, declared = await self._comparisons.stored(backend, view.row), self._comparisons.declared
-            infers = self._is_strict and stored is not None
+            infers = stored is not None
             self._last_removal = view.value, removal(view.row, stored or declared, declared, self._drop, infers=infers)
         return self._last_removal[1]
 

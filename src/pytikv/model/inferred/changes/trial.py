@@ -6,9 +6,8 @@ The sample has about 10,000 rows. If it is not the whole table, a fact about all
   waits 2 s
 * all rows have a field's present name: likewise, to a version that was raised after the last change of fields. It is
   lost likewise
-* all rows store a field: the table had it from the start, or a strict `migrate` has finished since it was applied. It
-  is lost when a class without the field adds a row, or writes at all and is not strict; or pytikv up to 0.3.0 changes
-  the catalog
+* all rows store a field: the table had it from the start, or a `migrate` has finished since it was applied. It
+  is lost when a class without the field adds a row
 
 Rows with text keys store no version, so only the last proof applies to them.
 """

@@ -103,7 +103,7 @@ def _of_upgrades(stored: Description, declared: Description, evidence: Evidence)
         if version < declared.version and evidence.oldest_version <= version and not evidence.has_all_rows:
             reason = (
                 f"upgrade[{version}] is gone, and some rows may still need it. Reads would refuse them, and indexes "
-                "may miss them: keep it until a client that is not strict has run apply with all older releases stopped"
+                "may miss them: keep it until apply has run with strict=False and all older releases stopped"
             )
             yield Difference(Change.UPGRADE_NEEDED, "", reason)
         elif version in stored.upgrades:
@@ -276,11 +276,11 @@ def _of_others(stored: Description, declared: Description) -> Iterator[Differenc
 
 
 def stopped_writes(declared: Description, late: Collection[str]) -> Iterator[Difference]:
-    """Yield the writes that a strict client refuses until `apply` builds the `late` indexes after the deployment."""
+    """Yield the writes that clients refuse until `apply` builds the `late` indexes after the deployment."""
     for name in late:
         if declared.indexes[name].is_unique:
             reason = (
-                "this unique index is built only after the deployment, and until then a strict client refuses each "
+                "this unique index is built only after the deployment, and until then a client refuses each "
                 "write that gives it a value. Accept this step, and write such values from the next release on, "
                 f"{_STOP}"
             )

@@ -26,8 +26,8 @@ Before a writer writes a row without some field, the writer adds that field to `
 A transaction that writes a row without some field must not commit if `began` has changed while the transaction ran.
 
 Each item of `classes` has the `description` of its declaration, and the digest `code`, which is explained under
-Releases. The item's `use` is `reads` or `writes` if a strict client has used the class, and empty if the client was not
-strict. The item's `state` is one of these:
+Releases. The item's `use` is `reads` or `writes` if the class was admitted, and empty if it has written without a
+review. The item's `state` is one of these:
 
 * empty, if the class is newer than the description;
 * `retired`, if `apply` has since stored another description, and the class has not been used again;
@@ -55,7 +55,7 @@ from pytikv.model.inferred.description.releases import READS, WRITES, described_
 from pytikv.model.records.renames import names_for
 
 UNREVIEWED: Final = ""
-"""The `use` of a class whose client is not strict. For a strict client it is READS or WRITES."""
+"""The `use` of a class that has written without a review. For an admitted class it is READS or WRITES."""
 RETIRED: Final = "retired"
 """The state of a class that has not been used since `apply` stored another description."""
 RETURNED: Final = "returned"
@@ -182,7 +182,7 @@ class Facts(NamedTuple):
         return [its for _, its in beside.described(stored)]
 
     def in_use(self, stored: Description) -> list[Description]:
-        """Return the described class, and those of strict clients that `apply` has not retired."""
+        """Return the described class, and the admitted ones that `apply` has not retired."""
         others = [its for one, its in self.described(stored) if one.use != UNREVIEWED and one.state != RETIRED]
         return [stored, *others]
 

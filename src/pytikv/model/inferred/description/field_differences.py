@@ -233,7 +233,7 @@ class _Judge:
             return other_factory(field)
         rewrite = way_to_rewrite(self._declared)
         advice = (
-            "with the old default, first run apply and then migrate as a strict client, or backfill the field and "
+            "with the old default, first run apply and then migrate, or backfill the field and "
             f"then accept this step, or {rewrite}"
         )
         if not any(place in self._evidence.lacking for place in places):

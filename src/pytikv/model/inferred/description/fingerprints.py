@@ -27,7 +27,7 @@ from pytikv.model.records.fields import kind_of
 from pytikv.model.records.scalars import BY_CLASS
 
 REVISION: Final = 2
-"""Raise it when an unchanged class gets another `Parts.source`, or strict clients would refuse that class."""
+"""Raise it when an unchanged class gets another `Parts.source`, or clients would refuse that class."""
 
 
 def _is_record(cls: type) -> bool:

@@ -15,7 +15,7 @@ The catalog's `memory` has these members:
 * `reshaped`: The highest `version=` at which the class gained or lost a field. If `reshaped` is missing, assume the
   version in the description.
 * `writers`: The digests of up to 8 *differing writers*, which are writers whose declarations differ from the
-  description. A writer with a strict client does not add its digest.
+  description. A writer that `admission` has admitted does not add its digest.
 * `undescribed`: The fields that differing writers have and the description lacks, in the same form as `retired`.
 * `ignores_expiry`: Set by a differing writer that does not expire rows in the way that the description says.
 * `recoded`: The indexes for which a differing writer has other code than the description records. The writer computes
@@ -118,10 +118,10 @@ class Memory(NamedTuple):
         """Whether `writers` has room for another program."""
         return len(self.writers) < MAX_WRITERS
 
-    def after_write(self, stored: Description, writer: Description, *, is_strict: bool = False) -> Memory:
+    def after_write(self, stored: Description, writer: Description, *, is_admitted: bool = False) -> Memory:
         """Return the memory after a write by a program whose description differs from the stored one.
 
-        A strict writer is not added to `writers`, because `releases` records it.
+        An admitted writer is not added to `writers`, because `releases` records it.
         """
         matching = Matching(stored, writer)
         added = [(one.old_name, [field.identity for field in one.added]) for one in matching.records]
@@ -133,7 +133,7 @@ class Memory(NamedTuple):
             upgrades=self.upgrades.union(writer.upgrades),
             undescribed=joined_names([*self.undescribed.items(), *added, (TOP, new_names)]),
             ignores_expiry=self.ignores_expiry or (stored.expires is not None and expiry != [writer.expires]),
-            writers=self.writers | {digest_of(writer)} if self.has_room and not is_strict else self.writers,
+            writers=self.writers | {digest_of(writer)} if self.has_room and not is_admitted else self.writers,
             recoded=self.recoded | recoded_indexes(matching),
             members=self._members_after(matching),
             upgrade_code={**writer.upgrade_code, **self.upgrade_code},

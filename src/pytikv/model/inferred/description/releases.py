@@ -1,4 +1,4 @@
-"""The releases that strict clients have run on a table, and the steps that were accepted for them. No I/O.
+"""The releases that were admitted to a table, and the steps that were accepted for them. No I/O.
 
 This is the member `releases` of the stored description. With it, a release that has run is never refused later.
 
@@ -6,13 +6,13 @@ Any fingerprint may change with the version of Python, whose bytecode shows what
 annotations and settings with the versions of pydantic and SQLModel. These are called *tools* here. So a release is also
 known by digests without such fingerprints.
 
-The member `releases` of the description records the declarations that strict clients have used, and the changes that
-you have reviewed with `pytikv table accept`. Strict clients and `accept` change only `releases`, and leave the rest of
+The member `releases` of the description records the declarations that were admitted, and the changes that
+you have reviewed with `pytikv table accept`. Clients and `accept` change only `releases`, and leave the rest of
 the description as it is. `releases` is an object with these members:
 
 * `known`: the last 64 declarations, in the order of their first use. The members of each item are listed below
-* `adopted`: a copy of the `writers` in the catalog's `memory`, from before the first strict client wrote. Strict
-  clients accept these declarations without a review
+* `adopted`: a copy of the `writers` in the catalog's `memory`, from before the first admitted release wrote. These
+  declarations need no review
 * `newest`, `reader`: classes that pytikv 0.3.0 has recorded. `newest` lists the last two classes that wrote, each with
   a `description`, and `reader` is the newest class that only read. Later versions of pytikv copy these classes into
   `facts`
@@ -225,12 +225,12 @@ def _predecessors(
 
 
 class Releases(NamedTuple):
-    """All that is known about the strict use of one table."""
+    """All that is known about the admitted releases of one table."""
 
     known: tuple[Release, ...] = ()
     """In the order of their first use."""
     adopted: frozenset[str] = frozenset()
-    """The digests of the descriptions that had written rows before the first strict writer."""
+    """The digests of the descriptions that had written rows before the first admitted writer."""
 
     @staticmethod
     def of(stored: Stored) -> Releases:
@@ -271,7 +271,7 @@ class Releases(NamedTuple):
     def has_run(self, release: Release, stored: Stored, memory: Memory) -> bool:
         """Tell whether a release has used the table or was applied."""
         digests = {release.digest}
-        # The digest of pytikv 0.2.0 overlooks some helpers, so it stands only for the first strict release that has it.
+        # The digest of pytikv 0.2.0 overlooks some helpers, so it stands only for the first known release that has it.
         if not any(one.use and one.first == release.first for one in self.known):
             digests.add(release.first)
         if not digests.isdisjoint((stored.digest, *stored.earlier, *self._adopted(memory))):
@@ -335,7 +335,7 @@ class Releases(NamedTuple):
         return next((one for one in self.known if one.code == release.code and one.has_tools_of(release)), None)
 
     def _adopted(self, memory: Memory) -> frozenset[str]:
-        # Once strict clients write, another client cannot get a class past the review by writing with it.
+        # Once an admitted release writes, strict=False cannot get a class past the review by writing with it.
         if any(one.use == WRITES for one in self.known):
             return self.adopted
         return self.adopted | memory.writers

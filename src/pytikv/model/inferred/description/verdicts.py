@@ -221,7 +221,7 @@ def finished_renames(stored: Description, facts: Facts, renames: Mapping[str, st
 
 
 # --- reviews ----------------------------------------------------------------------------------------------------------
-# Which differences from the release before need a review, before a strict client may use a table.
+# Which differences from the release before need a review, before a client may use a table.
 
 HARMLESS: Final = frozenset(
     {

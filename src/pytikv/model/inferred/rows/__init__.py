@@ -1,1 +1,1 @@
-"""What the reads and writes of a strict client do for the other classes of their table."""
+"""What the reads and writes of a client do for the other classes of their table."""

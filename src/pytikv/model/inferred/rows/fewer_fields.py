@@ -1,4 +1,4 @@
-"""The writes of a strict client whose class lacks fields of other programs. They must not break those programs.
+"""The writes of a client whose class lacks fields of other programs. They must not break those programs.
 
 An update keeps such fields, and so does a put of an existing row. Only a new row lacks them.
 """
@@ -27,7 +27,7 @@ from pytikv.model.inferred.description.verdicts import borrowed_revisions, ignor
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.dropped_keys import extra_names, may_have_extras, remove_extras
-from pytikv.model.rows.changes import LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
+from pytikv.model.rows.changes import CONVERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.new_rows import Encoder, NewRow
 from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.layout import given_key
@@ -38,7 +38,7 @@ from pytikv.model.storage.upgrades import library_of
 def for_fewer_fields(
     sharing: Sharing, row: CatalogRow, stored: Description, declared: Description
 ) -> tuple[Participant, ...]:
-    """Return the participants for a strict writer, given the catalog row and the stored description."""
+    """Return the participants for a writer, given the catalog row and the stored description."""
     facts = Facts.of(row)
     needed = [field for one in (stored, *facts.other_services(stored)) for field in needed_fields(one, declared)]
     revisions = borrowed_revisions(facts.in_use(stored), declared)
@@ -163,7 +163,7 @@ class BorrowedEntries(Participant):
 
 
 # --- kept fields ------------------------------------------------------------------------------------------------------
-# Let the put of a strict client keep the stored fields that its class does not have, as an update does.
+# Let a put keep the stored fields that its class does not have, as an update does.
 #
 # Another release may have added such a field, or may still read one that this release has removed. So the put reads the
 # row that it replaces. Groups that the class lacks stay in any case.
@@ -182,7 +182,7 @@ class KeptFields(Participant):
         self._comparisons = comparisons
 
     async def examine(self, write: Write[Any], pending: Pending) -> None:
-        if write.kind != PUT or write.source not in (PROGRAM, LOAD) or not write.is_strict:
+        if write.kind != PUT or write.source not in (PROGRAM, LOAD, CONVERT):
             return
         write.keeps_unknown = True
         places = write.places()
@@ -237,9 +237,13 @@ def _keeping(write: Write[Any], old: StoredRow, new: NewRow[Any]) -> NewRow[Any]
     """Return a new row with the unknown fields of the old one."""
     encoder, codec = write.encoder, write.encoder.codec
     places = encoder.stored.places(new.encoded_key)
-    held = [value for value in map(write.seen.get, places) if value is not None]
+    seen = write.seen
+    held = [value for value in map(seen.get, places) if value is not None]
     if encoder.stored.is_old(held[0]):
-        return new  # the row needs an upgrade that is gone, so the meaning of its values is unknown
+        # This raises RowError if the upgrade is gone. The meaning of the stored values is unknown then.
+        held = list(encoder.stored.upgraded(held))
+        seen = dict.fromkeys(places) | {places[0]: held[0]}
+        old = old._replace(values=tuple(held), record=None)
     # The record of the old row must stay as it is for other rules.
     before = None if write.other_fields else old.record
     if before is None:
@@ -256,7 +260,7 @@ def _keeping(write: Write[Any], old: StoredRow, new: NewRow[Any]) -> NewRow[Any]
     if is_message:
         record = record if before is None else _with_unknown(record, before, encoder)
         new = encoder.again(new, record)
-    return encoder.with_unknown(old, new, before, record, write.seen, write.duty)
+    return encoder.with_unknown(old, new, before, record, seen, write.duty)
 
 
 def _with_unknown(message: Any, stored: Any, encoder: Encoder[Any]) -> Any:

@@ -1,4 +1,4 @@
-"""Refuse the rows that a strict client would read with other values than they store, while its code is in doubt.
+"""Refuse the rows that a client would read with other values than they store, while its code is in doubt.
 
 `catalog.doubts` decides when code is in doubt. Only then do these become the `Catalog.record_checks`.
 """
@@ -74,7 +74,7 @@ class ReadChecks:
         self, doubt: Doubt, row_key: bytes, values: Sequence[bytes], record: Any, replaced: Collection[str]
     ) -> None:
         try:
-            changes = self.changes(doubt, values, record)
+            changes = self.changes(doubt, self._stored.upgraded(values), record)
         except RowError as error:
             raise self._stored.named(error, row_key) from error.__cause__
         for change in changes:
@@ -85,7 +85,7 @@ class ReadChecks:
         table, key = self._declaration.schema.name, given_key(self._declaration.layout.key_of_row(row_key))
         advice = way_to_accept(table, self._declaration.cls, doubt.steps_for(change.field))
         return _ChangedRowError(
-            f"table {table!r} has changed code that nobody has accepted, so a strict client does not read a row that "
+            f"table {table!r} has changed code that nobody has accepted, so it does not return a row that "
             f"would come back changed: {changed_text(key, change)}. Correct the code. If it is right, {advice}",
             table=table,
             field=change.field,
