@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from pytikv._support.lazy import LazyNames
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.earlier_queries.keywords import Not, Prefix
 from pytikv.model.errors import (
     CheckViolation,
     CursorError,
@@ -83,9 +82,7 @@ __all__ = [
     "MigrationStatus",
     "Migrations",
     "Min",
-    "Not",
     "Page",
-    "Prefix",
     "Problem",
     "Progress",
     "QueryWarning",

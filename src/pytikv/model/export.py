@@ -104,7 +104,7 @@ def export(
         format: "csv", "jsonl" or "parquet". None: by the name of the file.
         delimiter: Separator in CSV. By default a tab in a `.tsv` file, otherwise a comma.
         null: Text for None in CSV.
-        types: Other types for some columns of Parquet, as for `Table.arrow`.
+        types: Other types for some columns of Parquet, as for `Select.arrow`.
         ts: Timestamp of the data. None: now.
         concurrency: Number of parts that are read at once, 1 to 64.
         on_progress: Function that is called with the report as it grows.

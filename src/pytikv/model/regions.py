@@ -128,7 +128,7 @@ def arrow_part(
     types: Mapping[str, Any] | None = None,
     where: Callable[[R], bool] | None = None,
 ) -> Any:
-    """Return the rows of a part as an Arrow stream, as `Table.arrow` does. Raises what `scan_part` raises."""
+    """Return the rows of a part as an Arrow stream, as `Select.arrow` does. Raises what `scan_part` raises."""
     query = Query(where=checked_function(where), fields=checked_fields(table.rows.records, fields))
     return arrow_rows(db.snapshot(part.ts), table.rows, part_plan(table, part), query, types)
 
@@ -146,4 +146,6 @@ def part_plan(table: Table[Any], part: TablePart) -> QueryPlan:
         raise InvalidArgument(
             f"the part belongs to table {part.table!r}, which is not declared like table {table.name!r} here"
         )
-    return dataclasses.replace(table.queries.planner.plan(Query()), spans=[[Span(part.head, part.start, part.end)]])
+    # Without a shape, a filter that drops most rows is not logged as a query that lacks an index.
+    whole = table.queries.planner.plan(Query())
+    return dataclasses.replace(whole, spans=[[Span(part.head, part.start, part.end)]], shape=None)

@@ -84,11 +84,11 @@ class Select(Subquery, Generic[T]):
     `allow_scan` or sort without `allow_sort`, and SchemaError if the only suitable index is not built.
 
     No index changes the answer. With `order_by`, `limit`, `offset` or `first`, rows that are otherwise equal come in
-    the order of their keys. Without these, rows come in any order.
+    the order of their keys, and with `reverse` in the opposite order. Without these, rows come in any order.
     """
 
     # The defaults select all rows. `_with` copies what an instance has set.
-    _query = Query(is_select=True)
+    _query = Query()
     _value: str | None = None
     """The field of `values`."""
     _relatives: tuple[Relative, ...] = ()
@@ -142,7 +142,18 @@ class Select(Subquery, Generic[T]):
         The key or an index must give this order, unless the query has `allow_sort`.
         """
         check_choice(self._queries.types, "order_by", fields, takes_properties=True)
-        return self._with(self._query._replace(order=checked_order(self._queries.types, fields)))
+        return self._with(_with_one_order(self._query._replace(order=checked_order(self._queries.types, fields))))
+
+    def reverse(self) -> Self:
+        """Return the rows in the reverse order of their stored keys, or with `using` in that of the index.
+
+        It serves tables with `keys="text"`, whose stored order `order_by` cannot always express: as texts, the ids 9,
+        10 and 11 are stored as 10, 11, 9. The offset and the limit count from the end. A second call undoes the first.
+
+        It cannot be combined with `order_by` or `distinct`, where `Desc(field)` sorts downward. The query reads a
+        single key or index, so `|` across fields is only a filter.
+        """
+        return self._with(_with_one_order(self._query._replace(reverse=not self._query.reverse)))
 
     def limit(self, rows: int | None) -> Self:
         """Return at most so many rows. None removes the limit."""
@@ -193,7 +204,7 @@ class Select(Subquery, Generic[T]):
         `order_by`, `offset` and `limit` apply to the distinct rows, and the order can use only their fields. More than
         `max_rows` of them raise RowError, whatever the limit is.
         """
-        return self._with(self._query._replace(max_distinct=check_count("max_rows", max_rows)))
+        return self._with(_with_one_order(self._query._replace(max_distinct=check_count("max_rows", max_rows))))
 
     def group_by(self, *fields: str | Column | Desc, max_groups: int = 100_000) -> Grouped:
         """Divide the rows by the values of some fields or properties, for `Grouped.aggregate`.
@@ -384,8 +395,15 @@ class Select(Subquery, Generic[T]):
     def arrow(self, snapshot: object, *, types: Mapping[str, object] | None = None) -> object:
         """Return the rows as an Arrow stream, for pandas, Polars or DuckDB. Needs the extra `arrow`.
 
-        A transaction is refused, because it may change between two readings. `types` gives some fields other Arrow
-        types, as in `Table.arrow`.
+        Nothing is read before the first batch is requested. The types of the columns follow from the class. A value
+        that does not fit its column raises RowError when it is read.
+
+        Args:
+            snapshot: A snapshot, or a client for a new one. A transaction is refused, because it may change between
+                two readings.
+            types: Other Arrow types for some fields, or their names: `{"price": "decimal(12, 2)"}`. "string" holds any
+                value. "datetime" and "Decimal" stand for all values of that class, so `{"datetime": "timestamp[us]"}`
+                is for a class whose times have no zone.
         """
         from pytikv.model.arrow.rows import arrow_rows
 
@@ -419,6 +437,9 @@ class Select(Subquery, Generic[T]):
         A row must meet the conditions in the version that is replaced, and a value such as `c.stock - 1` is computed
         from that version. Without a condition, the query needs `allow_scan`. Raises the errors of `Table.update`, and
         TransactionTooLarge if the rows take more than `max_txn_bytes`: `backfill` has no such limit.
+
+        This is how a worker claims a row: of all workers that run `jobs.select(id=7, worker=None).update(db,
+        worker=me)` at once, only one gets 1.
         """
         return self._writes("update").update(txn, changes)
 
@@ -483,6 +504,9 @@ class Select(Subquery, Generic[T]):
         The table may be in use, but rows that others write meanwhile may be missed. One call changes a row only
         once, though a repeated transaction calls `function` again. Without a `name`, the next call starts from the
         beginning, also after an error. The conditions cannot have a subquery.
+
+        The result is false if no row was changed. A step that is repeated after a lost response counts only its last
+        attempt, so claim a row with `update`, which raises an error if its outcome is unknown.
 
         With a `name`, the job keeps its positions in the store. The same call then continues after an interruption, and
         each row is changed once. Such a job walks the table's key, and uses no index. When it has finished, the name is
@@ -566,6 +590,13 @@ class Select(Subquery, Generic[T]):
 
     def _count_single_keys(self, query: Query) -> int:
         return len(self._queries.plan(query, may_be_asked=True).points)
+
+
+def _with_one_order(query: Query) -> Query:
+    """Return the query. Raises InvalidArgument if it has `reverse` beside an option that sorts by values."""
+    if query.reverse and (query.order or query.max_distinct is not None):
+        raise InvalidArgument("reverse cannot be combined with order_by or distinct: call order_by(Desc(field))")
+    return query
 
 
 def as_select(method: str, given: Any) -> Select[Any]:

@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, overload
 from pytikv.calls.iterators import take_all
 from pytikv.client.txn.blocking.client import Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import TakesFields, is_strict
+from pytikv.client.txn.for_tables.access import TakesFields
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
@@ -40,9 +40,9 @@ from pytikv.model.declared_catalog import DeclaredCatalog, declared_description
 from pytikv.model.description.sources import keep_code
 from pytikv.model.description.stored_form import fields_digest
 from pytikv.model.description.value import Description
-from pytikv.model.earlier_queries.methods import EarlierQueries
 from pytikv.model.errors import read_only, shown
 from pytikv.model.expressions.nodes import Expression
+from pytikv.model.queries.language.arguments import check_unique_values
 from pytikv.model.queries.language.columns import Column, Columns
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Assignments
@@ -104,7 +104,7 @@ _UPDATE: Final = WriteNeeds("update", may_extend_expiry=True, takes_key=True)
 _DELETE: Final = WriteNeeds("delete", deletes=True, takes_key=True)
 _DELETE_MANY: Final = WriteNeeds("delete_many", deletes=True, has_many_rows=True)
 
-_DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_parser", "_registration")
+_DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_registration")
 """The attributes that an unpickled table makes anew from its declaration."""
 
 
@@ -115,7 +115,7 @@ def _also_by_name(update: F) -> F:
     return update
 
 
-class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
+class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
     """A table of records of one class. It is immutable, and any number of threads and tasks may share it.
 
     A table can be pickled for other processes if its class and functions can. The pickle contains `secret`.
@@ -376,7 +376,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         index has exactly these fields, or parts that are computed from them, as `c.email.lower()` is. A partial index
         is used only if no full one over these fields is built.
         """
-        self._parser.check_unique_values(fields, is_strict(txn))
+        check_unique_values(self.queries.types, fields)
         return reading(self.rows.schema, "by", txn, row_by, self.rows, self.queries.types, fields)
 
     @overload  # generated
@@ -392,7 +392,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         reads the newest data. An optimistic transaction fails to commit (WriteConflict) if somebody else takes the
         value or changes the row meanwhile.
         """
-        self._parser.check_unique_values(fields, is_strict(txn))
+        check_unique_values(self.queries.types, fields)
         return locking(self.rows.schema, "by_for_update", txn, row_by_for_update, self.rows, self.queries.types, fields)
 
     # --- writing ------------------------------------------------------------------------------------------------------
@@ -454,8 +454,8 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
 
         A value such as `table.c.views + 1` is computed from the row that is replaced.
 
-        Stored fields that the class does not have stay as they are. A program of another release may need them. `put`
-        keeps them only with a strict client. A named field is stored even if a validator already shows its new value.
+        Stored fields that the class does not have stay as they are. A program of another release may need them. A
+        named field is stored even if a validator already shows its new value.
 
         Raises RowError for an unknown field, a wrong value or a change of the key or the revision, and UniqueViolation.
         """
@@ -464,7 +464,7 @@ class Table(EarlierQueries[R], TableUpdates[R], TableUpkeep[R], TakesFields):
         key = changes.pop("key", ...) if key is ... else key
         if key is ...:
             raise WrongType("update needs the key of a row: update(txn, key, field=value)")
-        new, update = Assignments(self.rows.records, changes, strict=is_strict(txn)), self.rows.writer.update
+        new, update = Assignments(self.rows.records, changes), self.rows.writer.update
         return writing(
             self.schema, _UPDATE, txn, update, key, new.given, new.compute, fields=new.given, computed=new.formulas
         )
@@ -561,12 +561,7 @@ def _refuse(table: ReflectedTable, /, *args: object, **options: object) -> None:
     raise read_only(table.name)
 
 
-_READS: Final = frozenset(
-    {
-        *("get", "get_many", "exists", "query", "first", "count", "page", "by", "explain", "arrow", "watch"),
-        *("index_states", "reflect", "select"),
-    }
-)
+_READS: Final = frozenset({"get", "get_many", "exists", "by", "select", "watch", "index_states", "reflect"})
 """The methods that a reflected table has too."""
 
 for _name, _ in inspect.getmembers(Table, inspect.isfunction):

@@ -39,20 +39,9 @@ class Hazard(enum.Enum):
     """The situations in which only a strict client raises."""
 
     # --- queries ---
-    UNCLEAR_KEYWORD = "a keyword of a query can mean two things", Signal.WARNING
-    DOUBTFUL_VALUE = "a condition has a value that its field cannot have, or the name of a column", Signal.WARNING
-    PAIR_AS_RANGE = "a call that changes rows takes a pair of integers as a range", Signal.NONE
-    UNTYPED_RANGE = "the bounds of a range cannot be checked, because a property has no type", Signal.WARNING
-    TYPE_MISMATCH = "a write meets a value for which Python cannot evaluate its condition", Signal.WARNING
     READ_BESIDE_TRANSACTION = "a table is given the client for a read inside a transaction's block", Signal.NONE
 
     # --- writes ---
-    IGNORED_CHANGE = "an update names a field that the class computes", Signal.WARNING
-    SURPLUS_KEY = "a change has a nested key that the class ignores", Signal.WARNING
-    IMPOSSIBLE_CHANGE = "an update that finds no row has a value that its field cannot have", Signal.WARNING
-    COLUMN_AS_TEXT = "an update stores the name of a column in place of its value", Signal.WARNING
-    SUBCLASS = "a record of a subclass would be read back as the table's class", Signal.NONE
-    UNCHECKED_UNIQUE = "a unique index is not built, so it cannot check a write", Signal.NONE
     WRITE_BESIDE_TRANSACTION = "a table is given the client for a write inside a transaction's block", Signal.NONE
 
     # --- loads ---

@@ -56,7 +56,7 @@ class _Source:
 
 
 class ArrowRows(_Source):
-    """The rows of a query as an Arrow stream. Made by `Table.arrow` and `arrow_part`.
+    """The rows of a query as an Arrow stream. Made by `Select.arrow` and `arrow_part`.
 
     Pass it to `pyarrow.table`, `polars.DataFrame` or `pandas.DataFrame.from_arrow`, or name it in DuckDB's SQL. Each
     reading starts anew at the same timestamp, in any thread, and may be dropped at any point. These libraries raise
@@ -64,7 +64,7 @@ class ArrowRows(_Source):
     """
 
     def __init__(self, schema: Any, start: Callable[[], BatchPages], snapshot: Snapshot) -> None:
-        """Use `Table.arrow` instead: this is for the library itself."""
+        """Use `Select.arrow` instead: this is for the library itself."""
         super().__init__(schema, start)
         self._snapshot = snapshot
 
@@ -93,7 +93,7 @@ def _names_in(capsule: object) -> list[str]:
 
 
 class AsyncArrowRows(_Source):
-    """The rows of a query in an asyncio snapshot. Made by `Table.arrow` and `arrow_part`.
+    """The rows of a query in an asyncio snapshot. Made by `Select.arrow` and `arrow_part`.
 
     Readers of Arrow streams cannot await, so give them the result of `read_all` or each of the `batches`.
     """

@@ -76,7 +76,7 @@ class Losses:
 
     def check_record(self, record: object) -> None:
         """Report a record of a subclass."""
-        self._rows.records.report_subclass(record, self._strict)
+        self._rows.records.refuse_subclass(record)
 
     def add(self, operation: Operation, given: Mapping[str, Any] | None) -> None:
         """Note that a row is a part of the wave."""

@@ -7,9 +7,6 @@ for the query that it came from.
 The HMAC key is derived from the table's name, its key and its `secret`, if it has one. So a cursor stays valid when a
 release adds another index. Without a secret, cursors detect mistakes but not deliberate forgery. A cursor is not
 encrypted: it reveals the key of a row.
-
-In the cursors of version 0.1, the HMAC key also covered the indexes, and the digest only the index's name. They are
-still accepted, because browsers may hold them when a service is upgraded.
 """
 
 from __future__ import annotations
@@ -35,7 +32,6 @@ class Cursors:
 
     def __init__(self, schema: DeclaredTable, secret: bytes) -> None:
         self._key = hashlib.sha256(schema.row_layout.encode() + b"/" + secret).digest()
-        self._first_key = hashlib.sha256(schema.fingerprint.encode() + b"/" + secret).digest()
 
     def seal(self, plan: QueryPlan, position: bytes) -> str:
         """Return the cursor for a position in a query."""
@@ -45,11 +41,10 @@ class Cursors:
         """Return the first of some plans that a cursor belongs to, and its position. Raises WrongType, CursorError."""
         first: CursorError | None = None
         for plan in plans:
-            for key, by_name in ((self._key, False), (self._first_key, True)):
-                try:
-                    return plan, open_cursor(key, plan.identity(by_name=by_name), cursor)
-                except CursorError as error:
-                    first = first or error
+            try:
+                return plan, open_cursor(self._key, plan.identity(), cursor)
+            except CursorError as error:
+                first = first or error
         assert first is not None
         raise first
 
@@ -75,8 +70,9 @@ def open_cursor(key: bytes, query: str, cursor: str) -> bytes:
         raise CursorError("the cursor was changed or belongs to another table or secret: start again without a cursor")
     if payload[:_DIGEST] != _digest(query):
         raise CursorError(
-            "the cursor belongs to another query: use the same conditions, index and direction as for its page. "
-            "A bound such as now() must keep its value from page to page"
+            "the cursor belongs to another query, or to Table.page of an earlier release: start again without a "
+            "cursor. All pages need the same conditions, index and direction, so a bound such as now() must keep its "
+            "value from page to page"
         )
     return payload[_DIGEST:]
 

@@ -132,7 +132,7 @@ Via = str | Column | tuple[str | Column, ...] | None
 
 def parent_of(relations: Relations | None, source: Source, via: Via) -> Parent:
     """Return the parent of the rows of the table that has `relations`."""
-    if source.query._replace(fields=None) != Query(is_select=True):
+    if source.query._replace(fields=None) != Query():
         raise InvalidArgument(
             "with_related cannot take conditions, an order or a limit. To choose rows by their parents, write "
             "Has(parents.select(...))"

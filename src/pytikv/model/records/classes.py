@@ -37,7 +37,6 @@ from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import Subject, ValueType, fits, names_of, owner_of
 from pytikv.settings.kinds import FOR_TIMEOUT
-from pytikv.settings.strictness import Hazard, report
 
 if TYPE_CHECKING:
     from pytikv.model.records.pydantic_values import ModelForm
@@ -187,12 +186,12 @@ class Records(ABC, Generic[R]):
             raise self.error(f"would be lost: {type(record).__name__} has it, but not {self.cls.__name__}", lost[0])
         return False
 
-    def report_subclass(self, record: R, strict: bool) -> None:
-        """Report a record of a subclass, whose own methods and properties neither reads nor indexes would use."""
+    def refuse_subclass(self, record: R) -> None:
+        """Raise RowError for a record of a subclass, whose methods and properties no read or index would use."""
         if type(record) is not self.cls and isinstance(record, self.cls):
             own, given = self.cls.__name__, type(record).__name__
             text = f"would read and index this {given} as a {own}, so nothing was written: write a {own}"
-            report(Hazard.SUBCLASS, self.error(text), strict=strict)
+            raise self.error(text)
 
     def _check_value(self, name: str, value: Any) -> None:
         field = self.fields[name]
@@ -349,7 +348,7 @@ class Records(ABC, Generic[R]):
         return self.cls(**values)
 
     @abstractmethod
-    def replace(self, record: R, changes: Mapping[str, Any], strict: bool = False) -> R:
+    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
         """Return a copy with some fields changed. Raises RowError if a name or value does not fit."""
 
     def with_field(self, record: R, name: str, value: object) -> R:
@@ -382,8 +381,8 @@ class Records(ABC, Generic[R]):
             if advice := sql_advice(value):
                 raise self.error(f"cannot be {advice}", name)
 
-    def report_impossible(self, changes: Mapping[str, Any], strict: bool) -> None:
-        """Report a value that its field cannot have, unless the code of the class may correct it.
+    def refuse_impossible(self, changes: Mapping[str, Any]) -> None:
+        """Raise RowError for a value that its field cannot have, unless the code of the class may correct it.
 
         A changed record is checked anyway, so this serves an update that has found no row, or has not begun.
         """
@@ -391,7 +390,7 @@ class Records(ABC, Generic[R]):
             return
         for name, value in changes.items():
             if name in self.fields and (text := self.type_of(name).objection_to_change(value)):
-                report(Hazard.IMPOSSIBLE_CHANGE, self.error(text, name), strict=strict)
+                raise self.error(text, name)
 
     def validation_advice(self) -> str:
         """Return a sentence for the error about a record that its class would reject or change, or an empty text."""

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from pytikv._support.properties import cached_property
-from pytikv.introspection.libraries import is_root_model, pydantic_extras, pydantic_schema
+from pytikv.introspection.libraries import pydantic_extras, pydantic_schema
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import aliases_of, input_names, is_model, is_record, member_hints, per_class, reachable
@@ -32,22 +32,6 @@ def dropped_key(record: Any, field: str, given: object) -> str:
         return ""
     cls = type(record)
     return _Search(record, field).within({field: given}, pydantic_schema(cls), cls) or ""
-
-
-def is_dropped_by_model(given: Any, made: Any) -> bool:
-    """Tell whether a model has dropped a key, with nothing but models, dicts, lists and tuples around it."""
-    parts: Iterable[tuple[Any, Any]] = ()
-    if isinstance(given, Mapping) and is_model(type(made)) and not is_root_model(made):
-        model = type(made)
-        fields = input_names(model)
-        if "extra" not in model.model_config and given.keys() - fields.keys() - model.model_computed_fields.keys():
-            return True
-        parts = [(value, getattr(made, fields[key])) for key, value in given.items() if fields.get(key)]
-    elif isinstance(given, Mapping) and isinstance(made, Mapping):
-        parts = [(value, made.get(key)) for key, value in given.items()]
-    elif isinstance(given, (list, tuple)) and isinstance(made, (list, tuple)):
-        parts = zip(given, made, strict=False)
-    return any(itertools.starmap(is_dropped_by_model, parts))
 
 
 class _Search:

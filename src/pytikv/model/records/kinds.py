@@ -16,12 +16,11 @@ from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import PYDANTIC_EXTRAS, pydantic_decorators, pydantic_extras
 from pytikv.model.errors import SchemaError, explained, shown
 from pytikv.model.records.classes import Records, require_msgspec
-from pytikv.model.records.dropped_keys import dropped_key, is_dropped_by_model
+from pytikv.model.records.dropped_keys import dropped_key
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.fields import ClassView, has_records, kind_of, view_of
 from pytikv.model.records.hints import accepts_aliases, input_names, is_pydantic_dataclass, resolved_hints
 from pytikv.model.records.values import NO_TABLE
-from pytikv.settings.strictness import Hazard, report
 
 # --- remaking ---------------------------------------------------------------------------------------------------------
 # Change a record by making it anew, so that its class checks the change.
@@ -39,7 +38,7 @@ REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)
 class RemadeRecords(Records[R]):
     """The records of a class that may run its own code when a record is made."""
 
-    def replace(self, record: R, changes: Mapping[str, Any], strict: bool = False) -> R:
+    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
         """Return a record with some fields changed. Raises RowError if a name or value does not fit."""
         self.refuse_unknown(changes)
         try:
@@ -52,22 +51,15 @@ class RemadeRecords(Records[R]):
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
         for name in self._converted_fields:
             if name in changes:
-                self._report_dropped(new, name, changes[name], strict)
+                self._refuse_dropped(new, name, changes[name])
         if self.runs_code:
-            self._report_ignored(record, new, changes, strict)
+            self._refuse_ignored(record, new, changes)
         return new
 
-    def _report_dropped(self, new: R, name: str, given: object, strict: bool) -> None:
-        """Report a key in the value of a field that the class has ignored. It may be misspelt, or just not wanted."""
-        text = dropped_key(new, name, given)
-        if not text:
-            return
-        error = self.error(f"rejects the change: {text}", name)
-        # No release has let a plain model drop a key of a nested model, and programs may rely on that error.
-        if self.model is not None and not self.runs_code and is_dropped_by_model(given, getattr(new, name)):
-            raise error
-        warning = self.error(f"ignores a key of the change: {text}", name)
-        report(Hazard.SURPLUS_KEY, error, strict=strict, text=str(warning))
+    def _refuse_dropped(self, new: R, name: str, given: object) -> None:
+        """Raise RowError for a key in the value of a field that the class has ignored. It may be misspelt."""
+        if text := dropped_key(new, name, given):
+            raise self.error(f"rejects the change: {text}", name)
 
     @cached_property
     def _converted_fields(self) -> list[str]:
@@ -98,8 +90,8 @@ class RemadeRecords(Records[R]):
             getattr(record, "__post_init__", lambda: None)()
         return record
 
-    def _report_ignored(self, old: R, new: R, changes: Mapping[str, Any], strict: bool) -> None:
-        """Report a changed field that the class overwrites. For a field with `init=False`, always raise RowError."""
+    def _refuse_ignored(self, old: R, new: R, changes: Mapping[str, Any]) -> None:
+        """Raise RowError for a changed field that the class overwrites."""
         for name in filter(self.fields.__contains__, changes):
             field, value = self.fields[name], changes[name]
             if not field.is_argument:
@@ -109,10 +101,8 @@ class RemadeRecords(Records[R]):
             # A program may pass all fields of a form, with the former value of a computed one.
             is_held = any(is_kept(value, getattr(one, name), field.hint) for one in (new, old))
             if not is_held and self._is_computed(new, name):
-                text = "is computed by its class, so {}: change the fields that it follows from"
-                error = self.error(text.format("a change of it has no effect, and nothing was written"), name)
-                warning = self.error(text.format("a change of it is ignored"), name)
-                report(Hazard.IGNORED_CHANGE, error, strict=strict, text=str(warning))
+                text = "is computed by its class, so a change of it has no effect, and nothing was written"
+                raise self.error(f"{text}: change the fields that it follows from", name)
 
     def _is_computed(self, record: R, name: str) -> bool:
         """Tell whether the class gives a field its value whatever the field holds, and does not just tidy it."""
@@ -322,7 +312,7 @@ class _Protobuf(Records[R]):
     def with_field(self, record: R, name: str, value: object) -> R:
         return self.replace(record, {name: value})
 
-    def replace(self, record: R, changes: Mapping[str, Any], strict: bool = False) -> R:
+    def replace(self, record: R, changes: Mapping[str, Any]) -> R:
         self.refuse_unknown(changes)
         changed: Any = type(record)()
         changed.CopyFrom(record)

@@ -365,7 +365,7 @@ def _element_hints(arm: object) -> tuple[object, ...]:
 # --- value checks -----------------------------------------------------------------------------------------------------
 # Decide whether a type has a value that equals a given one, at any depth.
 #
-# A condition on an impossible value holds for no row, and its negation for all rows. Keywords, expressions and updates
+# A condition on an impossible value holds for no row, and its negation for all rows. Conditions and updates
 # all ask here, through `ValueType`. What cannot be judged counts as possible, and so does None.
 
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)

@@ -112,7 +112,7 @@ class Write(Generic[R]):
     """The timestamp by which rows expire, once it is needed."""
     is_pessimistic = False
     is_serializable = False
-    is_strict = False
+    is_strict = True
 
     def __init__(
         self, kind: str, source: str, records: Sequence[R], options: Options, encoder: Encoder[R], duty: Duty
@@ -214,7 +214,7 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
                 continue
             changes = {**changes, **computed}
         row.new, row.old = encoder.updated(
-            row.old, write.seen, changes, options.version, write.stamped, write.is_strict, options.refreshed
+            row.old, write.seen, changes, options.version, write.stamped, options.refreshed
         )
         changed.append(row)
         if limit_bytes is not None and len(write.rows) > 1:

@@ -30,7 +30,6 @@ from pytikv.model.rows.new_rows import MAX_KEY, SURELY_STORABLE, Drift, drift_of
 from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.settings.strictness import Hazard, report
 
 _EXACT: Final = frozenset({int, str, bytes, type(None)})
 """Equal values of these classes have equal entries. That is not true of 1 and 1.0, for example."""
@@ -165,7 +164,7 @@ class UniqueValues(Participant):
 
 
 class UncheckedValues(Participant):
-    """Reports a write that gives a row a value in a declared unique index that is not built."""
+    """Refuses a write that gives a row a value in a declared unique index that is not built."""
 
     sees_records = False
 
@@ -180,8 +179,7 @@ class UncheckedValues(Participant):
         for name in sorted(write.duty.unchecked):
             # The entries of an index with another stored declaration do not tell which values are new.
             if name in claimed or maintained[name] != schema.indexes[name]:
-                error = _not_built(schema.name, write.encoder.records.cls, name)
-                report(Hazard.UNCHECKED_UNIQUE, error, strict=write.is_strict)
+                raise _not_built(schema.name, write.encoder.records.cls, name)
 
 
 def _not_built(table: str, cls: type, index: str) -> SchemaError:
@@ -189,8 +187,8 @@ def _not_built(table: str, cls: type, index: str) -> SchemaError:
     return SchemaError(
         f"the unique index {index!r} of table {table!r} is not built, so it cannot check this write, and nothing was "
         f"written: {advice}. Over a new field or a property, or with a condition, the index stays built "
-        "only when the old release has stopped. If apply finds duplicates, correct them with "
-        'db.with_options(strict=False, isolation="serializable")'
+        "only when the old release has stopped. If apply finds duplicates, delete them, or correct them with a "
+        "declaration of the table that lacks this index"
     )
 
 

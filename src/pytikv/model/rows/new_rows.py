@@ -54,7 +54,7 @@ class NewRow(Generic[R]):
     is_time_kept: bool = False
     """Whether its latest write has kept the stored time instead of the earlier one that it brings."""
     check_old: Callable[[R], None] | None = None
-    """For a strict load: gets the record that this row replaces, in the transaction that writes, and may raise."""
+    """For a load: gets the record that this row replaces, in the transaction that writes, and may raise."""
     entries_from: tuple[bytes, Layout] | None = None
     """The main value and the layout of its entries, if these were not computed from the record."""
 
@@ -236,7 +236,6 @@ class Encoder(Generic[R]):
         changes: Mapping[str, Any],
         version: int,
         stamped: Callable[[R], R],
-        strict: bool,
         refreshed: Collection[str] = (),
     ) -> tuple[NewRow[R], StoredRow]:
         """Return a row after a change, and the old row, with its record if that is the stored one."""
@@ -251,9 +250,9 @@ class Encoder(Generic[R]):
         if self.records.runs_code:
             # That code may change values in place. `old` must stay as it is stored, and `changes` may serve more rows.
             second = self.codec.decode([value for value in values if value is not None])
-            record = stamped(self.records.replace(second, _copied(changes), strict))
+            record = stamped(self.records.replace(second, _copied(changes)))
         else:
-            record = stamped(self.records.replace(old, changes, strict))
+            record = stamped(self.records.replace(old, changes))
         new = self.new_row(record)
         if new.row_key != row.row_key:
             stored_key = self.layout.key_of_row(row.row_key)

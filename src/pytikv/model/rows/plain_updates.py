@@ -11,7 +11,7 @@ import operator
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
-from pytikv.client.txn.for_tables.access import backend_of, is_strict, write_all
+from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError
@@ -113,7 +113,7 @@ class PlainUpdates(Generic[R]):
         # The function gets records of its own, because it may change them.
         copies = self._codec.decode_page(stored) or ()
         write = rows.writer.request(UPDATE)
-        write.start_ts, write.is_strict = self._txn.start_ts, is_strict(self._txn)
+        write.start_ts = self._txn.start_ts
         expires, now = rows.schema.expires, time_at(write.start_ts)
         fixed_of = operator.attrgetter(*self._fixed, self._fixed[0])  # with a single name it would return no tuple
 
@@ -143,7 +143,7 @@ class PlainUpdates(Generic[R]):
         if not changes.keys().isdisjoint(self._fixed):
             return None
         try:
-            new = write.stamped(records.replace(old, records.typed_changes(changes), write.is_strict))
+            new = write.stamped(records.replace(old, records.typed_changes(changes)))
             # The table itself may have set an indexed field, such as the time of the last write.
             if not all(map(operator.is_, fixed_of(old), fixed_of(new))):
                 return None

@@ -7,7 +7,6 @@ from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.batches.record_batches import Item, Operation
-from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model.catalog.linking import managed_rank
@@ -165,7 +164,7 @@ class Writer(Generic[R]):
         options = Write.Options(changes, compute and self._checking(compute), if_expired=False)
         updated = await self.way.run(txn, self._of_keys(UPDATE, (key,), options))
         if not updated:
-            self.encoder.records.report_impossible(changes, is_strict(txn))
+            self.encoder.records.refuse_impossible(changes)
             return None
         return updated[0].record
 
@@ -352,9 +351,9 @@ class Writer(Generic[R]):
         assert self.ids is not None
         return (await self.ids.take(backend, 1))[0]
 
-    def check_class(self, record: R, strict: bool) -> None:
-        """Report a record of a subclass."""
-        self.encoder.records.report_subclass(record, strict)
+    def check_class(self, record: R) -> None:
+        """Raise RowError for a record of a subclass."""
+        self.encoder.records.refuse_subclass(record)
 
     def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
         """Check and encode a record, with a new `id` if it needs one. `replaces`: it is loaded. Raises RowError."""

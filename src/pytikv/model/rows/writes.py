@@ -8,7 +8,6 @@ except for locks of a pessimistic one.
 from __future__ import annotations
 
 import copy
-import logging
 import weakref
 from collections.abc import Iterable
 from typing import Any, Final, TypeVar
@@ -18,7 +17,6 @@ from pytikv.client.txn.for_tables.access import (
     backend_of,
     has_written,
     is_serializable,
-    is_strict,
     needs_request,
     snapshot_at,
     write_limit_bytes,
@@ -95,7 +93,6 @@ class Way:
             return []
         pending = within or Pending(txn)
         write.start_ts, write.is_pessimistic = txn.start_ts, txn.is_pessimistic
-        write.is_strict = backend_of(txn).config.strict
         if self._bindings.known(txn) is None:
             await self.renew(write, pending)
 
@@ -112,8 +109,8 @@ class Way:
         catalog, steps = way._catalog, way.steps
 
         if write.records:
-            for record in write.records if write.is_strict else ():
-                write.encoder.records.report_subclass(record, write.is_strict)
+            for record in write.records:
+                write.encoder.records.refuse_subclass(record)
             if not write.rows:
                 await _encode(write, steps, pending)
         elif not replaces:
@@ -259,7 +256,6 @@ class Way:
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""
         write.start_ts, write.duty = txn.start_ts, await self._catalog.duty(txn)
-        write.is_strict = backend_of(txn).config.strict
         steps = self._steps_for(write.duty)
         _decode_records(write, [one for one in steps.participants if one.sees_unread_records])
         if not all(one.may_skip_read(write) for one in steps.participants):
@@ -347,8 +343,6 @@ async def _is_newer(txn: AsyncTransaction, write: Write[Any], error: RowExists |
 # whatever the version of its class. If `put` stored the record with the writer's version, a newer row would be
 # converted twice, and an older row never. So a transaction that has read such a row writes it back as `update` does.
 
-logger: Final = logging.getLogger("pytikv")
-
 _MAX_KEYS: Final = 1_000_000
 """A transaction that has read more rows of other versions is treated as if it had read all."""
 
@@ -360,13 +354,11 @@ class OtherVersions(Participant):
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def __init__(self, table: str, codec: RowCodec[Any], upgrades_to: int, *, has_revisions: bool) -> None:
+    def __init__(self, codec: RowCodec[Any], upgrades_to: int, *, has_revisions: bool) -> None:
         self._has_revisions = has_revisions
-        self._table = table
         self._codec = codec
         self._upgrades_to = upgrades_to
         self._read: weakref.WeakKeyDictionary[object, set[bytes]] = weakref.WeakKeyDictionary()
-        self._has_warned = False
         self.is_used = False
         """Whether any transaction has read such a row. It spares other programs the look-up."""
 
@@ -386,16 +378,6 @@ class OtherVersions(Participant):
         """Note that a transaction or snapshot has read the row with this main value."""
         if not self.is_other(value):
             return
-        # The put of a strict client never lowers the version of a row.
-        if not self._has_warned and self._version(value) > self._codec.version and not is_strict(txn):
-            self._has_warned = True
-            logger.warning(
-                "table %r has rows of version %d, and this program has version %d. If it reads such a row and puts it "
-                "in another transaction or a batch, the row is converted again: use one transaction, or update",
-                self._table,
-                self._version(value),
-                self._codec.version,
-            )
         if isinstance(txn, AsyncTransaction):
             self.is_used = True
             keys = self._read.setdefault(txn, set())

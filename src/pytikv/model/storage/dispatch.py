@@ -8,7 +8,7 @@ Tasks may share an asynchronous transaction. Its calls then run one after anothe
 transaction what it writes, so that no task loses the update of another (`client.txn.state.sharing`).
 
 A client can stand in for a transaction. A read then gets a new snapshot, and a write its own transaction with retries.
-A write saves a timestamp; the decision 0019 has the argument. Inside the block of a transaction, a strict client
+A write saves a timestamp; the decision 0019 has the argument. Inside the block of a transaction, the client
 cannot stand in for it (`client.txn.state.nesting`).
 
 The functions that take a table and the name of an operation also record it for metrics, traces and logs (see
@@ -89,7 +89,7 @@ class WriteNeeds(NamedTuple):
 def reader_of(txn: object) -> BlockingReader | AsyncReader:
     """Return a transaction or snapshot as it is, and for a client a snapshot of the present, for a table's read.
 
-    Raises WrongType, and InvalidArgument for a strict client inside a transaction.
+    Raises WrongType, and InvalidArgument for a client inside a transaction.
     """
     if isinstance(txn, _CLIENTS):
         check_read(backend_of(core_of(txn)))

@@ -183,7 +183,7 @@ class Stepping(_Work):
         # A stored part tells a repeated step that its rows are done.
         if self._is_repeatable or turn.slot is not None:
             return Steps(turn.db, self._pace.batch, small=self._small)
-        # As with `update_where`, the program sees one call, whose commits need no second timestamp.
+        # The program sees one call, whose commits need no second timestamp.
         return Steps(turn.db, self._pace.batch, causal=True, small=self._small, may_repeat=False)
 
     async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[JobPart, int]:

@@ -21,7 +21,8 @@ Text keys can be ambiguous. Therefore these are refused:
   `_`; in a key or a unique index, only the last part can;
 * in a query: ranges of a part whose texts do not sort like its values. That is any int or timedelta, and a str that
   another part follows. Ranges of dates, times, UUIDs, bools and of a str at the end work. Other ranges can only filter
-  rows that another condition finds, or need `scan=True`. Rows come in the order of their texts.
+  rows that another condition finds, or need `allow_scan()`. Rows come in the order of their texts, and with
+  `reverse()` in the opposite order.
 
 All tables of a store with the same prefix share `idx_`, so their indexes need different names, such as `user_email`.
 """
@@ -210,7 +211,7 @@ class TextEncoding(KeyEncoding):
         """Implements `KeyEncoding.between`. Raises RowError for a bound that is an int."""
         # Only its bounds show that a range is one of ints, if a field does not declare the type of its elements.
         if int in (type(stored_value(low)), type(stored_value(high))):
-            text = "has text keys, which do not sort like ints: declare the field as list[int], and pass scan=True"
+            text = "has text keys, which do not sort like ints: declare the field as list[int], and call allow_scan()"
             raise self._records.error(text, self.parts_of(index)[len(before)].field)
         start, end = self.equals(index, before)
         if low is not None:

@@ -88,16 +88,37 @@ class Progress:
         return isinstance(self, FinishedBefore)
 
 
-class FinishedBefore(Progress):
+class ChangeResult(Progress):
+    """The result of `backfill` and `delete_in_steps`. It equals a `Progress` with the same values.
+
+    It is false if no row was changed, like the count that `update` and `delete` return. Any other `Progress` is always
+    true, so that `if progress:` tells it from None.
+    """
+
+    __slots__ = ()
+
+    def __bool__(self) -> bool:
+        return self.changed > 0
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, Progress):
+            return NotImplemented
+        return dataclasses.astuple(self) == dataclasses.astuple(other)
+
+    def __repr__(self) -> str:
+        return repr(Progress(self.rows, self.changed, self.position))
+
+    def __hash__(self) -> int:
+        return hash(Progress(self.rows, self.changed, self.position))
+
+
+class FinishedBefore(ChangeResult):
     """The result of calling a job with `once` after it has finished. It equals `Progress(0, 0, None)`."""
 
     __slots__ = ()
 
-    def __eq__(self, other: object) -> bool:
-        return other == Progress(0, 0, None) if type(other) is Progress else isinstance(other, FinishedBefore)
-
-    def __hash__(self) -> int:
-        return hash(Progress(0, 0, None))
+    def __repr__(self) -> str:
+        return "FinishedBefore(rows=0, changed=0, position=None)"
 
 
 OnProgress = Callable[[Progress], None]

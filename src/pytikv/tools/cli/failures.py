@@ -44,11 +44,6 @@ _KINDS: tuple[tuple[Any, int, str], ...] = (
 
 _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r" \((stopped=True|skip=\[\.\.\.\])\)", ""),
-    (r"pass scan=True", "add --scan"),
-    (
-        r"To sort a small result in memory, use select.*?allow_sort\(\)",
-        "For a small result, sort the output of --json instead",
-    ),
     (r"pass (columns|delimiter|sheet)=\.\.\.", r"add --\1"),
     (r"pass delimiter='tab'", "add --delimiter tab"),
     (r"pass delimiter=('.')", r"add --delimiter \1"),

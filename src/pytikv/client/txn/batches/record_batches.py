@@ -146,7 +146,7 @@ class RowWriter(Protocol):
         """Return an id of the table's sequence."""
         ...
 
-    def check_class(self, record: Any, strict: bool) -> None:
+    def check_class(self, record: Any) -> None:
         """Report a record of a subclass."""
         ...
 
@@ -286,7 +286,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
 
     def _check_class(self, table: TableLike[R], record: R) -> None:
         if type(record) is not table.cls:
-            table.rows.writer.check_class(record, True)
+            table.rows.writer.check_class(record)
 
     async def add_with_id(self, table: TableLike[R], record: R) -> Item:
         """Like `add`, with an id of the table's sequence that no waiting record has."""

@@ -1,7 +1,7 @@
 """Check the arguments that become parts of a `Query`. The functions raise WrongType and RowError. No I/O.
 
-A value is *suspect* if its field cannot have it, or if it is `c.author.name`. Right programs have such values too, as a
-member that a `Literal` has lost. An expression has no client to decide what follows, so its query asks here.
+A value is *suspect* if its field cannot have it, or if it is `c.author.name`. A query refuses such a value when it
+gets the condition.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, ClassVar, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
@@ -32,17 +32,9 @@ from pytikv.model.storage.tuples import Desc
 R = TypeVar("R")
 
 _METHODS: Final = {"where": "where", "order_by": "order_by", "limit": "limit", "offset": "offset", "fields": "only"}
-"""The methods of `Select` for the options that other calls take as keywords."""
+"""The methods of `Select` for the options that a caller may try to pass as keywords."""
 _FOR_BOOL: Final = "Write == None instead of `is None`, and c.author['name'] for a nested field called name"
 _FOR_OTHERS: Final = "A client or transaction goes to the ending, as in select(...).all(db)"
-
-
-class KeywordForm:
-    """A value that gives a keyword of the earlier calls another meaning than `==`."""
-
-    __slots__ = ()
-    instead: ClassVar[str]
-    """What to write in a `Select`, with a place for the field."""
 
 
 def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition, ...]:
@@ -61,7 +53,7 @@ def with_conditions(
         if isinstance(given, Condition):
             condition = related_to(outer, given.resolved())
             found += checked_conditions(types.records, condition)
-            _check_constants(types, condition)
+            check_constants(types, condition)
         elif callable(given):
             refuse_hidden(given)
             where = Functions((*functions_of(where), given))
@@ -77,8 +69,8 @@ def with_conditions(
     return query._replace(conditions=tuple(found), where=where)
 
 
-def _check_constants(types: FieldTypes[R], condition: Condition) -> None:
-    """Raise RowError for a doubtful value. A `Select` is built without a client, and has the strict rules for all."""
+def check_constants(types: FieldTypes[R], condition: Condition) -> None:
+    """Raise RowError for a suspect value in a resolved condition."""
     if suspect := suspect_constant(types, condition):
         raise types.records.error(suspect.text, suspect.field)
 
@@ -106,16 +98,13 @@ def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
             f"has no field {field!r}. Options are methods: call {_METHODS[field]}(...) on the query"
         )
     kind = types.of(field)
-    # An untyped field could equal such an object, so its type would not refuse it.
-    if isinstance(value, KeywordForm):
-        raise kind.subject.error(f"cannot be {shown(value)}. A keyword means ==: {value.instead.format(field)}")
     if isinstance(value, Column):
         raise kind.subject.error(f"must be compared with a value in a keyword: write c.{field} == {value!r}")
     if isinstance(value, Subquery):
         raise kind.subject.error(f"cannot be a query. A keyword means ==: write c.{field}.in_(query)")
     try:
         condition = types.column(field) == value
-        _check_constants(types, condition)
+        check_constants(types, condition)
     except RowError as error:
         if advice := _instead_of_keyword(kind, value):
             raise RowError(f"{error}. A keyword means ==: {advice}", table=error.table, field=field) from None
@@ -130,6 +119,16 @@ def _instead_of_keyword(kind: ValueType, value: object) -> str:
     if isinstance(value, (tuple, list, set, frozenset, range)):
         return f"write {column}.in_(values) for a choice, or {column}.between(low, high) for a range"
     return ""
+
+
+def check_unique_values(types: FieldTypes[R], fields: Mapping[str, object]) -> None:
+    """Raise RowError for a suspect value in a call of `by` or `by_for_update`."""
+    records = types.records
+    for field, given in fields.items():
+        if records.part(field) is None:
+            continue
+        if text := types.searched(field).objection(given) or _about_name(records.table, given):
+            raise records.error(text, field)
 
 
 def checked_order(types: FieldTypes[R], fields: Sequence[object]) -> tuple[Part, ...]:
@@ -224,37 +223,27 @@ class SuspectConstant(NamedTuple):
 
     field: str
     text: str
-    excludes_nothing: bool = False
-    """Whether the condition negates only impossible values, so that a misspelling lets it match every row."""
 
 
 class _Use(NamedTuple):
     """A leaf, and its place in a condition."""
 
     leaf: Leaf
-    is_negated: bool
     is_on_element: bool
     is_nested: bool = False
 
 
 def suspect_constant(types: FieldTypes[Any], condition: Condition) -> SuspectConstant | None:
-    """Return the most suspect constant of a resolved condition on the table of `types`, or None."""
+    """Return the first suspect constant of a resolved condition on the table of `types`, or None."""
     if not _may_be_suspect(types, condition):
         return None
-    uses = list(_uses(condition, is_negated=False, is_on_element=False))
-    found = None
-    for use in uses:
-        field = use.leaf.subject.field
-        if text := _about_names(use.leaf):
-            found = found or SuspectConstant(field, text)
-        if text := _about_values(types, use):
-            if use.is_negated and not _negates_possible_value(types, uses, field):
-                return SuspectConstant(field, text, excludes_nothing=True)
-            found = found or SuspectConstant(field, text)
-    return found
+    for use in _uses(condition, is_on_element=False):
+        if text := _about_names(use.leaf) or _about_values(types, use):
+            return SuspectConstant(use.leaf.subject.field, text)
+    return None
 
 
-def about_name(table: str, value: object) -> str:
+def _about_name(table: str, value: object) -> str:
     """Explain that a value is the `name` of a column where a nested value may be meant, or return an empty text."""
     name = hidden_name(value)
     # A condition cannot be about the rows of another table, so there the name of the column is all that can be meant.
@@ -273,25 +262,25 @@ def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
     return False
 
 
-def _uses(condition: Condition, *, is_negated: bool, is_on_element: bool) -> Iterator[_Use]:
+def _uses(condition: Condition, *, is_on_element: bool) -> Iterator[_Use]:
     if isinstance(condition, Nested):
         # Its column has refused the impossible values, but not the names.
-        inner = _uses(condition.inner, is_negated=is_negated, is_on_element=False)
+        inner = _uses(condition.inner, is_on_element=False)
         yield from (use._replace(is_nested=True) for use in inner)
     elif isinstance(condition, HasElement):
-        yield from _uses(condition.inner, is_negated=is_negated, is_on_element=True)
+        yield from _uses(condition.inner, is_on_element=True)
     elif isinstance(condition, Leaf):
-        yield _Use(condition, is_negated, is_on_element)
+        yield _Use(condition, is_on_element)
     elif isinstance(condition, Negation):
-        yield from _uses(condition.inner, is_negated=not is_negated, is_on_element=is_on_element)
+        yield from _uses(condition.inner, is_on_element=is_on_element)
     elif isinstance(condition, (AllOf, AnyOf)):
         for part in condition.parts:
-            yield from _uses(part, is_negated=is_negated, is_on_element=is_on_element)
+            yield from _uses(part, is_on_element=is_on_element)
 
 
 def _about_names(leaf: Leaf) -> str:
     for value in operands_of(leaf):
-        if text := about_name(leaf.subject.table, value):
+        if text := _about_name(leaf.subject.table, value):
             return text
     return ""
 
@@ -301,21 +290,6 @@ def _about_values(types: FieldTypes[Any], use: _Use) -> str:
     if not isinstance(use.leaf, OneOf) or use.is_nested:
         return ""
     return next(filter(None, map(_type_of(types, use).objection, use.leaf.values)), "")
-
-
-def _negates_possible_value(types: FieldTypes[Any], uses: list[_Use], field: str) -> bool:
-    for use in uses:
-        if use.is_negated and isinstance(use.leaf, OneOf) and use.leaf.subject.field == field:
-            kind = _type_of(types, use)
-            if any(_is_possible(kind, value) for value in use.leaf.values):
-                return True
-    return False
-
-
-def _is_possible(kind: ValueType, value: object) -> bool:
-    if value is None:
-        return kind.allows_none
-    return not kind.objection(value)
 
 
 def _type_of(types: FieldTypes[Any], use: _Use) -> ValueType:

@@ -134,7 +134,7 @@ class Column(Operand, Generic[V_co, A_contra]):
 
     @property
     def name(self) -> str:
-        """The name of the field. If its values have a `name` too, `select` and strict clients refuse it as a value."""
+        """The name of the field. If its values have a `name` too, queries and updates refuse it as a value."""
         field = self._type.subject.field
         hides_name = self._path.attribute("name") is not None or any(map(_has_name, self._type.classes or ()))
         if self._is_listed or not hides_name:
@@ -206,7 +206,7 @@ class Column(Operand, Generic[V_co, A_contra]):
 
     def _members(self, kind: ValueType, values: Sequence[object]) -> Sequence[object]:
         """Like `converted`, for values that the field or an element is to equal."""
-        # Right programs of version 0.2 have the other impossible values, so those are left to `suspect_constant`.
+        # The other impossible values are refused by `suspect_constant`, when a query gets the condition.
         is_judged_at_once = kind.choices is not None or bool(self._path.members)
         if not is_judged_at_once and (SIMPLE & kind.exact).issuperset(map(type, values)):
             return values
@@ -491,7 +491,7 @@ class FieldTypes(Generic[R]):
         return self._elements[name]
 
     def searched(self, name: str) -> ValueType:
-        """Return the type of the values that an index has for a field, and that a keyword means."""
+        """Return the type of the values that an index has for a field."""
         if name in self.by_element:
             return self.of_element(name)
         return self.of(name)

@@ -23,7 +23,7 @@ from pytikv.model.records.fields import is_flat
 from pytikv.model.records.hints import arms_but_none, per_class
 from pytikv.model.records.kinds import records_of
 from pytikv.model.records.values import NO_TABLE, Subject
-from pytikv.settings.strictness import Hazard, report, warn_caller
+from pytikv.settings.strictness import warn_caller
 
 R = TypeVar("R")
 
@@ -230,14 +230,13 @@ def _spelled(side: object) -> str:
 class Assignments(Generic[R]):
     """The changes of an update, whose values may be columns or formulas.
 
-    Raises RowError for one of another table. The name of a column that hides a nested value is refused too, except by
-    an earlier call without formulas of a client that is not `strict`, which warns and stores it. The text of a
+    Raises RowError for one of another table, and for the name of a column that hides a nested value. The text of a
     formatted column only gives a warning, because a user's own text can look the same.
     """
 
     __slots__ = ("_records", "formulas", "given")
 
-    def __init__(self, records: Records[R], changes: Mapping[str, object], *, strict: bool = False) -> None:
+    def __init__(self, records: Records[R], changes: Mapping[str, object]) -> None:
         self._records = records
         self.given = records.reusable(changes)
         """The values that are the same for all rows."""
@@ -248,10 +247,7 @@ class Assignments(Generic[R]):
                 self.formulas[name] = value
                 del self.given[name]
         for name, value in self.given.items():
-            try:
-                refuse_hidden(value)
-            except RowError as error:
-                report(Hazard.COLUMN_AS_TEXT, error, strict=strict or bool(self.formulas))
+            refuse_hidden(value)
             self._warn_of_text(name, value)
         if self.formulas:
             records.refuse_unknown(self.formulas)

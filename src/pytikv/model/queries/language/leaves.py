@@ -1,7 +1,7 @@
 """Conditions on the value of one field, and whether a value meets them. No I/O.
 
-`columns` makes them from expressions, and `keywords` from keyword arguments. Both convert the values first, so all
-values here are `comparable` and have the type of their field.
+`columns` makes them from expressions. It converts the values first, so all values here are `comparable` and have the
+type of their field.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class OneOf(Leaf):
         return one_of(lists[0].subject, [value for term in lists for value in term.values])
 
     def identity(self) -> object:
-        """See `Condition`. It is that of the keyword form, so a program can change the form and keep its cursors."""
+        """See `Condition`. Stored cursors and named jobs depend on this form."""
         texts = sorted(map(_text, self.values))
         if len(texts) == 1:
             return texts[0]

@@ -1,4 +1,4 @@
-"""A query as one immutable value. `Select` and the earlier calls make it, and the planner reads it. No I/O."""
+"""A query as one immutable value. `Select` makes it, and the planner reads it. No I/O."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ class Query(NamedTuple):
     named: str | None = None
     """The index that must be used."""
     reverse: bool = False
+    """Whether the key, or the named index, is read from its end. A query with an `order` does not have this."""
     scan: bool = False
     """Whether the whole table may be read."""
     limit: int | None = None
@@ -33,11 +34,8 @@ class Query(NamedTuple):
     offset: int = 0
     max_sorted: int | None = None
     """The most rows that may be sorted in memory. None: the key or an index must give the order."""
-    is_select: bool = False
-    """Whether the rules of `Select` apply, and not those of the earlier calls, such as `Table.query`.
-
-    A `Select` tries several paths, refuses a doubtful query for every client, and scans only if that is allowed.
-    """
+    follows_path: bool = False
+    """Whether the rows come in the order of the fixed plan's key or index, as `pytikv table query` prints them."""
     takes_any_rows: bool = False
     """Whether it does not matter which rows `limit` and `offset` leave, as in a count."""
     anchor: tuple[str, ...] = ()
@@ -45,8 +43,6 @@ class Query(NamedTuple):
 
     The first conditions are the lists of these values.
     """
-    is_strict: bool = False
-    """Whether one of the earlier calls was given a strict client."""
     changes_rows: bool = False
     """Whether it chooses rows to update or delete, or is a subquery of such a query."""
     is_negated: bool = False
@@ -69,12 +65,17 @@ class Query(NamedTuple):
         return self.limit is not None or self.offset > 0
 
     @property
+    def states_order(self) -> bool:
+        """Whether the caller has asked for an order, with `order_by` or `reverse`."""
+        return bool(self.order) or self.reverse
+
+    @property
     def breaks_ties(self) -> bool:
         """Whether rows that are equal in `order` must come in the order of their keys, whichever index is used."""
-        if not self.is_select or self.takes_any_rows:
+        if self.takes_any_rows or self.follows_path:
             return False
         # Whoever names an index has chosen its order.
-        return bool(self.order) or (self.is_sliced and self.named is None)
+        return bool(self.order) or ((self.is_sliced or self.reverse) and self.named is None)
 
     @property
     def needs_order(self) -> bool:
@@ -84,7 +85,9 @@ class Query(NamedTuple):
     @property
     def only_prefers_key_order(self) -> bool:
         """Whether it is a write with a limit, which takes any rows if no path has the order of the key."""
-        return self.changes_rows and self.limit is not None and not (self.order or self.offset or self.takes_any_rows)
+        if self.states_order or self.offset or self.takes_any_rows:
+            return False
+        return self.changes_rows and self.limit is not None
 
     def may_exclude_rows(self, schema: DeclaredTable) -> bool:
         """Tell whether the query has a condition that is not true by its form. A named partial index is one."""
@@ -103,13 +106,13 @@ class Query(NamedTuple):
         """Return a query for the same rows, which has an order only if that chooses them."""
         if self.is_sliced:
             return self
-        return self._replace(order=(), takes_any_rows=True)
+        return self._replace(order=(), reverse=False, takes_any_rows=True)
 
     def for_counting(self) -> Query:
         """Return a query for the same number of rows, which wants nothing of them."""
         if self.is_distinct:
             return self._replace(order=())
-        return self._replace(order=(), fields=(), takes_any_rows=True)
+        return self._replace(order=(), reverse=False, fields=(), takes_any_rows=True)
 
     def before_distinct(self) -> Query:
         """Return the query for the rows that `distinct` takes. The order, offset and limit apply to its result."""
@@ -136,6 +139,8 @@ def pieces_of_query(
         calls.append(f"using({query.named!r})")
     if query.order:
         calls.append(f"order_by({', '.join(map(spelled_part, query.order))})")
+    if query.reverse:
+        calls.append("reverse()")
     if query.offset:
         calls.append(f"offset({query.offset})")
     if query.limit is not None:

@@ -4,8 +4,8 @@ A path is sorted by its parts, and then by the table's key. It can be read from 
 value does not affect the order. If leading parts have lists of values, their ranges can be merged by the parts that
 follow.
 
-The earlier calls leave ties as the path has them. A `Select` has them in the order of the table's key, so no other
-field may stand between its order and the key. A path that has them the other way round gets `Ties`.
+If a query breaks ties, they come in the order of the table's key, so no other field may stand between its order and
+the key. A path that has them the other way round gets `Ties`.
 """
 
 from __future__ import annotations
@@ -88,14 +88,14 @@ class Shape(NamedTuple):
     left_out: frozenset[str] = frozenset()
     may_be_none: frozenset[str] = frozenset()
     """With text keys: the fields in which a row of the result may have None. Such a row has no entry."""
-    is_select: bool = False
+    reverse: bool = False
     breaks_ties: bool = False
     may_sort: bool = False
     has_function: bool = False
-    """Whether a `Select` filters by a function."""
+    """Whether the query filters by a function."""
     anchor: tuple[str, ...] = ()
     fields: tuple[str, ...] | None = None
-    """The fields that a `Select` returns. Like the next two, only `candidate_paths` reads it."""
+    """The fields that the query returns. Like the next two, only `candidate_paths` reads it."""
     has_limit: bool = False
     long_lists: frozenset[str] = frozenset()
     """The fields with more values than a first page has keys."""
@@ -201,13 +201,6 @@ class Ordering:
 
     def _has_one_row(self, path: AccessPath) -> bool:
         return path.finds_single_keys and all(self._kinds[part.field] in ("value", "number") for part in path.parts)
-
-    def may_replace(self, path: AccessPath, other: AccessPath) -> bool:
-        """Tell whether a path that finds single keys may replace another one, whose order earlier calls keep."""
-        if self._shape.is_select or self._has_one_row(path):
-            return True
-        own, others = self.deciding_parts(path), self.deciding_parts(other)
-        return bool(own) and path.is_backward == other.is_backward and own == others[: len(own)]
 
     def deciding_parts(self, path: AccessPath) -> list[Part]:
         """Return the parts by which the rows of a path differ in its order."""

@@ -17,7 +17,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.leaves import Between, OneOf, StartsWith
-from pytikv.model.queries.language.query import Query, QueryWarning
+from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Row, RowIn
 from pytikv.model.queries.language.values import equal_numbers, wider_bounds
 from pytikv.model.queries.planning.access_paths import AccessPath, Ties
@@ -29,8 +29,7 @@ from pytikv.model.records.scalars import SCALARS
 from pytikv.model.records.values import ValueType
 from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import Layout
-from pytikv.model.storage.table_schema import MAX_SHARDS, IndexSchema
-from pytikv.settings.strictness import Hazard, report
+from pytikv.model.storage.table_schema import IndexSchema
 
 R = TypeVar("R")
 
@@ -62,10 +61,9 @@ class Request(NamedTuple):
 
 
 class PlanBuilder(Generic[R]):
-    """Makes the plans of one table. Without `has_points`, single keys are ranges too."""
+    """Makes the plans of one table."""
 
-    def __init__(self, layout: Layout, types: FieldTypes[R], *, has_points: bool) -> None:
-        self._has_points = has_points
+    def __init__(self, layout: Layout, types: FieldTypes[R]) -> None:
         self._layout = layout
         self._types = types
         self._records = types.records
@@ -95,7 +93,9 @@ class PlanBuilder(Generic[R]):
         name = None if index is None else index.name
         served = list(map(searches.__getitem__, path.searched))
         ranges, points = self._one_range(path, served) if path.has_one_value else self._ranges(request, path, served)
-        is_reversed = query.reverse != path.is_backward
+        is_reversed, ties = query.reverse != path.is_backward, path.ties
+        if query.reverse and ties is not None:
+            ties = ties._replace(reverse=not ties.reverse)
         plan = QueryPlan(
             layout,
             path,
@@ -109,7 +109,7 @@ class PlanBuilder(Generic[R]):
             searches,
             points,
             path.merged,
-            path.ties,
+            ties,
             asks_subqueries,
             query.has_results or asks_subqueries,
         )
@@ -117,7 +117,7 @@ class PlanBuilder(Generic[R]):
             at = index.fields.index(index.each)
             plan.has_repeats = at >= len(served) or served[at].kind != "value"
         if path.merged and ranges:
-            self._merge(request, path, plan, ranges)
+            self._merge(path, plan, ranges)
         plan.may_coalesce = len(ranges) > 1 and not is_reversed and self._may_coalesce(path)
         if path.needs_sort:
             plan.sort, plan.max_sorted = query.order, query.max_sorted
@@ -146,8 +146,6 @@ class PlanBuilder(Generic[R]):
         return ranges, self._points(path, ranges) if path.finds_single_keys else _NO_POINTS
 
     def _points(self, path: AccessPath, ranges: _Ranges) -> frozenset[bytes]:
-        if not self._has_points:
-            return _NO_POINTS
         # Any number of rows may have None in a unique index.
         is_key = path.index is None
         return frozenset([start for (start, _), values in ranges.items() if is_key or None not in values])
@@ -156,14 +154,11 @@ class PlanBuilder(Generic[R]):
         has_small_entries = path.index is not None and not path.index.covering
         return has_small_entries and not (path.ends_in_range or path.merged or self._layout.schema.shards)
 
-    def _merge(self, request: Request, path: AccessPath, plan: QueryPlan, ranges: _Ranges) -> None:
+    def _merge(self, path: AccessPath, plan: QueryPlan, ranges: _Ranges) -> None:
         """Make one group of the ranges of a plan."""
         # With a subquery, a cursor may stand in another range even if only one is left.
         if len(ranges) == 1 and not plan.has_subqueries:
             return
-        is_limited = not request.is_wide and not request.query.is_select
-        if is_limited and len(plan.points) < len(ranges) and sum(map(len, plan.spans)) > MAX_SHARDS:
-            raise self._too_many(path, f"would merge more than {MAX_SHARDS} ranges of shards for order_by")
         plan.spans = [list(itertools.chain(*plan.spans))]
         ascending = sorted(ranges)
         merged = self._layout.encoding.equal_ranges(path.index, [ranges[one][: path.merged] for one in ascending])
@@ -178,7 +173,7 @@ class PlanBuilder(Generic[R]):
         places, rows = self._listed_together(request.query, path, lists)
         sizes = [len(rows), *[len(values) for at, values in enumerate(lists) if at not in places]]
         most = _most_ranges(request, max(sizes))
-        has_points = self._has_points and path.finds_single_keys
+        has_points = path.finds_single_keys
         if has_points:
             self._limit_combinations(path, sizes)
         else:
@@ -188,7 +183,7 @@ class PlanBuilder(Generic[R]):
         if path.ends_in_range:
             ranges: _Ranges = {}
             for values in combinations:
-                ranges |= dict.fromkeys(self._last_ranges(request.query, path, values, served[-1]), values)
+                ranges |= dict.fromkeys(self._last_ranges(path, values, served[-1]), values)
                 self._limit_ranges(path, len(ranges), most)
             return ranges, _NO_POINTS
         ranges = dict(zip(self._layout.encoding.equal_ranges(path.index, combinations), combinations, strict=True))
@@ -226,14 +221,13 @@ class PlanBuilder(Generic[R]):
         error = self._records.error(text)
         return TooManyRanges(str(error), table=error.table, field=path.parts[path.served - 1].field)
 
-    def _last_ranges(self, query: Query, path: AccessPath, before: tuple[object, ...], search: Search) -> list[Range]:
+    def _last_ranges(self, path: AccessPath, before: tuple[object, ...], search: Search) -> list[Range]:
         assert search.within is not None
         loose = self._types.searched(path.parts[len(before)].field) if search.is_loose else None
         # The range has no entries of other classes, so no row would show that a bound has the wrong class.
         if loose is not None and loose.subject.is_untyped and search.kind == "range":
             text = "is a property without a return type: add one, so that the bounds of a range can be checked"
-            strict = query.is_select or query.is_strict
-            report(Hazard.UNTYPED_RANGE, loose.subject.error(text), strict=strict, category=QueryWarning)
+            raise loose.subject.error(text)
         return PartRanges(self._layout, path.index, before, loose).of(search.within)
 
 
@@ -251,10 +245,7 @@ def _combinations(lists: _Lists, places: Sequence[int], rows: Sequence[Row]) -> 
 def _most_ranges(request: Request, longest: int) -> int:
     if request.is_wide:
         return max(MAX_COMBINATIONS, longest)
-    if request.query.is_select:
-        return max(MAX_RANGES, longest)
-    # The earlier calls prefer a filter even for one long list, which keeps their order and their cursors.
-    return MAX_RANGES
+    return max(MAX_RANGES, longest)
 
 
 def _union(ranges: Iterable[Range]) -> list[Range]:

@@ -10,6 +10,7 @@ they do not depend on the data either.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -72,8 +73,13 @@ class Optimizer(Generic[R]):
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, may_be_asked: bool = False) -> QueryPlan:
         """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
-        if not query.is_select or query.anchor:
+        # Plans are combined by ascending ranks, so a reversed query can have only one.
+        if query.anchor or query.reverse:
             return self._planner.plan(query)
+        if query.follows_path:
+            # Without a fixed plan, a union may still find the rows.
+            with contextlib.suppress(RowError):
+                return self._planner.plan(query)
         if query.named is not None:
             return self._with_named_index(query)
         try:
@@ -262,7 +268,7 @@ class Optimizer(Generic[R]):
 
 
 def _is_narrowed_by_subquery(plan: QueryPlan) -> bool:
-    """Tell whether a list has one value unless a subquery adds more. Released programs rely on its sort."""
+    """Tell whether a list has one value unless a subquery adds more. Such a query may sort without a limit."""
     return plan.pending is not None and any(
         one.kind == "list" and len(one.values) == 1 for one in plan.searches.values()
     )

@@ -4,7 +4,7 @@ The table's key and each index are possible *access paths*. A path can use the c
 number of values or lists of values, followed by ranges or prefixes of one part. The path that uses most conditions
 wins; `!=` and `~` exclude few rows, so they count half. Among equals, the best is one that does not end in a range,
 then the key, a unique index, and the one with the fewest parts. The remaining conditions are checked for each row.
-A path that needs only single keys replaces the winner if it gives the rows in the same order.
+A path that needs only single keys replaces the winner.
 
 A partial index lacks rows, so it is used only if it is named, or if the query implies its condition, which then counts
 half. An index over elements must be named, unless there is a condition on them.
@@ -12,12 +12,12 @@ If no path can use any condition, the query must read the whole table,
 which it must allow. Without conditions, the query uses the key or the named index.
 
 With text keys, a row that has None in an indexed field has no entry. An index that could miss a row for this reason is
-used only if it is named, and the query reads the whole table if it has no other path.
+used only if it is named.
 
 If the query has an order, only the paths that give it take part. Rows are sorted in memory only if no path
 does and the query allows it.
 
-The earlier calls always take the path that is chosen here. A `Select` also tries the other `candidate_paths`.
+The path that is chosen here gives the fixed plan. A query also tries the other `candidate_paths`.
 """
 
 from __future__ import annotations
@@ -41,30 +41,12 @@ from pytikv.model.storage.table_schema import Index, IndexSchema, Part, index_na
 R = TypeVar("R")
 
 
-class _Words(NamedTuple):
-    """What errors tell the caller to write."""
-
-    scan: str
-    sort: str
-    with_index: str
-    without_index: str
-    filters: str
-
-
-_SELECT_WORDS: Final = _Words(
-    scan="call allow_scan()",
-    sort="To sort the matching rows in memory, call allow_sort()",
-    with_index="call using({!r})",
-    without_index="leave out using(), or call allow_sort()",
-    filters="functions, parts of texts, nested or computed values without an index, | with too many terms or with one "
-    "that has no index",
-)
-_EARLIER_WORDS: Final = _Words(
-    scan="pass scan=True",
-    sort="To sort a small result in memory, use select(...).order_by(...).allow_sort()",
-    with_index="pass index={!r}",
-    without_index="leave out index=",
-    filters="Not, | across fields",
+_SCAN: Final = "call allow_scan()"
+_SORT: Final = "To sort the matching rows in memory, call allow_sort()"
+_STORED_ORDER: Final = "for the order of the stored texts, leave out order_by(), and call reverse() to begin at the end"
+_FILTERS: Final = (
+    "functions, parts of texts, nested or computed values without an index, | with too many terms, with one that has "
+    "no index or with reverse(), contains without an index over elements"
 )
 
 
@@ -79,20 +61,19 @@ class PathChoice(Generic[R]):
         self._kinds: Mapping[str, Kind] = dict(shape.kinds)
         self._elements = {one.each for one in layout.schema.indexes.values() if one.each is not None}
         self.ordering = Ordering(layout, shape, self._elements)
-        self._words = _SELECT_WORDS if shape.is_select else _EARLIER_WORDS
 
-    def best(self, *, prefers_keys: bool) -> AccessPath:
+    def best(self) -> AccessPath:
         """Return the best path. Raises RowError if there is none, and says what would help."""
         shape = self._shape
         for part in shape.order:
             if part.field in self._elements:
                 raise self._records.error("is indexed by its elements, so order_by cannot use it", part.field)
         paths = self.paths()
-        best = self._best_of(list(filter(None, map(self.ordering.arrange, paths))), prefers_keys=prefers_keys)
+        best = self._best_of(list(filter(None, map(self.ordering.arrange, paths))))
         if best is not None and (self.narrows(best) or self._may_read_all()):
             return best
         if shape.breaks_ties:
-            unordered = self._best_of(paths, prefers_keys=prefers_keys)
+            unordered = self._best_of(paths)
             if unordered is not None and (self.narrows(unordered) or self._may_read_all()):
                 if shape.may_sort:
                     return dataclasses.replace(unordered, needs_sort=True)
@@ -110,7 +91,7 @@ class PathChoice(Generic[R]):
 
     def narrowest(self) -> AccessPath | None:
         """Return the path that searches most conditions, with its rows sorted in memory."""
-        path = self._best_of(self.paths(), prefers_keys=True)
+        path = self._best_of(self.paths())
         return path and dataclasses.replace(path, needs_sort=True)
 
     def narrows(self, path: AccessPath) -> bool:
@@ -120,22 +101,18 @@ class PathChoice(Generic[R]):
     def _searches_anchor(self, path: AccessPath) -> bool:
         return self._shape.named is not None or set(path.searched).issuperset(self._shape.anchor)
 
-    def _best_of(self, paths: list[AccessPath], *, prefers_keys: bool) -> AccessPath | None:
+    def _best_of(self, paths: list[AccessPath]) -> AccessPath | None:
         best = max(paths, key=self.rank, default=None)
-        if best is None or not prefers_keys or self._reads_single_keys(best):
+        if best is None or self._reads_single_keys(best):
             return best
-        direct = [path for path in paths if self._reads_single_keys(path) and self.ordering.may_replace(path, best)]
+        direct = [path for path in paths if self._reads_single_keys(path)]
         return max(direct, key=self.rank, default=best)
 
     def _may_read_all(self) -> bool:
         shape = self._shape
         if shape.scan or shape.named is not None:
             return True
-        if shape.is_select or not shape.kinds:
-            return not shape.kinds and not shape.has_function
-        # Programs have always run these queries without scan=True, so they get all their rows instead of an error.
-        passed_over = [one for one in self._schema.indexes.values() if shape.may_be_none.intersection(one.fields)]
-        return not shape.order and any(one.where is None and self._path(one).served for one in passed_over)
+        return not shape.kinds and not shape.has_function
 
     def rank(self, path: AccessPath) -> tuple[float, ...]:
         """Return what makes a path look good without knowing the data. Greater is better."""
@@ -190,8 +167,8 @@ class PathChoice(Generic[R]):
     # --- errors -------------------------------------------------------------------------------------------------------
 
     def _no_path(self) -> RowError:
-        schema, error, words = self._schema, self._records.error, self._words
-        scan = f"{words.scan} to read the whole table"
+        schema, error = self._schema, self._records.error
+        scan = f"{_SCAN} to read the whole table"
         usable = [field for field, kind in self._shape.kinds if kind != "filter"]
         partial = [one for one in self._lacking_rows() if self._path(one).served]
         if partial:
@@ -200,10 +177,7 @@ class PathChoice(Generic[R]):
                 f"{self._way_to_use(partial[0])} if you want only its rows, or {scan}"
             )
         if not usable:
-            return error(
-                f"can only filter by these conditions ({words.filters}, contains without an index over elements): "
-                f"add another condition, or {scan}"
-            )
+            return error(f"can only filter by these conditions ({_FILTERS}): add another condition, or {scan}")
         firsts = {schema.key[0].field, *(one.parts[0].field for one in schema.indexes.values())}
         if schema.is_text and any(self._path(one).served for one in schema.indexes.values()):
             return error(f"has text keys, so its indexes lack the rows with None: exclude these rows, or {scan}")
@@ -223,49 +197,59 @@ class PathChoice(Generic[R]):
 
     def _way_to_use(self, partial: IndexSchema) -> str:
         if partial.condition is None:
-            return self._words.with_index.format(partial.name)
+            return f"call using({partial.name!r})"
         return f"add the condition {partial.condition!r}"
 
     def _no_key_order(self, path: AccessPath) -> RowError:
-        """Return the error for a limit or offset without an order, if `path` would choose the rows."""
+        """Return the error for a limit, an offset or `reverse` without an order, if `path` would choose the rows."""
+        if self._shape.reverse and path.index is not None:
+            return self._records.error(
+                f"finds these rows by index {path.index.name!r}, which does not give the order of the key for "
+                f"reverse(): call using({path.index.name!r}) to read that index from its end. {_SORT}"
+            )
         parts = [part for part in self.ordering.deciding_parts(path) if part in path.parts]
         example = ", ".join(spelled_part(part) for part in parts if part.field not in self._elements)
+        advice = f"order_by({example or '...'})"
+        if self._schema.is_text and path.index is not None and not example:
+            advice = f"using({path.index.name!r})"
         return self._records.error(
             f"needs an order for first, limit and offset, because {path_name(path.index)} would choose the rows: "
-            f"call order_by({example or '...'}), or allow_sort() for the order of the key"
+            f"call {advice}, or allow_sort() for the order of the key"
         )
 
     def _no_order(self, *, has_order: bool) -> RowError:
         """Return the error that names the index to declare. `has_order`: a path gives the order, but reads all rows."""
         error, order = self._records.error, ", ".join(map(spelled_part, self._shape.order))
-        words = self._words
         for part in self.ordering.parts:
             if not self._can_index(part.field):
-                return error(f"cannot be a part of an index, so order_by cannot use it. {words.sort}", part.field)
+                return error(f"cannot be a part of an index, so order_by cannot use it. {_SORT}", part.field)
         if self._shape.named is not None:
-            return error(f"cannot give the order {order} by index {self._shape.named!r}: {words.without_index}")
+            advice = "leave out using(), or call allow_sort()"
+            if self._schema.is_text:
+                advice = f"{_STORED_ORDER}. {_SORT}"
+            return error(f"cannot give the order {order} by index {self._shape.named!r}: {advice}")
         for one in self._lacking_rows():
             path = self.ordering.arrange(self._path(one))
             if path is not None and (path.served or not self._shape.kinds):
                 text = f"has only a partial index with the order {order}, which lacks rows"
-                return error(f"{text}: {self._way_to_use(one)} if you want only its rows. {words.sort}")
-        if self._shape.is_select and self._path(None).finds_single_keys:
-            scan = f", or {words.scan} to read the whole table in this order" if has_order else ""
-            return error(f"finds these rows by their keys, which do not give the order {order}. {words.sort}{scan}")
+                return error(f"{text}: {self._way_to_use(one)} if you want only its rows. {_SORT}")
+        if self._path(None).finds_single_keys:
+            scan = f", or {_SCAN} to read the whole table in this order" if has_order else ""
+            return error(f"finds these rows by their keys, which do not give the order {order}. {_SORT}{scan}")
         index = self._wanted_index()
         path = self.ordering.arrange(self._path(index))
         is_descending = any(part.is_descending for part in index.parts)
         lacks_rows = self._schema.is_text and not self._has_all_rows(index)
         if self._schema.is_text and (path is None or lacks_rows or is_descending):
-            return error(f"has text keys, which cannot give the order {order}. {words.sort}")
-        scan = f"{words.scan} to read the whole table in this order"
+            return error(f"has text keys, which cannot give the order {order}: {_STORED_ORDER}. {_SORT}")
+        scan = f"{_SCAN} to read the whole table in this order"
         if self._path(index).served or not (self._shape.kinds or self._shape.has_function):
             advice = f"declare {_declaration(index)}" + (f", or {scan}" if has_order else "")
         else:
             advice = f"a condition other than equality on another field is only a filter, so {scan}"
             advice += "" if has_order else f", and declare {_declaration(index)}"
         asked = f" by {' and '.join(self._kinds)}" if self._kinds else ""
-        return error(f"has no key or index that finds rows{asked} in the order {order}: {advice}. {words.sort}")
+        return error(f"has no key or index that finds rows{asked} in the order {order}: {advice}. {_SORT}")
 
     def advice(self) -> str | None:
         """Return the declaration of an index that searches the conditions, or None if no new one would help."""

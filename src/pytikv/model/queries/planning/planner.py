@@ -7,8 +7,8 @@ None, an empty or long list, the class of a number and the partial indexes that 
 There is no I/O here. An index that is not built is left out (`QueryPlan.fallback`), so queries go on as before when a
 release declares a better one.
 
-Without `order_by`, rows come in the order of their values in the key or index. With an index over elements each row
-appears once, at its first matching entry.
+Unless the query needs an order, the rows of a plan come in the order of their values in its key or index. With an
+index over elements each row appears once, at its first matching entry.
 """
 
 from __future__ import annotations
@@ -51,20 +51,19 @@ class Compiled(NamedTuple):
     fixed: AccessPath | None
     """The path that looks best, or None if the shape has none."""
     candidates: Sequence[AccessPath]
-    """The paths of a `Select` that may be the cheapest."""
+    """The paths that may be the cheapest."""
     has_alternatives: bool
 
 
 class Planner(Generic[R]):
-    """Plans the queries of one table. Threads may share it. Without `has_points`, single keys are ranges too."""
+    """Plans the queries of one table. Threads may share it."""
 
-    def __init__(self, layout: Layout, types: FieldTypes[R], *, has_points: bool = True) -> None:
-        self._has_points = has_points
+    def __init__(self, layout: Layout, types: FieldTypes[R]) -> None:
         self._layout = layout
         self._types = types
         self._records = types.records
         self._is_text = layout.schema.is_text
-        self._builder = PlanBuilder(layout, types, has_points=has_points)
+        self._builder = PlanBuilder(layout, types)
         self._partial = self._builder.partial
         self._compiled: dict[Shape, Compiled] = {}
         self.along = self._builder.along
@@ -211,27 +210,8 @@ class Planner(Generic[R]):
     def plans_for_cursor(self, query: Query, best: QueryPlan) -> Iterator[QueryPlan]:
         """Yield the plans that the first page of a query may have had, the most likely one first."""
         yield from with_fallbacks(best)
-        if query.is_select:
-            yield from self._narrowed_plans(best)
-            yield from self._plans_with_fewer_values(query, best)
-            return
-        if best.has_subqueries:
-            return
-        if self._has_points:
-            # Earlier versions turned a long list of keys into a filter, and preferred an index with more conditions.
-            earlier_planner = Planner(self._layout, self._types, has_points=False)
-            with contextlib.suppress(RowError):
-                yield from earlier_planner.plans_for_cursor(query, earlier_planner.plan(query))
-        # Earlier versions searched a number only in its own class, and used indexes that lack the rows with None.
-        searches = searches_of(query.conditions, self._types, trusts_types=True)
-        request = Request(query, searches)
-        shape = self._shape(request)
-        shape = shape if query.order else shape._replace(may_be_none=_NOTHING)
-        with contextlib.suppress(RowError):
-            yield (earlier := self._plan(request, shape))
-            while shape.named is None and earlier.index is not None:
-                shape = shape._replace(left_out=shape.left_out | {earlier.index.name})
-                yield (earlier := self._plan(request, shape))
+        yield from self._narrowed_plans(best)
+        yield from self._plans_with_fewer_values(query, best)
 
     def _plans_with_fewer_values(self, query: Query, best: QueryPlan) -> Iterator[QueryPlan]:
         """Yield the plan that an earlier page may have used, when the subqueries returned fewer values."""
@@ -244,10 +224,10 @@ class Planner(Generic[R]):
     def _narrowed_plans(self, best: QueryPlan) -> Iterator[QueryPlan]:
         """Yield the plans by which version 0.3 sorted a few rows, although another path gave their order."""
         for plan in with_fallbacks(best):
-            if plan.shape is None or plan.sort is not None or plan.pending is not None:
+            if plan.shape is None or plan.shape.reverse or plan.sort is not None or plan.pending is not None:
                 continue
             path = PathChoice(self._layout, self._records, plan.shape).narrowest()
-            query = Query(tuple(plan.conditions), plan.shape.order, is_select=True, has_results=plan.has_subqueries)
+            query = Query(tuple(plan.conditions), plan.shape.order, has_results=plan.has_subqueries)
             if path is not None:
                 with contextlib.suppress(RowError):
                     yield self._builder.along(Request(query, plan.searches), path)
@@ -258,7 +238,7 @@ class Planner(Generic[R]):
         long_lists = _NOTHING
         for field, search in searches.items():
             kinds.append((field, search.kind))
-            if len(search.values) > FIRST_KEYS and query.is_select:
+            if len(search.values) > FIRST_KEYS:
                 long_lists |= {field}
         return Shape(
             tuple(kinds),
@@ -267,13 +247,13 @@ class Planner(Generic[R]):
             query.scan,
             request.left_out,
             self._may_be_none(searches) if self._is_text else _NOTHING,
-            query.is_select,
+            query.reverse,
             query.breaks_ties,
             query.max_sorted is not None,
-            query.is_select and query.where is not None,
+            query.where is not None,
             query.anchor,
-            query.fields if query.is_select else None,
-            query.is_select and query.limit is not None,
+            query.fields,
+            query.limit is not None,
             long_lists,
             self._partial.implied_by(query) if self._partial.conditions else _NOTHING,
         )
@@ -289,7 +269,7 @@ class Planner(Generic[R]):
     def _plan(self, request: Request, shape: Shape) -> QueryPlan:
         compiled = self._compiled.get(shape) or self._compile(shape)
         # An error is not kept, because each caller must get one of its own.
-        path = compiled.fixed or PathChoice(self._layout, self._records, shape).best(prefers_keys=self._has_points)
+        path = compiled.fixed or PathChoice(self._layout, self._records, shape).best()
         plan = self._builder.along(request, path)
         plan.shape, plan.has_alternatives = shape, compiled.has_alternatives
         return plan
@@ -299,9 +279,9 @@ class Planner(Generic[R]):
             self._compiled.clear()
         choice, fixed = PathChoice(self._layout, self._records, shape), None
         with contextlib.suppress(RowError):
-            fixed = choice.best(prefers_keys=self._has_points)
-        candidates = candidate_paths(choice, shape, self._builder.facts, fixed) if shape.is_select else []
-        compiled = self._compiled[shape] = Compiled(fixed, candidates, shape.is_select and candidates != [fixed])
+            fixed = choice.best()
+        candidates = candidate_paths(choice, shape, self._builder.facts, fixed)
+        compiled = self._compiled[shape] = Compiled(fixed, candidates, candidates != [fixed])
         return compiled
 
 

@@ -197,13 +197,13 @@ class QueryPlan:
             rest += ", sorted in memory"
         return f"{ranges} of {path_name(self.index)}{merged}{turned}{rest}"
 
-    def identity(self, *, by_name: bool = False) -> str:
-        """Return a text that identifies the query in every process, for cursors. `by_name`: as version 0.1 did."""
+    def identity(self) -> str:
+        """Return a text that identifies the query in every process, for cursors."""
         if self.has_subqueries or self.is_stand_in:
             # The ranges change with the results of the subqueries, and a cursor must outlast that.
             text = repr((self.facts.identity, sorted(map(repr, self.conditions)), self.reverse, self.merged))
         else:
-            text = self._identity_of_ranges(by_name=by_name)
+            text = self._identity_of_ranges()
         # Ties that only skip a number are left out, so that cursors from version 0.4 are still accepted.
         if self.ties is not None and not (self.ties.skipped and self.ties.reverse == self.reverse):
             text += f" ties {(self.ties.parts, self.ties.reverse)}"
@@ -211,7 +211,7 @@ class QueryPlan:
             text += f" sorted {[(str(part.field), part.is_descending) for part in self.sort]}"
         return text
 
-    def _identity_of_ranges(self, *, by_name: bool) -> str:
+    def _identity_of_ranges(self) -> str:
         ranges = [
             [(start, end) for _, start, end in group for _ in range(self.point_shards if start in self.points else 1)]
             for group in self.spans
@@ -219,9 +219,8 @@ class QueryPlan:
         filters = [(next(iter(one.subjects())).field, one.identity()) for one in self.filters] if self.filters else []
         if len(filters) > 1:
             filters.sort(key=lambda pair: (pair[0], repr(pair[1])))
-        index = repr(self.index and self.index.name) if by_name else self.facts.identity
         # The text is the repr of a tuple that begins with the index.
-        return f"({index}, {repr((ranges, filters, self.reverse, *self.ignored.values()))[1:]}"
+        return f"({self.facts.identity}, {repr((ranges, filters, self.reverse, *self.ignored.values()))[1:]}"
 
     def holds(self, key: bytes) -> bool:
         """Tell whether a stored key is in one of the ranges."""

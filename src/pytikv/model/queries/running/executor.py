@@ -264,7 +264,7 @@ class RowPages(Generic[R]):
 
     def _report_waste(self) -> None:
         """Log a finished query if it has read far too many rows. The reads of a trial's losers do not count."""
-        if self._query.is_select and self.rows_read >= MIN_WASTE:
+        if self.rows_read >= MIN_WASTE:
             read = sum([run.rows_read for run in self.runs if run.is_used])
             report_waste(self._rows, self.plan, read, self.rows_returned + self._query.offset)
 
@@ -354,7 +354,7 @@ class RowPages(Generic[R]):
         wanted = None if self._left is None else self._to_skip + self._left
 
         if plan.sort is not None and (tree is None or tree.order is None):
-            sorting = Sorting(plan.sort, query.fields, after, wanted, plan.max_sorted)
+            sorting = Sorting(plan.sort, query.fields, after, wanted, plan.max_sorted, query.reverse)
             found = self._finder(sorting.fields_needed(rows.records), Demand(), None)
             self._step = Sort(found, rows.records, sorting)
             return self._step

@@ -12,13 +12,15 @@ from __future__ import annotations
 import dataclasses
 import functools
 import traceback
+import warnings
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.client.pages import Paging
-from pytikv.client.txn.for_tables.access import Reader, has_writes, is_serializable, is_strict, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, has_writes, is_serializable, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
+from pytikv.introspection.frames import level_of_program
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read, RowValues
 from pytikv.model.queries.language.field_comparisons import FieldComparison
@@ -47,7 +49,6 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject, comparable
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
-from pytikv.settings.strictness import Hazard, report
 
 R = TypeVar("R")
 
@@ -351,7 +352,7 @@ def trusts_entries(txn: Reader) -> bool:
 #
 # In a field with several classes, Python may be unable to evaluate a condition, such as `c.value.startswith("a")` for
 # 5. A row with such a *type mismatch* does not meet the condition, just as an index does not find it. The program may
-# mean that, so a read only warns. A write raises if the client is strict, or if a negation would let it change the row.
+# mean that, so a read only warns. A write raises RowError.
 
 C = TypeVar("C", bound=Condition)
 
@@ -367,7 +368,7 @@ class Filter:
     def __init__(
         self, reads: Reads, records: Records[Any], plan: QueryPlan, query: Query, fields: Fields, errors: RowErrors
     ) -> None:
-        self._filters = watched(plan.filters, records, query, strict=is_strict(reads.txn))
+        self._filters = watched(plan.filters, records, query)
         self._asking: Sequence[Condition] = ()
         if plan.asks_subqueries:
             self._filters, self._asking = _before_and_after_asking(plan.filters, self._filters)
@@ -432,20 +433,19 @@ def _before_and_after_asking(
 # --- type mismatches --------------------------------------------------------------------------------------------------
 
 
-def watched(conditions: Sequence[Condition], records: Records[Any], query: Query, *, strict: bool) -> list[Condition]:
+def watched(conditions: Sequence[Condition], records: Records[Any], query: Query) -> list[Condition]:
     """Return conditions with the same results, which report type mismatches. They serve for one run of a query."""
-    rules = _Rules(records, strict, query.changes_rows)
-    return [_watched(condition, rules, query.is_negated, is_nested=False) for condition in conditions]
+    rules = _Rules(records, query.changes_rows)
+    return [_watched(condition, rules, is_nested=False) for condition in conditions]
 
 
 class _Rules(NamedTuple):
     records: Records[Any]
-    strict: bool
     changes_rows: bool
 
 
-def _watched(condition: Condition, rules: _Rules, is_negated: bool, is_nested: bool) -> Condition:
-    raises = rules.changes_rows and (rules.strict or is_negated)
+def _watched(condition: Condition, rules: _Rules, is_nested: bool) -> Condition:
+    raises = rules.changes_rows
     if isinstance(condition, FieldComparison):
         paths = (condition.left, condition.right)
         if not any(path.members or rules.records.type_of(path.root.field).is_loose for path in paths):
@@ -455,12 +455,12 @@ def _watched(condition: Condition, rules: _Rules, is_negated: bool, is_nested: b
         if isinstance(condition, Partial) and (is_nested or rules.records.type_of(condition.subject.field).is_loose):
             return _WatchedLeaf(condition, raises=raises)
     elif isinstance(condition, (AllOf, AnyOf)):
-        parts = [_watched(part, rules, is_negated, is_nested) for part in condition.parts]
+        parts = [_watched(part, rules, is_nested) for part in condition.parts]
         return type(condition)(tuple(parts), condition.depth)
     elif isinstance(condition, Negation):
-        return Negation(_watched(condition.inner, rules, not is_negated, is_nested), condition.depth)
+        return Negation(_watched(condition.inner, rules, is_nested), condition.depth)
     elif isinstance(condition, Nested):
-        return dataclasses.replace(condition, inner=_watched(condition.inner, rules, is_negated, is_nested=True))
+        return dataclasses.replace(condition, inner=_watched(condition.inner, rules, is_nested=True))
     return condition
 
 
@@ -479,7 +479,9 @@ class _Watched(Condition, Generic[C]):
             f"has a value of class {found}, for which Python cannot evaluate {shown(self._inner)}: put a "
             "condition that excludes such rows before it, or pass a function of the record instead"
         )
-        report(Hazard.TYPE_MISMATCH, error, strict=self._raises, category=QueryWarning)
+        if self._raises:
+            raise error
+        warnings.warn(str(error), QueryWarning, stacklevel=level_of_program())
         self._has_warned = True
 
     def subjects(self) -> Iterable[Subject]:

@@ -80,6 +80,8 @@ class Sorting(NamedTuple):
     """How many rows are kept. None: all."""
     max_rows: int | None = None
     """More rows than these raise RowError."""
+    reverse: bool = False
+    """Whether the highest rank comes first."""
 
     def fields_needed(self, records: Records[Any]) -> Fields:
         """Return the fields that the sort needs from its input, or None for records."""
@@ -131,7 +133,7 @@ class Sort:
         return rows
 
     def _add(self, page: RowBatch) -> None:
-        order, _, after, wanted, most = self._sorting
+        order, _, after, wanted, most, reverse = self._sorting
         self._seen += len(page.rows)
         if most is not None and self._seen > most:
             raise self._records.error(
@@ -142,12 +144,13 @@ class Sort:
         ranks = map(b"".join, zip(*[self._column(part, page.rows) for part in order], keys, strict=True))
         held = self._part_to_hold(page)
         rows = map(RankedRow, ranks, keys, held.pairs, held.rows)
-        self._kept += [row for row in rows if after is None or row.rank > after]
+        follows = operator.lt if reverse else operator.gt
+        self._kept += [row for row in rows if after is None or follows(row.rank, after)]
         if wanted is not None and len(self._kept) > 2 * wanted:
             self._kept = self._best()
 
     def _best(self) -> list[RankedRow]:
-        return sorted(self._kept, key=_rank)[: self._sorting.wanted]
+        return sorted(self._kept, key=_rank, reverse=self._sorting.reverse)[: self._sorting.wanted]
 
     def _column(self, part: Part, rows: Sequence[object]) -> list[bytes]:
         read = reader_of_fields(self._records, self._given)

@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
-from pytikv.client.txn.for_tables.access import Reader, is_strict, max_txn_bytes, reads_newest
+from pytikv.client.txn.for_tables.access import Reader, max_txn_bytes, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionTooLarge, WriteConflict
 from pytikv.model.errors import RowError, SchemaError
@@ -112,7 +112,7 @@ class AtomicChange(Generic[R]):
     async def _chosen(self, txn: AsyncTransaction) -> list[bytes]:
         """Return the encoded keys of the rows to change."""
         plan, query = await with_subqueries(txn, self._plan), self._query
-        named = None if query.is_sliced or query.order else self._named_keys(plan)
+        named = None if query.is_sliced or query.states_order else self._named_keys(plan)
         if named is not None:
             # These rows need no search, so a pessimistic transaction judges only their newest versions.
             await self._rows.renew_to_write(txn, named[:MAX_FETCHED])
@@ -202,7 +202,7 @@ class Judge(Generic[R]):
         self._rows = rows
         self._plan = plan
         conditions = plan.conditions if plan.pending is None else query.conditions
-        self._conditions = watched(conditions, rows.records, query, strict=is_strict(txn))
+        self._conditions = watched(conditions, rows.records, query)
         self._where = query.where
         self._is_named = query.named is not None
         asks = plan.pending is not None or plan.asks_subqueries

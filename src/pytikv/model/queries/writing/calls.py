@@ -42,9 +42,9 @@ class Writes:
         rows = self._rows
         if not changes:
             raise rows.records.error("needs at least one change for update, as in update(txn, field=value)")
-        assignments = Assignments(rows.records, changes, strict=True)
+        assignments = Assignments(rows.records, changes)
         rows.writer.check_changes(assignments.given)
-        rows.records.report_impossible(assignments.given, strict=True)
+        rows.records.refuse_impossible(assignments.given)
         self._require_condition("update")
         run = self._atomic(assignments, result)
         return writing(rows.schema, _UPDATE, txn, run, fields=assignments.given, computed=assignments.formulas)
@@ -56,7 +56,7 @@ class Writes:
 
     def _atomic(self, assignments: Assignments[Any] | None, result: Result | None) -> Work[object]:
         # Records are returned in the order that the query asks for.
-        query = self._given if result is not None and self._given.order else self._query
+        query = self._given if result is not None and self._given.states_order else self._query
         change = AtomicChange(self._rows, self._optimizer, query, assignments)
         if result is None:
             return change.run

@@ -54,7 +54,7 @@ from pytikv.model.storage.layout import EncodedKey, Span
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import DeclaredTable
-from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, StepSpans
+from pytikv.model.storage.walk import ChangeResult, Found, OnProgress, Pace, Progress, Spans, StepSpans
 
 R = TypeVar("R")
 
@@ -97,6 +97,12 @@ class StepwiseChange(Generic[R]):
         self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None, name: str | None, once: bool
     ) -> Progress:
         """Change all rows. With a `name`, the job is stored, and continues an interrupted job of that name."""
+        progress = await self._run(db, pace, on_progress, name, once)
+        return progress if progress.was_finished else ChangeResult(progress.rows, progress.changed, progress.position)
+
+    async def _run(
+        self, db: AsyncTransactionClient, pace: Pace, on_progress: OnProgress | None, name: str | None, once: bool
+    ) -> Progress:
         if self._has_relations:
             pace = dataclasses.replace(pace, isolation="serializable")
         if self._function is None:
@@ -297,7 +303,7 @@ class StepwiseChange(Generic[R]):
         returned = cast("Mapping[str, object]", changes)
         if all(map(_is_constant, returned.values())):
             return returned
-        assignments = Assignments(self._rows.records, returned, strict=True)
+        assignments = Assignments(self._rows.records, returned)
         return assignments.given | assignments.computed_for(record)
 
 

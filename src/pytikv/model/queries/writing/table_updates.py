@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any, Final, Generic, TypeVar, cast, overload
 
-from pytikv.client.txn.for_tables.access import is_strict
 from pytikv.errors import WrongType
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.columns import Column, name_of
@@ -79,13 +78,13 @@ class TableUpdates(Generic[R]):
         if isinstance(by, (str, Column)):
             by = (by,)
         fields = rows.schema.key_fields if by is None else list(map(name_of, listed("by", by)))
-        rows.writer.check_class(record, is_strict(txn))
+        rows.writer.check_class(record)
         if isinstance(update, Mapping):
             new = self._assignments(cast("Mapping[str, object]", update))
             check_record(rows, record, new.given)
         else:
             names = None if update is None else listed("update", update)
-            new = Assignments(rows.records, values_of(rows, record, names), strict=True)
+            new = Assignments(rows.records, values_of(rows, record, names))
             rows.writer.check_changes(new.given)
         is_whole = update is None
         run = Upsert(
@@ -121,7 +120,7 @@ class TableUpdates(Generic[R]):
         """Return changes after the checks that need no row."""
         rows = self.rows
         rows.records.check_fields([name for name in changes if not isinstance(name, str)])
-        new = Assignments(rows.records, changes, strict=True)
+        new = Assignments(rows.records, changes)
         rows.writer.check_changes({**new.given, **dict.fromkeys(new.formulas)})
-        rows.records.report_impossible(new.given, strict=True)
+        rows.records.refuse_impossible(new.given)
         return new

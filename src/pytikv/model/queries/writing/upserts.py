@@ -143,7 +143,7 @@ class Upsert(Generic[R]):
         self._rows = rows
         if rows.writer.way.steps.stamp:
             if self._is_whole:
-                self._changes = Assignments(rows.records, values_of(rows, self._record, None), strict=True)
+                self._changes = Assignments(rows.records, values_of(rows, self._record, None))
             rows.writer.check_changes({**self._changes.given, **dict.fromkeys(self._changes.formulas)})
 
     async def _by_key(self, txn: AsyncTransaction, insert: Write[R]) -> R | None:

@@ -98,23 +98,22 @@ def query(
     """
     from pytikv.model import QueryWarning
     from pytikv.model.storage.dispatch import reading_long
-    from pytikv.tools.cli.table.conditions import for_client, query_of
+    from pytikv.tools.cli.table.conditions import advising_options, query_of
 
     table = flags.table(name)
     _check_chosen(table, field)
     texts, queries = texts_of(table), table.queries
-    wanted = query_of(table, conditions or [], order_by or [])._replace(named=index, reverse=reverse, scan=scan)
+    wanted = query_of(table, conditions or [], order_by or [], reverse=reverse)._replace(named=index, scan=scan)
     # The warnings give advice for Python programs.
-    with warnings.catch_warnings(action="ignore", category=QueryWarning):
+    with warnings.catch_warnings(action="ignore", category=QueryWarning), advising_options():
         if explain:
             _show_explanation(table, None, wanted, as_json=flags.as_json)
             return
         with flags.connect() as db:
-            wanted = for_client(db, table, wanted)
             if analyze:
                 _show_explanation(table, db, wanted._replace(limit=limit or None), as_json=flags.as_json)
             elif count:
-                output.line(str(reading_long(table.schema, "count", db, queries.count, wanted.in_any_order())))
+                output.line(str(reading_long(table.schema, "count", db, queries.count, _for_counting(wanted))))
             else:
                 # One more row shows whether the output is complete.
                 wanted = wanted._replace(limit=limit + 1 if limit else None)
@@ -123,6 +122,10 @@ def query(
                 _show_rows(table, rows, field, as_json=flags.as_json)
                 if limit and next(found, None) is not None:
                     output.note(f"stopped after {output.amount(limit, 'row')}; --limit 0 shows all")
+
+
+def _for_counting(wanted: Query) -> Query:
+    return wanted._replace(follows_path=False).for_counting()
 
 
 def _show_explanation(table: Table[Any], db: object, wanted: Query, *, as_json: bool) -> None:

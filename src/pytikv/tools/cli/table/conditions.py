@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
+import decimal
 import operator
 import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.for_tables.access import is_strict
-from pytikv.model import Condition, Desc, QueryWarning, RowError, Table
-from pytikv.model.earlier_queries.keywords import keyword_condition
-from pytikv.model.queries.language.arguments import checked_conditions, checked_order, suspect_constant
-from pytikv.model.queries.language.columns import checked_text
-from pytikv.model.queries.language.leaves import HasElement, StartsWith
+from pytikv.model import Condition, Desc, RowError, Table
+from pytikv.model.errors import shown
+from pytikv.model.queries.language.arguments import check_constants, checked_conditions, checked_order
+from pytikv.model.queries.language.columns import FieldTypes, checked_text, converted
+from pytikv.model.queries.language.leaves import HasElement, StartsWith, between, one_of
 from pytikv.model.queries.language.query import Query
-from pytikv.settings.strictness import Hazard, report
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.table.cells import texts_of
@@ -26,6 +26,15 @@ _COMPARISONS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">
 _IN_QUOTES: Final = re.compile(r"(['\"]).*\1", re.DOTALL)
 _HAS_TIME: Final = re.compile(r"[0-9][:T][0-9]")
 _FORMS: Final = "field=value, field==value, field!=value, field>=value (also <, <=, >), field^=prefix or field~=part"
+_OPTIONS: Final = (
+    (r"call allow_scan\(\)", "add --scan"),
+    (r"To sort the .* call allow_sort\(\)", "For a small result, sort the output of --json instead"),
+    (r"leave out using\(\), or call allow_sort\(\)", "leave out --index"),
+    (r"call using\('([^']+)'\)", r"add --index \1"),
+    (r"leave out order_by\(\), and call reverse\(\)", "leave out --order-by, and add --reverse"),
+    (r"with reverse\(\)", "with --reverse"),
+)
+"""The advice of the planner's errors, and the options of the command that do the same."""
 
 
 class _Term(NamedTuple):
@@ -34,26 +43,37 @@ class _Term(NamedTuple):
     """The field, if the condition is one of several that may be given for it."""
 
 
-def query_of(table: Table[Any], words: Sequence[str], order_by: Sequence[str]) -> Query:
-    """Return the query for conditions and the values of `--order-by`. Raises Failure and RowError.
+def query_of(table: Table[Any], words: Sequence[str], order_by: Sequence[str], *, reverse: bool) -> Query:
+    """Return the query for conditions, the values of `--order-by` and `--reverse`. Raises Failure and RowError.
 
-    It is no `Select`, because the command promises the order of the index that it uses, and can reverse it.
+    `select` refuses a limit if the index would choose the rows. The command always has a limit, and only shows rows, so
+    it accepts the order of the index: for all rows without `--order-by`, and otherwise for ties.
     """
-    conditions = [part for one in conditions_of(table, words) for part in checked_conditions(table.rows.records, one)]
-    columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc")) for word in order_by]
+    types = table.queries.types
+    conditions = tuple(part for one in conditions_of(table, words) for part in checked_conditions(types.records, one))
+    for condition in conditions:
+        check_constants(types, condition)
+    if not order_by:
+        return Query(conditions, reverse=reverse, follows_path=True)
+    columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc") != reverse) for word in order_by]
     order = [Desc(column) if is_descending else column for column, is_descending in columns]
-    return Query(tuple(conditions), checked_order(table.queries.types, order))
+    return Query(conditions, checked_order(types, order), takes_any_rows=True)
 
 
-def for_client(db: object, table: Table[Any], query: Query) -> Query:
-    """Apply the rules of a strict client, if the URL asks for one. Raises RowError."""
-    if not is_strict(db):
-        return query
-    for condition in query.conditions:
-        if suspect := suspect_constant(table.queries.types, condition):
-            error = table.rows.records.error(suspect.text, suspect.field)
-            report(Hazard.DOUBTFUL_VALUE, error, strict=True, category=QueryWarning)
-    return query._replace(is_strict=True)
+@contextlib.contextmanager
+def advising_options() -> Iterator[None]:
+    """Let the errors of a query name the options of the command instead of the methods of `Select`.
+
+    Other commands must keep the methods, because their errors may come from a query in the user's own code.
+    """
+    try:
+        yield
+    except RowError as error:
+        text = str(error)
+        for method, option in _OPTIONS:
+            text = re.sub(method, option, text)
+        error.args = (text,)
+        raise
 
 
 def conditions_of(table: Table[Any], words: Sequence[str]) -> list[Condition]:
@@ -128,7 +148,7 @@ class _Words:
             convert = self._value if kind.may_be(str, bytes) else self._texts.element
             return column.contains(text if kind.choices else convert(field, text))
 
-        # These forms are the keywords of a query, so they are about elements if an index has the field as its `each`.
+        # The remaining forms are about elements if an index has the field as its `each`.
         of_elements = field in types.by_element
         if sign == "^=":
             kind = types.searched(field)
@@ -136,17 +156,49 @@ class _Words:
             return HasElement(kind.subject, starts) if of_elements else starts
         convert = self._texts.element if of_elements else self._value
         low, dots, high = text.partition("..")
-        given: object
         if dots and sign != "==":
-            given = (convert(field, low) if low else None, convert(field, high) if high else None)
-            if any(isinstance(end, (str, bytes)) for end in given) or text == "..":
+            bounds = (convert(field, low) if low else None, convert(field, high) if high else None)
+            if any(isinstance(end, (str, bytes)) for end in bounds) or text == "..":
                 _explain_range(field, sign, text)
+            condition = _in_range(types, field, *bounds)
         else:
             value = convert(field, text)
             _explain_day(field, sign, text, value)
-            given = [value]
-        condition = keyword_condition(types, field, given).meaning
+            condition = _equal_to(types, field, value)
         return ~condition if sign == "!=" else condition
+
+
+def _equal_to(types: FieldTypes[Any], field: str, value: object) -> Condition:
+    """Return the condition of `field=value`. None is always compared with the field itself, not with its elements."""
+    whole, kind = types.of(field), types.searched(field)
+    if field not in types.by_element or (value is None and whole.allows_none):
+        return one_of(whole.subject, [converted(whole, value)])
+    return HasElement(whole.subject, one_of(kind.subject, [] if value is None else [converted(kind, value)]))
+
+
+def _in_range(types: FieldTypes[Any], field: str, low: object, high: object) -> Condition:
+    """Return the condition of `field=low..high`. None is an open end."""
+    kind = types.searched(field)
+    low, high = converted(kind, low), converted(kind, high)
+    if low is not None and high is not None and not _are_comparable(low, high):
+        raise kind.subject.error(f"has a range with bounds of different types: {shown((low, high))}")
+    inside = between(kind.subject, low, high)
+    # A range without bounds excludes no row, not even one without elements.
+    if field not in types.by_element or inside.constant():
+        return inside
+    return HasElement(types.of(field).subject, inside)
+
+
+def _are_comparable(low: Any, high: Any) -> bool:
+    if type(low) is type(high):
+        return True
+    try:
+        operator.lt(low, high)
+    except decimal.InvalidOperation:  # NaN
+        return True
+    except TypeError:
+        return False
+    return True
 
 
 def _check_habits(found: re.Match[str], *, is_json: bool) -> None:
