@@ -53,6 +53,8 @@ def _with_later_passes(passes: Sequence[Pass], parts: list[JobPart]) -> list[Job
     """
     parts = list(parts)
     for stage, one in enumerate(passes):
+        if not one.is_planned:
+            continue
         earlier = [part for part in parts if part.stage == stage]
         if one.repeats is not None:
             ranges = _done_ranges([part for part in parts if part.stage == one.repeats], earlier)
@@ -220,7 +222,8 @@ class Walk:
         return Job([db], ledger, work, plan, refine=finer, executor=pace.executor, jobs=pace.jobs, rate=pace.rate)
 
     async def _plan(self, passes: Sequence[Pass], after: bytes | None) -> list[JobPart]:
-        first = {at: one.spans for at, one in enumerate(passes) if one.repeats is None and not one.is_for_continued}
+        planned = {at: one for at, one in enumerate(passes) if one.is_planned}
+        first = {at: one.spans for at, one in planned.items() if one.repeats is None and not one.is_for_continued}
         parts = await self._cut(first)
         if after is None:
             return parts

@@ -46,6 +46,9 @@ Keep = Callable[[AsyncTransaction, Slot, Any], Awaitable[Mapping[str, int]]]
 class Pass(NamedTuple):
     """A pass over some spans.
 
+    A stored part refers to its pass by number (`JobPart.stage`). So a job must always list every pass that any client
+    or release may have stored for it, in the same order. `is_planned` says which of them this call may add.
+
     Attributes:
         spans: The key ranges.
         step: Processes the pairs in these ranges.
@@ -55,6 +58,7 @@ class Pass(NamedTuple):
             that the earlier pass had done before the interruption. With None, it covers all its spans.
         is_for_continued: Whether the pass exists only in a continued walk.
         calls_program: Whether the step calls a function of the program, which may be slow.
+        is_planned: Whether this call may add parts for the pass. If False, it only finishes those that are stored.
     """
 
     spans: Spans
@@ -64,6 +68,7 @@ class Pass(NamedTuple):
     repeats: int | None = None
     is_for_continued: bool = False
     calls_program: bool = False
+    is_planned: bool = True
 
 
 class Inspection(NamedTuple):

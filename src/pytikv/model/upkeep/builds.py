@@ -7,7 +7,7 @@ different parts that find the same unique value conflict too, because both write
 
 * An interrupted build continues at the positions of its parts, unless the index was taken out of use meanwhile. If the
   client is not strict, it then reads all entries and the earlier rows again, because version 0.1.0 changes rows without
-  maintaining the index or marking it as out of date.
+  maintaining the index or marking it as out of date. Once these two passes are stored, every client finishes them.
 * A build *fails* if the index cannot hold a row (RowError), or if two rows have the same unique value
   (UniqueViolation); an expired row that shares one is deleted instead. A failed build takes the index out of use, or
   the index would refuse the writes of releases that do not declare it. The next build begins at the first row.
@@ -129,10 +129,14 @@ class Build(TableJob):
 
     async def _walk(self) -> Progress:
         entries, rows = [self._layout.index_range(self._name)], self._layout.ranges(None)
-        passes = [Pass(entries, self._delete_stale, is_counted=False, is_reported=False), Pass(rows, self._step)]
-        if self._may_miss_writes:
-            passes.append(passes[0]._replace(is_for_continued=True))
-            passes.append(Pass(rows, self._step_again, is_counted=False, repeats=1))
+        cleanup = Pass(entries, self._delete_stale, is_counted=False, is_reported=False)
+        # A stored job may have parts of the last two passes, whichever client continues it.
+        passes = [
+            cleanup,
+            Pass(rows, self._step),
+            cleanup._replace(is_for_continued=True, is_planned=self._may_miss_writes),
+            Pass(rows, self._step_again, is_counted=False, repeats=1, is_planned=self._may_miss_writes),
+        ]
 
         async def finish(job: Job, parts: list[JobPart]) -> None:
             await self._transitions.finish({self._name: self._began}, check=job.ledger.fence.check)

@@ -159,8 +159,9 @@ class RowMigration(TableJob):
             own = call_ledger(self._db, place, kind, await fence_of(self._db, place, ts), ts)
             return await walk.run_passes(own, [converting], after=after, finish=finish)
         passes = [Pass(rows, self._step, calls_program=self._migration.convert is not None)]
-        if not self._schema.is_text and (self._may_miss_writes or after is not None or not version):
-            passes.append(passes[0]._replace(is_counted=False, repeats=0))
+        # A stored job may have parts of the second pass, whichever client continues it.
+        is_planned = not self._schema.is_text and (self._may_miss_writes or after is not None or not version)
+        passes.append(passes[0]._replace(is_counted=False, repeats=0, is_planned=is_planned))
         # An interrupted job is continued only if it deleted the same fields as this call does.
         retired = None if fields is None else await fields.retired_names()
         ledger = await stored_ledger(self._db, place, label, (sorted(began.items()), retired))

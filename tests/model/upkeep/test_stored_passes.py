@@ -1,0 +1,80 @@
+"""Every client finishes a stored job, also if the job has passes that this client would not have added."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+
+from pytikv.jobs.parts import JobPart
+from pytikv.jobs.slots import RESERVED, Slot
+from pytikv.jobs.stored import list_jobs
+from pytikv.model import Table
+from pytikv.model.storage.dispatch import in_client
+from tests.support.stopped_jobs import stop_after
+from tests.support.table_parts import index_range_of, layout_of, row_key_of, row_value_of
+
+
+@dataclasses.dataclass
+class Person:
+    id: int
+    email: str
+
+
+PEOPLE = [Person(at, f"e{at}") for at in range(40)]
+
+
+def add_parts(db, ranges):
+    """Add parts to the only stored job, as a client with `strict=False` did in 0.6.0. `ranges` is by stage."""
+
+    async def add(core):
+        (job,) = await list_jobs(core)
+        snapshot = await core.snapshot()
+        record = await RESERVED.read_record(snapshot, job.label.name)
+        parts = await RESERVED.read_parts(snapshot, record.run)
+        slots = {}
+        for number, (stage, (start, end)) in enumerate(ranges.items(), len(parts)):
+            part = JobPart(number, start, end, stage=stage)
+            slots[Slot(job.label.name, record.run, number, RESERVED).key] = RESERVED.encode_part(part)
+        return slots
+
+    slots = in_client(db, add)
+    with db.begin() as txn:
+        for key, value in slots.items():
+            txn.put(key, value)
+
+
+@pytest.mark.parametrize("jobs", [1, 3])
+def test_a_build_finishes_the_stored_passes_over_entries_and_earlier_rows(strict_db, jobs):
+    db = strict_db
+    Table("person", Person, key="id").put_many(db, PEOPLE)
+    table = Table("person", Person, key="id", unique=["email"])
+    with pytest.raises(InterruptedError):
+        table.build_index(db, "email", batch=10, on_progress=stop_after(20))
+    start, _ = layout_of(table).ranges(None)[0]
+    add_parts(db, {2: index_range_of(table, "email"), 3: (start, row_key_of(table, 20))})
+    # Only the added passes can find a row that was changed without its index entry.
+    with db.begin() as txn:
+        txn.put(row_key_of(table, 1), row_value_of(table, Person(1, "other")))
+
+    assert table.build_index(db, "email", batch=10, jobs=jobs).rows == 20
+    assert in_client(db, list_jobs) == []
+    report = table.check(db)
+    assert (report.rows, report.entries, report.problems) == (40, 40, [])
+
+
+def test_a_migration_finishes_the_stored_pass_over_earlier_rows(strict_db):
+    db = strict_db
+    old, new = (Table("person", Person, key="id", version=version) for version in (1, 2))
+    old.put_many(db, PEOPLE)
+    with pytest.raises(InterruptedError):
+        new.migrate(db, batch=10, on_progress=stop_after(20))
+    start, _ = layout_of(new).ranges(None)[0]
+    add_parts(db, {1: (start, row_key_of(new, 20))})
+    with db.begin() as txn:
+        txn.put(row_key_of(old, 1), row_value_of(old, PEOPLE[1]))
+
+    progress = new.migrate(db, batch=10)
+    assert (progress.rows, progress.changed) == (20, 21)
+    assert in_client(db, list_jobs) == []
+    assert [new.get(db, row.id) for row in PEOPLE] == PEOPLE
