@@ -209,6 +209,7 @@ class Way:
             pending.assume_missing(write, keys)
         elif isinstance(pending.txn, SharedTransaction) and _are_only_new_ids(write, keys, pending):
             # The read would hold up a whole group. If an id is taken, the commit fails and the call runs alone.
+            pending.txn.assume_free(keys)
             pending.assume_missing(write, keys)
         else:
             await pending.fetch(write, keys)

@@ -115,6 +115,46 @@ async def test_new_ids_need_no_read_and_never_replace_a_row(sim, taken):
     assert await orders.select().all(db) == sorted(stored, key=lambda order: order.id)
 
 
+@pytest.mark.parametrize("is_taken", [False, True])
+@pytest.mark.parametrize("undo", ["error", "savepoint", "rollback"])
+@in_simulation
+async def test_an_undone_insert_with_a_new_id_hides_no_stored_row(sim, undo, is_taken):
+    db, orders = await sim.connect(), Table("order", Order, key="id", ids=Sequence("o"))
+    first = await orders.insert(db, Order(1))
+    await orders.put(db, Order(2, first.id + (1 if is_taken else 100)))
+
+    async def guests_with_a_new_order(txn):
+        await orders.insert(txn, Order(3))
+        return sorted(await orders.select().values("guest").all(txn))
+
+    async def preview(txn):
+        if undo == "savepoint":
+            with txn.savepoint() as savepoint:
+                guests = await guests_with_a_new_order(txn)
+                savepoint.rollback()
+            return guests
+        guests = await guests_with_a_new_order(txn)
+        if undo == "error":
+            raise Refused(guests)
+        await txn.rollback()
+        return guests
+
+    end = await among_others(sim, db, preview)
+    assert (end.args[0] if undo == "error" else end) == [1, 2, 3]
+    assert await orders.select().count(db) == 2
+
+
+@in_simulation
+async def test_an_error_without_an_assumed_id_needs_no_second_attempt(sim):
+    async def refuse(txn):
+        await txn.put(b"other", b"1")
+        raise Refused
+
+    counted = Counted(refuse)
+    assert isinstance(await among_others(sim, await sim.connect(), counted), Refused)
+    assert counted.attempts == 1
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("clients", [2, 8])
 @in_simulation

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from types import TracebackType
 from typing import Any, Final, TypeVar, cast
 
@@ -124,6 +124,7 @@ class SharedTransaction(AsyncTransaction):
         self._buffer = self._writes.buffer = lender._buffer
         self._writes.log, self._writes.retry = lender._writes.log, lender._writes.retry
         self._made_reads = lender._reads().shared_with(self._writes)
+        self._assumed_free: list[bytes] = []
         self._life.state = OPEN
         self._enter_block(runner_of(self._backend.rt))
         borrower.recall_inner(self)
@@ -167,6 +168,19 @@ class SharedTransaction(AsyncTransaction):
     def has_inner_writes(self) -> bool:
         """Tell whether a transaction inside the function has written something."""
         return self._writes.nest is not None and self._writes.nest.applied > 0
+
+    def assume_free(self, keys: Iterable[bytes]) -> None:
+        """Record that the function inserts these keys without a read, and leaves their check to the commit."""
+        self._assumed_free += keys
+
+    @property
+    def has_assumed_free_keys(self) -> bool:
+        """Whether the function's reads may have missed a stored row, because an unchecked insert was hiding it."""
+        return bool(self._assumed_free)
+
+    def has_undone_assumption(self) -> bool:
+        """Return True if the function has rolled back an insert of `assume_free`, so that no commit checks its key."""
+        return any(not self.is_open or not self._buffer.flags(key) & MUST_NOT_EXIST for key in self._assumed_free)
 
     async def commit(self) -> None:
         """Raise TransactionAborted, because the writes of the other functions are in the same transaction."""

@@ -235,6 +235,7 @@ class Call:
         self.member = Member(now, math.inf if deadline is None else deadline, limits.calls, context)
         self._result: Any = None
         self._error: Exception | None = None
+        self._has_unchecked_error = False
 
     def run_alone(self) -> Any:
         """Run the function like `db.run`."""
@@ -287,7 +288,11 @@ class Call:
         error = self._error
         self.member.has_failed = error is not None
         needs_retry = error is not None and (may_retry(error, None) or isinstance(error, TransactionTooLarge))
-        queue.finish(self.member, self._backend.rt.now(), stays=not needs_retry and not txn.wants_own_commit)
+        # A taken id hides a stored row from the function. The commit finds that out only if the insert is not undone.
+        self._has_unchecked_error = error is not None and txn.has_assumed_free_keys
+        has_unchecked_result = error is None and txn.has_undone_assumption()
+        must_leave = needs_retry or txn.wants_own_commit or has_unchecked_result
+        queue.finish(self.member, self._backend.rt.now(), stays=not must_leave)
 
     def _committed_result(self) -> Any:
         if self._error is not None:
@@ -313,6 +318,9 @@ class Call:
             assert member.group is not None
             cause = member.group.lost_commit or quote_error(ClientClosed("the client was closed"))
             raise containing(CommitUndetermined(f"the commit of this call's group may have happened: {cause}"), cause)
+        if signal is Signal.COMMITTED and self._has_unchecked_error:
+            # The call has waited for the commit, because it would otherwise conflict with its own group.
+            signal = Signal.RUN_ALONE
         if signal is Signal.COMMITTED or (signal is not None and self._backend.rt.now() < self._until):
             return signal
         raise self._timed_out(queue)
