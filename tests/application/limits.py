@@ -111,8 +111,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         _COUNT,
     )
     | {"MANY": (9,)},
-    "model.rows": {"_MAX_KEYS": _COUNT, "_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES}
-    | {"_WARY_S": (0,)},
+    "model.rows": {"_MAX_KEYS": _COUNT, "_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
     "model.queries.running.index_scan": {"_CACHED_BYTES": _BYTES},
     "model.schemas": {"WIDTH": (20, 40)},
     "model.storage": {"_FEW_ROWS": _COUNT, "_MANY_ROWS": (2, 3)},
@@ -121,7 +120,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
 }
 """The values that each limit may get."""
 
-_GATES = ("KEPT_BYTES", "FIRST_KEYS", "_WARY_S")
+_GATES = ("KEPT_BYTES", "FIRST_KEYS")
 """Whole mechanisms run only beyond these limits, so they are tiny more often."""
 
 FIXED: dict[str, dict[str, str]] = {

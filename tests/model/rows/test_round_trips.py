@@ -212,9 +212,7 @@ HOTEL_TRIPS = {
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_managed", [True, False], ids=["with migrations", "without"])
 @pytest.mark.parametrize("pause_s", [PAUSE_S, 0], ids=["after a pause", "busy"])
-def test_the_trips_of_related_tables_with_a_strict_client(is_managed, pause_s, monkeypatch):
-    monkeypatch.setattr("pytikv.model.rows.writes._WARY_S", 0)
-
+def test_the_trips_of_related_tables_with_a_strict_client(is_managed, pause_s):
     async def work(db, rt):
         calls = hotel_calls(db, await open_hotel(db, rt, is_managed=is_managed))
         # The first calls compare the declarations with the catalog.

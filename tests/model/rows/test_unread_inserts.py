@@ -1,17 +1,17 @@
-"""An insert that is given the client lets its commit find a taken key, and raises what it raises in a transaction."""
+"""An insert with the client may let its commit find a taken key, and raises what it raises in a transaction."""
 
 from __future__ import annotations
 
 import dataclasses
 import datetime
 import itertools
+import random
 
 import pytest
 
-from pytikv import TikvError
-from pytikv.model import Ref, RowExists, Table, UniqueViolation, columns
-from pytikv.model.rows import writes
-from tests.model.rows.hotel import Guest, Room, open_hotel
+from pytikv import AsyncTransactionClient, TikvError
+from pytikv.model import Ref, RowExists, Sequence, Table, UniqueViolation, columns
+from tests.model.rows.hotel import Guest, open_hotel
 from tests.support.round_trips import simulate, trips_of
 from tests.support.table_parts import index_range_of, row_key_of
 
@@ -25,7 +25,7 @@ class Team:
 
 @dataclasses.dataclass
 class Player:
-    id: int
+    id: int | None
     name: str
     age: int = 20
     team: int | None = None
@@ -42,8 +42,7 @@ def outcome_of(insert):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"groups": {"photo": ["photo"]}}, {"expires": "until"}], ids=str)
-def test_each_mix_of_faults_gives_the_same_error_and_rows(strict_db, options, monkeypatch):
-    monkeypatch.setattr(writes, "_WARY_S", 0)
+def test_each_mix_of_faults_gives_the_same_error_and_rows(strict_db, options):
     teams = Table("team", Team, key="id")
     rules = {"unique": ["name"], "index": ["team"], "refs": {"team": Ref(teams)}, **options}
     checks = {"age": columns(Player).age >= 0}
@@ -105,28 +104,88 @@ def test_a_stream_of_duplicates_does_not_starve_a_writer_of_the_row():
         await rt.gather(db.run(stay), insert_duplicates())
         return len(attempts)
 
-    assert simulate(work, strict=True) <= 2
+    assert simulate(work, strict=True) == 1
 
 
-@pytest.mark.long
-def test_inserts_read_first_only_for_a_while_after_a_duplicate(monkeypatch):
-    monkeypatch.setattr(writes, "_WARY_S", 0.5)
+@pytest.mark.long(after=4)
+@pytest.mark.parametrize("seed", range(24))
+def test_a_duplicate_never_fails_the_only_writer_of_the_row(seed):
+    rng = random.Random(seed)
+    options = rng.choice([{"index": ["age"]}, {"unique": ["name"]}, {"groups": {"photo": ["photo"]}}])
+    players = Table("player", Player, key="id", **options)
 
     async def work(db, rt):
-        rooms = (await open_hotel(db, rt)).rooms
-        with pytest.raises(RowExists):
-            await rooms.insert(db, Room(1))
-        return [await trips_of(rt, rooms.insert(db, Room(id)), after_s=0.3) for id in (50, 51)]
+        await players.put(db, Player(1, "stored"))
+        keys = [key async for key, _ in db.snapshot().scan()]
+        async with await AsyncTransactionClient._open(
+            rt, "tikv://server:2379", {"api_version": 2, "strict": True}
+        ) as other:
+            for visit in range(3):
+                await players.get(other, 1)
+                # The other client does not know the new regions until a store refuses one of its requests.
+                await db.split(rng.sample(keys, rng.randint(1, len(keys))))
+                txn = await db.begin()
+                await players.update(txn, 1, team=visit)
+                photo = rng.randbytes(rng.choice([0, 0, db._backend.prewrite_bytes]))
+                with pytest.raises(RowExists):
+                    await players.insert(other, Player(1, rng.choice(["stored", "new"]), photo=photo))
+                await rt.sleep(0.01)
+                await txn.commit()
+        return await players.select().allow_scan().all(db)
 
-    assert simulate(work, strict=True) == [3, 2]
+    assert simulate(work, strict=True) == [Player(1, "stored", team=2)]
+
+
+def test_an_insert_succeeds_after_a_split_that_its_client_does_not_know():
+    players = Table("player", Player, key="id", unique=["name"])
+
+    async def work(db, rt):
+        await players.insert(db, Player(1, "first"))
+        async with await AsyncTransactionClient._open(rt, "tikv://server:2379", {"api_version": 2}) as other:
+            await other.split([index_range_of(players, "name")[0], row_key_of(players, 0)])
+        await players.insert(db, Player(2, "second"))
+        return await players.by(db, name="second")
+
+    assert simulate(work, strict=True) == Player(2, "second")
+
+
+@pytest.mark.parametrize(
+    ("options", "is_split", "expected"),
+    [
+        ({}, True, {"generated id": 2, "given key": 2, "taken key": 4}),
+        ({"unique": ["name"]}, False, {"generated id": 2, "given key": 2, "taken key": 4}),
+        ({"unique": ["name"]}, True, {"generated id": 2, "given key": 3, "taken key": 2}),
+    ],
+    ids=["no index", "one region", "several regions"],
+)
+def test_an_insert_reads_first_only_with_a_given_key_and_several_requests(options, is_split, expected):
+    players = Table("player", Player, key="id", ids=Sequence("player"), **options)
+
+    async def insert_duplicate(db):
+        with pytest.raises(RowExists):
+            await players.insert(db, Player(1000, "again"))
+
+    async def work(db, rt):
+        await players.insert(db, Player(None, "first"))
+        if is_split:
+            await db.split([key async for key, _ in db.snapshot().scan()])
+        await players.insert(db, Player(None, "second"))
+        await players.insert(db, Player(1000, "stored"))
+        return {
+            "taken key": await trips_of(rt, insert_duplicate(db)),
+            "generated id": await trips_of(rt, players.insert(db, Player(None, "third"))),
+            "given key": await trips_of(rt, players.insert(db, Player(1001, "fourth"))),
+        }
+
+    assert simulate(work, strict=True) == expected
 
 
 @pytest.mark.long
-def test_an_expired_row_counts_as_a_duplicate():
+def test_an_insert_replaces_an_expired_row_after_a_read():
     players = Table("player", Player, key="id", expires="until")
 
     async def work(db, rt):
         await players.put(db, Player(1, "expired", until=PAST))
         return [await trips_of(rt, players.insert(db, Player(1, "expired", until=PAST))) for _ in range(3)]
 
-    assert simulate(work, strict=True) == [5, 3, 3]
+    assert simulate(work, strict=True) == [5, 5, 5]

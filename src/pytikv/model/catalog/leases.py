@@ -133,8 +133,6 @@ class Leases:
         """The unique indexes that were logged as not built."""
         self.linked: set[Hashable] = set()
         """The links and children for which writes were prepared."""
-        self.duplicate_at_s = -math.inf
-        """When an insert has last found its key or a unique value taken, as a value of `rt.now()`."""
         self.bindings: Any = None
         """The rows of a managed table for those who have no class; see `managed.binding`."""
         self.waits_for_others = True

@@ -7,7 +7,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.batches.record_batches import Item, Operation
-from pytikv.client.txn.for_tables.access import is_strict
+from pytikv.client.txn.for_tables.access import is_strict, require_one_request
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
 from pytikv.model.catalog.linking import managed_rank
@@ -120,14 +120,19 @@ class Writer(Generic[R]):
         return (await self.way.run(txn, self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))))[0].record
 
     async def put_unread(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
-        """Like `put_one`, but the row needs no read. The commit raises KeyExists if it has a taken key."""
+        """Like `put_one`, but may skip the read. The caller must commit with `commit_if_new`."""
         options = _UNREAD if must_be_new else Write.PLAIN
         write = self.request(INSERT if must_be_new else PUT, PROGRAM, (record,), options)
         try:
-            return (await self.way.run(txn, write))[0].record
+            (new,) = await self.way.run(txn, write)
         except (RowError, SchemaError):
             if not write.is_assumed_new:
                 raise
+        else:
+            if write.is_assumed_new and not new.has_new_id:
+                # The cached regions may be out of date.
+                require_one_request(txn)
+            return new.record
         # A taken key is reported before any other refusal.
         return await self.put_one(txn, record, must_be_new)
 

@@ -16,6 +16,7 @@ from typing import Any, Final, TypeVar
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
     backend_of,
+    fits_one_request,
     has_written,
     is_serializable,
     is_strict,
@@ -50,9 +51,6 @@ from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant, Pending, Steps, read_ahead_to_write, read_to_write
 
 R = TypeVar("R")
-
-_WARY_S: Final = 600.0
-"""After a duplicate, inserts with a given key read first for so long."""
 
 
 class Way:
@@ -204,7 +202,7 @@ class Way:
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
         """Read the old rows and all keys that the participants name, in one request. An update gets its new rows."""
         keys = _first_keys(pending.txn, write, steps)
-        if write.options.may_assume_new and _can_commit_check(write, keys) and self._is_likely_new(write, pending.txn):
+        if write.options.may_assume_new and await _may_skip_read(pending.txn, write, keys):
             write.is_assumed_new = True
             pending.assume_missing(write, keys)
         elif isinstance(pending.txn, SharedTransaction) and _are_only_new_ids(write, keys, pending):
@@ -214,9 +212,6 @@ class Way:
         else:
             await pending.fetch(write, keys)
             write.find_old_rows()
-            # An expired row counts too, since it would make the commit fail.
-            if write.kind == INSERT and any(value is not None for value in write.seen.values()):
-                self._bindings.leases(pending.txn).duplicate_at_s = backend_of(pending.txn).rt.now()
         replaces = write.kind in (PUT, INSERT)
         for examine in steps.examine:
             await examine(write, pending)
@@ -235,16 +230,6 @@ class Way:
             for row in write.rows:
                 assert row.old is not None
                 self._others.note(pending.txn, row.row_key, row.old.values[0])
-
-    def _is_likely_new(self, write: Write[R], txn: AsyncTransaction) -> bool:
-        """Tell whether an insert has a new id, or its table has had no duplicate for a while.
-
-        A refused commit in several regions leaves a rollback record on the stored row, with which the running
-        transactions that write this row conflict. A stream of duplicates would starve them.
-        """
-        if all(new.has_new_id for _, new in write.written()):
-            return True
-        return backend_of(txn).rt.now() - self._bindings.leases(txn).duplicate_at_s >= _WARY_S
 
     def _check_old_rows(self, checks: RecordChecks, write: Write[R], backend: TxnBackend) -> None:
         """Refuse to update a row that an unaccepted validator or hook would read with changed values.
@@ -292,12 +277,18 @@ def _first_keys(txn: AsyncTransaction, write: Write[Any], steps: Steps) -> list[
     return keys
 
 
-def _can_commit_check(write: Write[Any], keys: Iterable[bytes]) -> bool:
-    """Tell whether the insert of one row would make a request only to see that keys are free which it stores."""
+async def _may_skip_read(txn: AsyncTransaction, write: Write[Any], keys: Iterable[bytes]) -> bool:
+    """Return True if the insert of one row may leave it to the commit to check that `keys` are free.
+
+    A refused commit of several requests leaves rollback records, which conflict with the transactions that are writing
+    the stored row. A refused commit of one request leaves nothing, and a generated id is almost never taken.
+    """
     (row,) = write.rows
     if row.new is None or write.has_old_rows_at_hand or write.keys_ahead():
         return False
-    return all(map(row.new.puts.__contains__, keys))
+    if not all(map(row.new.puts.__contains__, keys)):
+        return False
+    return row.new.has_new_id or await fits_one_request(txn, row.new.puts)
 
 
 def _are_only_new_ids(write: Write[Any], keys: Iterable[bytes], pending: Pending) -> bool:

@@ -39,7 +39,15 @@ from pytikv.client.txn.state.conditions import OWN_STORE, Condition
 from pytikv.client.txn.state.lifecycle import OPEN, Lifecycle
 from pytikv.client.txn.state.sharing.tracker import READS, Intent, TableCall, count_call, table_call
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import CommitUndetermined, KeyExists, KeyLocked, Outcome, TikvError, WriteConflict
+from pytikv.errors import (
+    CommitUndetermined,
+    KeyExists,
+    KeyLocked,
+    Outcome,
+    TikvError,
+    TransactionAborted,
+    WriteConflict,
+)
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.caller import CallerRuntime
 from pytikv.types import MAX_TIMESTAMP, Timestamp
@@ -421,9 +429,26 @@ async def write_in_order(txn: AsyncTransaction, writes: Mapping[bytes, bytes | N
         txn._writes.write_at_once(writes, new)
 
 
-async def commit_if_new(txn: AsyncTransaction) -> bool:
-    """Commit an attempt now if it has left keys for the commit to check. Return False if one is taken or in use.
+async def fits_one_request(txn: AsyncTransaction, pairs: Mapping[bytes, bytes]) -> bool:
+    """Return True if a commit of only these pairs would be one request, according to the cached regions."""
+    if len(pairs) == 1:
+        return True
+    backend = txn._backend
+    keys = list(map(backend.codec.encode_key, pairs))
+    if sum(map(len, keys)) + sum(map(len, pairs.values())) >= backend.prewrite_bytes:
+        return False
+    return len(await backend.group(keys, None, backend.call())) == 1
 
+
+def require_one_request(txn: AsyncTransaction) -> None:
+    """Let the commit raise TransactionAborted, before it locks a key, if it turns out to need several requests."""
+    txn._writes.needs_one_request = True
+
+
+async def commit_if_new(txn: AsyncTransaction) -> bool:
+    """Commit an attempt now if it has left keys for the commit to check.
+
+    Return False if a key is taken or in use, or if the commit was aborted, as by `require_one_request`.
     After False, the caller must read the keys. A read finds a taken key at once, whereas a second commit would wait for
     the key's lock or for its turn.
     """
@@ -433,7 +458,7 @@ async def commit_if_new(txn: AsyncTransaction) -> bool:
     set_replaceable_keys(txn, inserted)
     try:
         await txn.commit()
-    except (KeyExists, KeyLocked, WriteConflict) as error:
+    except (KeyExists, KeyLocked, TransactionAborted, WriteConflict) as error:
         if error.outcome is not Outcome.NOT_APPLIED:
             raise
         return False

@@ -67,6 +67,7 @@ class TransactionWrites:
         "held",
         "locks",
         "log",
+        "needs_one_request",
         "nest",
         "pipeline",
         "retry",
@@ -90,6 +91,8 @@ class TransactionWrites:
         self.retry: Retry | None = None
         self.nest: Nest | None = None
         """Set if the transaction has begun inside the block of another one, or another one inside its block."""
+        self.needs_one_request = False
+        """Whether the commit must be aborted instead of being divided into several prewrites."""
 
     # --- without a request: only if there are neither `locks` nor a `pipeline` ----------------------------------------
 

@@ -67,6 +67,7 @@ class Writes(Protocol):
     pipeline: Pipeline | None
     savepoints: Savepoints | None
     log: ReadLog | None
+    needs_one_request: bool
 
     @property
     def retry(self) -> object:
@@ -221,6 +222,7 @@ class Ending:
                 terms.assertion_level = ASSERTION_LEVELS["strict"]
         if locks is None:
             plan.can_avoid = writes.can_avoid
+            plan.needs_one_request = writes.needs_one_request
             return Committer(backend, options, terms, plan, self.begun_s, check)
         terms.for_update_ts = locks.for_update_ts
         broken = _broken_assertion(buffer, self.own_id)

@@ -227,14 +227,16 @@ class CommitPlan:
     `keys`: those that get a lock, which must be committed. `size`: bytes of all keys and values. `can_avoid` tells
     by a user key whether the commit should fail at a pessimistic lock there, because its retry will not need the key.
     `anchors`: the wire keys that are checked only for locks and newer records, and may exist.
+    `needs_one_request`: the commit is aborted instead of being divided, so that a refusal leaves no rollback record.
     """
 
-    __slots__ = ("anchors", "can_avoid", "has_shared_locks", "keys", "mutations", "size")
+    __slots__ = ("anchors", "can_avoid", "has_shared_locks", "keys", "mutations", "needs_one_request", "size")
 
     def __init__(self, mutations: Sequence[Mutation]) -> None:
         self.mutations = mutations
         self.can_avoid: Callable[[bytes], bool] | None = None
         self.anchors: Collection[bytes] = ()
+        self.needs_one_request = False
         self.has_shared_locks = False
         keys, total = [], 0
         for key, _, size, intent in mutations:

@@ -143,6 +143,10 @@ class Prewrite:
             for batch in (items,) if self.plan.size < most else batches(items, write_size, most):
                 parts.append((region, _Part(batch, txn_size, part.is_again, part.was_lost)))  # noqa: PERF401 (quicker)
         if len(parts) > 1 and not self.is_divided:
+            # After a lost response the transaction may be committed, and only the prewrites can find that out.
+            if self.plan.needs_one_request and not part.was_lost:
+                self.is_refused = True
+                raise TransactionAborted("the keys of the commit no longer fit into one request: retry the transaction")
             self.terms.is_one_pc = False
             self.is_divided = True
             if self.on_divided is not None:
