@@ -71,6 +71,7 @@ def test_a_request_that_may_be_repeated_follows_at_once_and_any_other_in_the_nex
         if rpc.kind is rpcs.Kind.SWAP or (rpc.kind is rpcs.Kind.PUT and not repeats):
             assert result.outcome.name == "UNDETERMINED"
             assert set(stores.asked) == {1}
+            assert took_s < 1.5 or rpc is rpcs.RAW_COPROCESSOR
             result, took_s = await scene.attempt(call())
         assert not isinstance(result, Exception)
         assert took_s < 1.5, stores.asked
@@ -95,9 +96,10 @@ def test_calls_that_end_before_rpc_timeout_follow_too(play, rpc, cancel_after_s)
 
 
 @pytest.mark.parametrize("is_pd_down", [False, True])
-def test_a_slow_scan_is_not_repeated_while_its_store_leads(play, is_pd_down):
+@pytest.mark.parametrize("rpc", [rpcs.RAW_SCAN, rpcs.RAW_COMPARE_AND_SWAP], ids=name_of)
+def test_a_slow_request_is_waited_for_while_its_store_leads(play, rpc, is_pd_down):
     async def script(scene):
-        stores, call = await sender_of(scene, rpcs.RAW_SCAN, timeout=10)
+        stores, call = await sender_of(scene, rpc, timeout=10)
         stores.slow_s, scene.fleet.pd_refuses = 9, is_pd_down
         scene.fleet.split(b"c")
         await call()

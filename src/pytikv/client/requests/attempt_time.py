@@ -6,7 +6,8 @@ Most requests first get `rpc_timeout`, so that a call soon leaves a frozen store
   request earlier if the region gets another leader, and keepalive pings do so if the store is frozen.
 * A request to a store that was already late in this call, because the store may need longer however often the request
   is repeated. The sender ends the request earlier if the store falls silent, or the region gets another leader.
-* A compare-and-swap, because it is never repeated.
+* A compare-and-swap, because it is never repeated. The sender ends it earlier, as UNDETERMINED, if it has waited for
+  `rpc_timeout` and the region has another leader.
 
 Source: client-go gives scans 60 s (internal/client/client.go, ReadTimeoutMedium) and relies on keepalive too.
 """

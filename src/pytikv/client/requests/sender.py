@@ -21,13 +21,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.current import current_context
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.connections.middleware import AnyChannel, AnyPool
-from pytikv.client.connections.rpcs import KV_TXN_HEART_BEAT, RAW_COPROCESSOR, Kind, Rpc
+from pytikv.client.connections.rpcs import KV_TXN_HEART_BEAT, RAW_COMPARE_AND_SWAP, RAW_COPROCESSOR, Kind, Rpc
 from pytikv.client.connections.side_channels import SideChannel
 from pytikv.client.connections.slots import Owner
 from pytikv.client.regions.cache import CachedRegion, Route
@@ -50,6 +50,8 @@ from pytikv.wire.batch_commands import Tell
 from pytikv.wire.errors import RpcError, Status
 
 __all__ = ["Call", "RegionStale", "RequestSender"]
+
+T = TypeVar("T")
 
 _LOOK_EVERY_S: Final = 0.1
 _MOVED: Final = "no response, and PD names another leader"
@@ -231,7 +233,12 @@ class RequestSender(FailureHandler):
                 else:
                     # TiKV forwards this RPC only within BatchCommands. A forwarder would run the unary call itself.
                     channel = await self._pool.channel(store.address if rpc is RAW_COPROCESSOR else way, deadline)
-                    answer = await _unary(channel, request, data, deadline)
+                    attempt = _unary(channel, request, data, deadline)
+                    if rpc is RAW_COMPARE_AND_SWAP:
+                        # Only the request itself is cut short: a swap that is still connecting may go to a new leader.
+                        answer = await self._while_leading(request, route, attempt)
+                    else:
+                        answer = await attempt
             except (RpcError, ConnectionFailed) as error:
                 request.waited_s = self._rt.now() - now
                 return to_keep(error)
@@ -249,15 +256,21 @@ class RequestSender(FailureHandler):
 
     async def _ask_patiently(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         """Ask the leader, and wait beyond `rpc_timeout` unless PD names another leader or the way has failed."""
+        try:
+            return await self._while_leading(request, route, self._ask_now(request, route, read_as, is_dedicated))
+        except RpcError as error:
+            return to_keep(error)
+
+    async def _while_leading(self, request: Request, route: Route, attempt: Coroutine[Any, Any, T]) -> T:
+        """Await an attempt at the leader. If `Patience` ends it, raise the RpcError of a lost response."""
         patience = Patience(self, request.region, route, self._rt.now())
-        attempt = self._ask_now(request, route, read_as, is_dedicated)
         try:
             return await self._rt.with_deadline(attempt, patience.until, patience.extend)
         except TimeoutError as error:
             pass_interrupt()
             if isinstance(error, TikvError):
                 raise
-            return patience.error()
+        raise patience.error()
 
     async def _ask_again(self, request: Request, route: Route, read_as: ReadAs, is_dedicated: bool) -> RpcResult:
         """Ask a store that was late before, and wait for as long as it is alive and leads the region."""
