@@ -16,9 +16,9 @@ from pytikv.k8s import (
     PDGroup,
     TidbCluster,
     TiKVGroup,
-    kubeconfig,
 )
 from pytikv.k8s.plan import image_tag, store_config
+from pytikv.k8s.yaml_documents import load_document
 from tests.support.kube.api_server import ApiServer
 from tests.support.kube.fake_kubelet import add_service
 from tests.support.kube.flaky_front import FlakyFront
@@ -177,9 +177,9 @@ def test_overrides_lose_no_setting_that_the_options_need(k8s: OperatorClient, ge
 def test_a_file_of_overrides_has_one_document(tmp_path: Path, text: str, count: int) -> None:
     (path := tmp_path / "overrides.yaml").write_text(text)
     with pytest.raises(ConfigError, match=f"one document, but it has {count}"):
-        kubeconfig.load_document(path)
+        load_document(path)
     path.write_text("---\nspec: {}\n---\n")
-    assert kubeconfig.load_document(path) == {"spec": {}}
+    assert load_document(path) == {"spec": {}}
 
 
 @pytest.mark.parametrize(

@@ -6,19 +6,19 @@ Operator v1 also accepts configurations as objects, but drops the settings that 
 from __future__ import annotations
 
 import copy
-import tomllib
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.k8s.fields import config_text
+from pytikv.settings.documents import parse_toml
 
 _OWNERS: Final = ("spec.pd", "spec.tikv", "spec.tidb", "spec.template.spec")
 
 
 def read_config(config: str | Mapping[str, Any] | None, what: str) -> dict[str, Any]:
     """Return a configuration as a new object. Raises InvalidArgument with a message that begins with `what`."""
-    return tomllib.loads(config_text(config or "", what))
+    return parse_toml(config_text(config or "", what))
 
 
 def setting(values: Any, path: str) -> Any:
@@ -40,7 +40,7 @@ def write_configs(raw: Mapping[str, Any], current: Mapping[str, Any] | None = No
         config = owner["config"]
         if current is not None:
             before = setting(current, f"{path}.config") or {}
-            config = merged(tomllib.loads(before) if isinstance(before, str) else before, config)
+            config = merged(read_config(before, f"{path}.config") if isinstance(before, str) else before, config)
         owner["config"] = config_text(config, f"{path}.config")
     return made
 

@@ -7,11 +7,11 @@ checks. Setting None removes the field.
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Mapping, MutableMapping
 from typing import Any, Generic, Self, TypeVar, get_origin, overload
 
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.settings.documents import LimitExceeded, parse_toml
 from pytikv.settings.kinds import relatives
 from pytikv.settings.toml_text import to_toml
 
@@ -156,7 +156,7 @@ class Config(_Attribute[dict[str, Any]]):
 
     def _read(self, view: View) -> dict[str, Any]:
         found = view.raw.get(self.name) or {}
-        return tomllib.loads(found) if isinstance(found, str) else found
+        return _parsed(found, f"{type(view).__name__}.{self.name}") if isinstance(found, str) else found
 
     def __set__(self, view: View, value: str | Mapping[str, Any] | None) -> None:
         self._put(view, None if value is None else config_text(value, f"{type(view).__name__}.{self.name}"))
@@ -166,11 +166,17 @@ def config_text(value: str | Mapping[str, Any], what: str) -> str:
     """Return a configuration as TOML text. Raises InvalidArgument with a message that begins with `what`."""
     if not isinstance(value, str):
         return to_toml(value, what)
-    try:
-        tomllib.loads(value)
-    except tomllib.TOMLDecodeError as error:
-        raise InvalidArgument(f"{what} is not valid TOML: {error}") from None
+    _parsed(value, what)
     return value
+
+
+def _parsed(text: str, what: str) -> dict[str, Any]:
+    try:
+        return parse_toml(text)
+    except LimitExceeded as error:
+        raise InvalidArgument(f"{what} {error}") from None
+    except ValueError as error:
+        raise InvalidArgument(f"{what} is not valid TOML: {error}") from None
 
 
 def _raw(view: View, name: str, kind: type[View], value: object) -> Any:

@@ -8,21 +8,20 @@ files that do not exist are skipped.
 from __future__ import annotations
 
 import base64
-import contextlib
 import json
 import logging
 import os
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import quote, urlsplit
 
 import msgspec
-import yaml  # type: ignore[import-untyped]  # it has no annotations
 
 from pytikv.codec.address import is_loopback_host
 from pytikv.errors import ConfigError
+from pytikv.k8s.yaml_documents import load_first_document
 from pytikv.settings.kinds import relatives
 
 logger: Final = logging.getLogger("pytikv")
@@ -319,24 +318,10 @@ class Kubeconfig(msgspec.Struct, rename="kebab"):
     current_context: str | None = None
 
 
-class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # yaml has no annotations
-    """Reads dates and `!!binary` as text, because kubectl converts the file to JSON."""
-
-
-def _binary_text(loader: Any, node: Any) -> str:
-    return str(loader.construct_yaml_binary(node), errors="replace")
-
-
-_Loader.add_constructor("tag:yaml.org,2002:timestamp", _Loader.construct_yaml_str)
-_Loader.add_constructor("tag:yaml.org,2002:binary", _binary_text)
-
-
 def load(path: Path) -> Kubeconfig:
     """Return the content of a file, with absolute paths. Raises ConfigError."""
     try:
-        file = msgspec.convert(_without_empty(_load(path, _first_document) or {}), Kubeconfig)
-    except RecursionError as error:
-        raise ConfigError(f"{path} is not YAML: {_problem(error)}") from None
+        file = msgspec.convert(_without_empty(load_first_document(path) or {}), Kubeconfig)
     except msgspec.ValidationError as error:
         raise ConfigError(f"{path} is not a kubeconfig: {error}") from None
     folder = path.absolute().parent
@@ -347,44 +332,6 @@ def load(path: Path) -> Kubeconfig:
         if user.exec is not None and os.sep in user.exec.command:
             user.exec = msgspec.structs.replace(user.exec, command=str(folder / user.exec.command))
     return file
-
-
-def load_document(path: Path) -> Any:
-    """Return the only document of any YAML or JSON file. Raises ConfigError."""
-    documents = _load(path, lambda found: [one for one in found if one is not None])
-    if len(documents) != 1:
-        raise ConfigError(f"{path} must have one document, but it has {len(documents)}")
-    return documents[0]
-
-
-def _first_document(documents: Iterator[Any]) -> Any:
-    """Return what kubectl reads of a kubeconfig."""
-    return next(documents, None)
-
-
-def _load(path: Path, choose: Callable[[Iterator[Any]], Any]) -> Any:
-    try:
-        return _parse(path.read_bytes(), choose)
-    except OSError as error:
-        raise ConfigError(f"cannot read {path}: {error.strerror}") from None
-    except (yaml.YAMLError, RecursionError) as error:
-        raise ConfigError(f"{path} is not YAML: {_problem(error)}") from None
-
-
-def _parse(data: bytes, choose: Callable[[Iterator[Any]], Any]) -> Any:
-    # JSON comes first, because it may be indented with tabs, which YAML forbids.
-    with contextlib.suppress(ValueError):
-        return choose(iter([json.loads(data)]))
-    documents: Any = yaml.load_all(data, _Loader)
-    with contextlib.closing(documents):
-        return choose(documents)
-
-
-def _problem(error: Exception) -> str:
-    """Describe a syntax error without quoting the file, which contains credentials."""
-    mark = getattr(error, "problem_mark", None)
-    problem = getattr(error, "problem", None) or str(error).splitlines()[0]
-    return problem if mark is None else f"{problem} in line {mark.line + 1}"
 
 
 def _without_empty(value: Any) -> Any:

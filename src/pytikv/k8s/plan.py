@@ -13,6 +13,7 @@ from pytikv.k8s.checks import check_quantity
 from pytikv.k8s.configs import configs_as_objects, merged, read_config, setting, write_configs
 from pytikv.k8s.fields import config_text
 from pytikv.k8s.resource import Resource
+from pytikv.settings.documents import LimitExceeded, check_limits
 
 DEFAULT_VERSION: Final = "v8.5.7"
 _VERSION: Final = re.compile(r"v?(\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?)\Z", re.ASCII)
@@ -49,7 +50,10 @@ def checked_overrides(overrides: object) -> dict[str, Any]:
     if not isinstance(overrides, Mapping):
         raise InvalidArgument(f"overrides must be a mapping, not {type(overrides).__name__}")
     try:
+        check_limits(overrides)
         copied: dict[str, Any] = json.loads(json.dumps(overrides, allow_nan=False, default=_as_dict))
+    except LimitExceeded as error:
+        raise InvalidArgument(f"overrides {error}") from None
     except (TypeError, ValueError) as error:
         raise InvalidArgument(f"overrides must be JSON: {error}") from None
     return copied

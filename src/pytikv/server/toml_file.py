@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import logging
 import re
-import tomllib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from pathlib import Path
 from typing import Any, Final
 
 from pytikv.errors import ConfigError
 from pytikv.rt.tls import TLS
 from pytikv.settings import kinds
+from pytikv.settings.document_files import read_text
+from pytikv.settings.documents import LimitExceeded, parse_toml
 from pytikv.settings.kinds import fail, relatives
 from pytikv.settings.toml_lines import key_lines
 
@@ -49,9 +49,11 @@ def read_toml(path: str, known: Collection[str]) -> dict[str, Any]:
 def load_toml(path: str) -> tuple[str, dict[str, Any]]:
     """Return the text of a TOML file, and its contents. Raises ConfigError and OSError."""
     try:
-        text = Path(path).read_text(encoding="utf-8-sig")
-        return text, tomllib.loads(text)
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        text = read_text(path)
+        return text, parse_toml(text)
+    except LimitExceeded as error:
+        raise ConfigError(f"{path} {error}") from None
+    except ValueError as error:
         raise ConfigError(f"{path} is not valid TOML: {error}") from None
 
 

@@ -151,16 +151,17 @@ def from_environment(schema: Schema, environment: Mapping[str, str]) -> Place:
 
 def from_file(schema: Schema, path: Any) -> Place:
     """Read a TOML file. Raises ConfigError with the line number."""
-    import pathlib
-    import tomllib
-
+    from pytikv.settings.document_files import read_text
+    from pytikv.settings.documents import LimitExceeded, parse_toml
     from pytikv.settings.toml_lines import key_lines
 
     if not isinstance(path, (str, os.PathLike)):
         raise fail("config", "the path of a TOML file", path)
     shown = os.fspath(path)
     try:
-        text = pathlib.Path(path).read_text(encoding="utf-8-sig")
+        text = read_text(path)
+    except LimitExceeded as error:
+        raise ConfigError(f"the configuration file {shown!r} {error}") from None
     except OSError as error:
         raise ConfigError(f"cannot read the configuration file {shown!r}: {error.strerror}") from error
     except UnicodeDecodeError as error:
@@ -169,8 +170,10 @@ def from_file(schema: Schema, path: Any) -> Place:
         # The path is invalid.
         raise ConfigError(f"cannot read the configuration file {shown!r}: {error}") from error
     try:
-        table = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
+        table = parse_toml(text)
+    except LimitExceeded as error:
+        raise ConfigError(f"the configuration file {shown!r} {error}") from None
+    except ValueError as error:
         reason = str(error).replace("(at end of document)", f"(at the end, line {text.count(chr(10)) + 1})")
         raise ConfigError(f"the configuration file {shown!r} is not valid TOML: {reason}") from error
     lines = key_lines(text)

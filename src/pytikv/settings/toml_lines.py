@@ -1,7 +1,7 @@
 """Finds the line of each key in a TOML file, because `tomllib` returns no positions.
 
-Lines are joined until `tomllib` accepts them. Then they are one statement (a header, or a key with its value), and the
-parsed result has its keys. So no second TOML parser is needed.
+The text is split into statements (a header, or a key with its value), and `tomllib` parses each of them. The result has
+the keys of that statement, so no second TOML parser is needed.
 
 The whole text must be valid TOML. Keys inside an inline table get the first line of the statement. Tables in arrays
 (`[[x]]`) get the line of their first occurrence.
@@ -9,9 +9,12 @@ The whole text must be valid TOML. Keys inside an inline table get the first lin
 
 from __future__ import annotations
 
+import itertools
 import tomllib
 from collections.abc import Iterator, Mapping
 from typing import Any
+
+from pytikv.settings.documents import toml_marks
 
 Path = tuple[str, ...]
 
@@ -37,16 +40,15 @@ def key_lines(text: str) -> dict[Path, int]:
 
 
 def _statements(text: str) -> Iterator[tuple[int, str, dict[str, Any]]]:
-    begin, gathered = 1, ""
-    for number, line in enumerate(text.split("\n"), start=1):
-        gathered += line + "\n"
-        try:
-            values = tomllib.loads(gathered)
-        except tomllib.TOMLDecodeError:
-            continue
-        if values:
-            yield begin, gathered.lstrip(), values
-        begin, gathered = number + 1, ""
+    """Yield each statement with its first line and its parsed content."""
+    ends = [end for mark, end, depth in toml_marks(text) if mark == "\n" and depth == 0]
+    line = 1
+    for start, end in itertools.pairwise([0, *ends, len(text)]):
+        statement = text[start:end].lstrip()
+        # Comments are not worth a call of the parser.
+        if statement and not statement.startswith("#"):
+            yield line, statement, tomllib.loads(statement)
+        line += text.count("\n", start, end)
 
 
 def _paths(values: Mapping[str, Any]) -> Iterator[Path]:

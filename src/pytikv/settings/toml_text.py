@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
+from pytikv.settings.documents import LimitExceeded, check_limits
 
 _BARE: Final = re.compile(r"[A-Za-z0-9_-]+\Z")
 
@@ -22,6 +23,10 @@ def to_toml(values: Mapping[str, Any], what: str = "the configuration") -> str:
     [log]
     level = "info"
     """
+    try:
+        check_limits(values)
+    except LimitExceeded as error:
+        raise InvalidArgument(f"{what} {error}") from None
     return "\n".join(_table(values, (), what)).lstrip("\n") + "\n" if values else ""
 
 

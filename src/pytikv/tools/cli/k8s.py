@@ -165,11 +165,13 @@ def create(
     flags: Flags = Flags(),
 ) -> None:
     """Create a cluster of PD and TiKV."""
+    from pytikv.server.toml_file import load_toml
+
     given = {option: value for option, value in vars(spec).items() if value is not None}
-    given |= {option: given[option].read_text() for option in ("pd_config", "tikv_config") if option in given}
+    given |= {option: load_toml(str(given[option]))[0] for option in ("pd_config", "tikv_config") if option in given}
 
     def create_cluster(client: OperatorClient) -> ClusterState:
-        from pytikv.k8s.kubeconfig import load_document
+        from pytikv.k8s.yaml_documents import load_document
 
         if spec.overrides is not None:
             given["overrides"] = load_document(spec.overrides)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import functools
 import os
 import sys
-import tomllib
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 
 import typer
 
+from pytikv.settings.document_files import read_text
+from pytikv.settings.documents import LimitExceeded, parse_toml
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 
@@ -45,8 +46,10 @@ def setting(name: str) -> Setting | None:
     if path is None:
         return None
     try:
-        settings = tomllib.loads(path.read_text("utf-8-sig")).get("tool", {}).get("pytikv", {})
+        settings = parse_toml(read_text(path)).get("tool", {}).get("pytikv", {})
         value = settings.get(name)
+    except LimitExceeded as error:
+        raise Failure(f"{path} {error}", code=USAGE) from None
     except (ValueError, AttributeError) as error:
         raise Failure(f"{path} cannot be read: {error}", code=USAGE) from None
     for key in sorted(settings.keys() - _KEYS):
