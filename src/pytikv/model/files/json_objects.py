@@ -1,11 +1,13 @@
 """Create records from the JSON objects of a file.
 
 An object that matches the class is decoded directly. If names differ in case, or values are written in another form
-(`"yes"`, `"5"`, MongoDB's `{"$date": ...}`), its members are converted one by one, like cells of CSV.
+(`"yes"`, `"5"`), its members are converted one by one, like cells of CSV. MongoDB's wrappers are removed before that;
+see `extended_json`.
 """
 
 from __future__ import annotations
 
+import contextlib
 import decimal
 import functools
 import json
@@ -17,6 +19,7 @@ from pytikv._support.dates import datetime
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.files.columns import EXTRAS
+from pytikv.model.files.extended_json import WRAPPER_START, ExtendedJson
 from pytikv.model.files.notations import Form, orders_of
 from pytikv.model.files.spellings import Spellings, dataclass_aliases, without_aliases
 from pytikv.model.files.text_rows import AS_JSON, TextRows, has_decimals
@@ -73,6 +76,8 @@ class ObjectReader(Generic[R]):
         self._known = frozenset((*records.fields, *self._aliases))
         self._release = texts.release
         self._join = msgspec.json.Encoder().encode
+        self._raw = msgspec.Raw
+        self._extended = ExtendedJson(records, takes_any_member=texts.takes_any_member)
         self._dates = [name for name, field in records.fields.items() if has_dates(field)]
         classes = {one for field in records.fields.values() for one in field.classes or ()}
         is_model = records.kind == "pydantic"
@@ -115,6 +120,16 @@ class ObjectReader(Generic[R]):
         if (respelled := self._respelled(names)) != names:
             names, members = respelled, dict(zip(respelled, members.values(), strict=True))
             text = self._join(members).decode()
+        if WRAPPER_START in text and (unwrapped := self._extended.unwrapped(members, self.fields_of(names))):
+            if self._extended.may_read_wrappers:
+                with contextlib.suppress(RowError):
+                    return self._decoded(text, names, members)
+            members = members | {name: self._raw(plain) for name, plain in unwrapped.items()}
+            text = self._join(members).decode()
+        return self._decoded(text, names, members)
+
+    def _decoded(self, text: str, names: tuple[str, ...], members: Mapping[str, Any]) -> R:
+        """Return the record of an object whose `names` are those that the class reads. Raises RowError."""
         if self._follows_rows:
             self._note_given(names, members)
         if names not in self._plain and not self._look(names):
