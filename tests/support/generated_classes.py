@@ -56,6 +56,8 @@ def one_of(*values):
 
 
 TEXTS = st.text(max_size=5) | one_of("", "NULL", r"\N", "5", "[1]", "null", "NaN", " a, b ", 'a"\r\n', "20260325")
+WORDS = one_of("field", "höhe", "цена", "価格", "ύψος", "سعر", "𠮷田")
+"""The stems of field names, with one to four bytes for a character in UTF-8."""
 BYTES = st.binary(max_size=5) | one_of(b"", b"abcd", b"\x35\x42\xcb")  # the last is NULL in base64
 INTEGERS = st.integers(-(2**63), 2**63 - 1)
 ZONES = one_of(None, datetime.UTC, datetime.timezone(datetime.timedelta(hours=5, minutes=45)))
@@ -175,7 +177,10 @@ def records(draw, depth, within=None):
     kind = draw(st.sampled_from(kinds))
     # pydantic validates the dataclasses within a model, so they can only have types that both libraries know.
     inner_depth = 0 if (kind, within) == ("dataclass", "pydantic") else depth
-    fields = {f"field_{at}": draw(types(kind, inner_depth)) for at in range(draw(st.integers(1, 3)))}
+    names = [f"{draw(WORDS)}_{at}" for at in range(draw(st.integers(1, 3)))]
+    if within is None:
+        names[0] = "field_0"  # tests refer to it
+    fields = {name: draw(types(kind, inner_depth)) for name in names}
     make = {"dataclass": _dataclass, "struct": _struct, "pydantic": _model}[kind]
     made = make(draw, f"Record{next(_numbers)}", fields, within)
     note(f"{made.hint.__name__}: {kind} of { {name: one.hint for name, one in fields.items()} }")

@@ -18,6 +18,7 @@ from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.managed.structs import hint_of, struct_of
 from pytikv.model.managed.translation import Members, older_names
 from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.records.decoders import new_decoder
 from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.schemas.fields import Field
 from pytikv.model.schemas.fit import fit
@@ -62,7 +63,7 @@ class Constraints:
         self._has_older_names = bool(older_names(schema.record))
         self._slow: list[Field] = []
         """The fields that msgspec cannot check."""
-        self._check_quickly = self._body.library.Decoder(self._exact_struct()).decode
+        self._check_quickly = new_decoder(self._body.library, self._exact_struct())
 
     def _exact_struct(self) -> type:
         members: list[Any] = []

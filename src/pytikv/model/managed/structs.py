@@ -74,8 +74,6 @@ def _typed_dict(record: Record, refine: Refine) -> Any:
     hints = {}
     for field in record.fields.values():
         mark = forms.Required if field.is_required else forms.NotRequired
-        # msgspec does not find a key that is not ASCII until Python has cached its UTF-8 form, which this does.
-        msgspec.json.encode(field.stored_name)
         hints[field.stored_name] = mark[hint_of(field.type, refine)]
     return forms.TypedDict(record.name, hints)
 

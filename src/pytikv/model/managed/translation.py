@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from pytikv._support.properties import cached_property
+from pytikv.model.records.decoders import new_decoder
 from pytikv.model.records.renames import resolved, with_old_names
 from pytikv.model.schemas.fields import Field, Record, definitions_in
 from pytikv.model.schemas.fit import FieldFit, RecordFit
@@ -445,13 +446,13 @@ class Renaming(NamedTuple):
 
     def decoder(self) -> Callable[[bytes], object]:
         """Return a function that only decodes a body, and raises ValidationError if it does not fit."""
-        decode: Callable[[bytes], object] = self.library.Decoder(self.hints().source).decode
+        decode: Callable[[bytes], object] = new_decoder(self.library, self.hints().source)
         return decode
 
     def function(self, otherwise: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
         """Return the function that renames a body, and leaves one that does not fit the structs to `otherwise`."""
         source, target = self.hints()
-        decode, encode = self.library.Decoder(source).decode, self.library.Encoder().encode
+        decode, encode = new_decoder(self.library, source), self.library.Encoder().encode
         astuple, count, is_flat = msgspec.structs.astuple, len(self.names), not self.inner
 
         def rename(body: bytes) -> Any:

@@ -35,8 +35,10 @@ def loosely(stored: Any, hint: Any) -> Any:
     # Tables of protobuf messages work without msgspec.
     import msgspec
 
+    from pytikv.model.records.decoders import convert
+
     with contextlib.suppress(TypeError, ValueError, msgspec.ValidationError):
-        return msgspec.convert(stored, hint, str_keys=True)
+        return convert(stored, hint, str_keys=True)
     # This raises ValueError for a union, in which the class of the value is unknown.
     (arm,) = [one for one in arms(hint) if one is not type(None)]
     cls, inner = class_of(arm), typing.get_args(arm)

@@ -26,6 +26,7 @@ import msgspec
 from pytikv._support.dates import datetime, unfrozen
 from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import is_root_model
+from pytikv.model.records.decoders import convert, new_decoder
 from pytikv.model.records.hints import (
     arms,
     class_of,
@@ -117,7 +118,7 @@ class Plain:
     def decoder(self, hint: Any, *, strict: bool = True, is_stored: bool = False) -> Callable[[Any], Any]:
         """Return a function that decodes values of a type. Raises TypeError if msgspec does not support the type."""
         hook = functools.partial(self._from_plain, is_stored=is_stored)
-        decode: Callable[[Any], Any] = self.library.Decoder(hint, dec_hook=hook, strict=strict).decode
+        decode = new_decoder(self.library, hint, dec_hook=hook, strict=strict)
         if self._has_validators and _has_pydantic_dataclass(hint):
             return lambda body: with_validated(decode(body))
         return decode
@@ -141,7 +142,7 @@ class Plain:
 
     def convert(self, found: Any, hint: Any, *, strict: bool = True) -> Any:
         """Convert a value that is decoded, or partly so, to a type."""
-        value = msgspec.convert(found, hint, dec_hook=self._from_plain, strict=strict)
+        value = convert(found, hint, dec_hook=self._from_plain, strict=strict)
         if self._has_validators:
             return with_validated(value)
         return value

@@ -406,7 +406,9 @@ def _typed(rows: _Rows, name: str, plain: Any, read: Any) -> Any:
     """Return a stored value with the type of its field, without running code of the class."""
     import msgspec
 
+    from pytikv.model.records.decoders import convert
+
     for hint in (rows.records.fields[name].hint, type(read)):
         with contextlib.suppress(TypeError, ValueError, msgspec.ValidationError):
-            return msgspec.convert(plain, hint)
+            return convert(plain, hint)
     return plain

@@ -30,7 +30,7 @@ SCALARS: dict[Any, Any] = {
     datetime.timedelta: lambda n: datetime.timedelta(seconds=n),
 }
 KINDS = ("dataclass", "struct", "camel struct", "pydantic", "pydantic dataclass")
-NAMES = [f"{word}_x" for word in "abcdefg"]
+NAMES = [f"{word}_x" for word in ("a", "b", "höhe", "d", "цена", "f", "価格")]
 """Few, so that fields get the names of dropped and renamed ones."""
 
 
@@ -79,7 +79,9 @@ class Release:
                 checks[f"check{one.number}"] = column != one.sample(999)
             elif one.rule:
                 where = column != one.sample(999) if one.rule == "partial" else None
-                indexes.append(Index(column, where=where))
+                # The name of an index must be ASCII.
+                name = None if repr(column).isascii() else f"index{one.number}"
+                indexes.append(Index(column, where=where, name=name))
         self.table = Table(cls=cls, key="id", index=indexes, checks=checks, **options)
 
     def _columns(self, members: list[Member], outer: Any) -> Iterator[tuple[Member, Any]]:
