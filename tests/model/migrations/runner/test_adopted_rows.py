@@ -3,6 +3,7 @@
 import dataclasses
 import datetime
 
+import pydantic
 import pytest
 
 from pytikv.model import SchemaError, Table
@@ -41,14 +42,51 @@ def test_a_new_required_field_is_refused_and_the_advice_works(folder, db):
 
 
 @pytest.mark.parametrize("key", [0, 2, 4])
-def test_one_row_outside_its_type_is_refused_until_it_is_corrected(folder, db, key):
+def test_one_row_outside_its_type_fails_finish_until_it_is_corrected(folder, db, key, caplog):
     fill(db)
     users().update(db, key, credit=-1)
-    with pytest.raises(SchemaError, match=f"cannot adopt.*the key {key} does not fit"):
-        folder.write(1, POSITIVE, BACKFILL, CODE).apply(db, batch=2)
+    folder.write(1, POSITIVE, BACKFILL, CODE).apply(db, batch=2)
+    assert "some rows of table 'user' break a check or a type" in caplog.text
+    with pytest.raises(SchemaError, match=f"the key {key} does not fit"):
+        folder.finish(db, batch=2)
     users().update(db, key, credit=key)
     folder.deploy(db)
     assert column(db) == [1, 2, 3, 4, 5]
+
+
+class Repairing(pydantic.BaseModel):
+    id: int
+    nick: str
+
+    @pydantic.field_validator("nick", mode="before")
+    @classmethod
+    def repair(cls, value):
+        return value or ""
+
+
+def test_a_row_that_only_a_validator_repairs_may_be_rewritten_until_finish(folder, db):
+    old = Table("user", pydantic.create_model("Repairing", id=(int, ...), nick=(str | None, ...)), key="id")
+    old.put(db, old.cls(id=1, nick=None))
+    new = Table("user", Repairing, key="id")
+    folder.make([new], "initial")
+    folder.apply(db)
+    assert new.get(db, 1).nick == ""
+    with pytest.raises(SchemaError, match="the key 1 does not fit"):
+        folder.finish(db)
+    new.put(db, new.get(db, 1))
+    folder.finish(db)
+    assert (folder.states(db), column(db, "nick")) == (["finished"], [""])
+
+
+@pytest.mark.parametrize("name", ["Home", "Renamed"])
+def test_a_new_required_field_of_a_nested_record_is_refused(folder, db, name):
+    home = dataclasses.make_dataclass("Home", [("city", str)])
+    old = with_fields(("homes", list[home]))
+    old.put(db, old.cls(1, "a", homes=[home("Oslo")]))
+    wider = dataclasses.make_dataclass(name, [("city", str), ("email", str)])
+    folder.make([with_fields(("homes", list[wider]))], "initial")
+    with pytest.raises(SchemaError, match=r"cannot adopt.*email.* is required"):
+        folder.apply(db)
 
 
 def test_a_row_that_breaks_a_check_may_be_corrected_until_finish(folder, db, caplog):

@@ -94,7 +94,6 @@ SAMPLES_0_4 = {
     FACTS_0_4 / "lineage": lambda: [table(name=str, nick=str, bio=str, points=int)],
     FACTS_0_4 / "unstored": lambda: [table(released_classes.Lowered)],
     JOBS_0_4 / "build": lambda: [released_items.items(index=["shelf"])],
-    JOBS_0_4 / "new_version": lambda: [released_items.items(version=1)],
     JOBS_0_4 / "reference": released_items.with_reference,
 }
 
@@ -104,6 +103,18 @@ SAMPLES_0_4 = {
 def test_the_facts_and_unfinished_jobs_of_0_4(folder, tmp_path, path):
     with opened(path.with_suffix(".json"), tmp_path) as db:
         adopt(folder, db, SAMPLES_0_4[path]())
+
+
+@pytest.mark.long(after=1)
+def test_an_unfinished_migrate_of_0_4_is_finished_first(folder, tmp_path):
+    items = released_items.items(version=1)
+    with opened(JOBS_0_4 / "new_version.json", tmp_path) as db:
+        path = folder.make([items], "initial")
+        with pytest.raises(SchemaError, match="the migrate to version 1 is unfinished"):
+            folder.apply(db)
+        path.unlink()
+        items.migrate(db)
+        adopt(folder, db, [items])
 
 
 def test_text_keys_that_another_program_has_written(folder, db):

@@ -26,7 +26,8 @@ from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
-from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
+from pytikv.model.migrations.runner.conversions import PendingConversions
+from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults, described_fields
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
 from pytikv.model.migrations.runner.scans import Scan, shared_rows
 from pytikv.model.migrations.runner.tasks import Kind, Task
@@ -34,9 +35,8 @@ from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Run
 from pytikv.model.migrations.steps.fields import AlterField, DropField, SetMissing
 from pytikv.model.migrations.steps.tables import CreateTable
-from pytikv.model.records.framing import Framing
 from pytikv.model.rows.expiry import is_expired
-from pytikv.model.schemas.fields import Field
+from pytikv.model.schemas.fields import Field, Record, definitions_in
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
 from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.storage.stored_rows import StoredRow
@@ -82,7 +82,12 @@ async def check_adoption(
     """Raise SchemaError unless a step can take over the stored table of its name. `is_last`: no file follows."""
     schema = step.schema
     past = await read_past(await db.snapshot(), schema)
-    reason = "; ".join(_differences(schema, past)) or await _faults_of_rows(db, schema, past, repair, pace)
+    refusal = f"{step.migration} cannot adopt table {schema.name!r}, which is unchanged"
+    reason = "; ".join(_differences(schema, past))
+    # These rows get their own error, because the advice to rewrite them would lose the conversion.
+    if not reason and (unconverted := await _unconverted_rows(db, schema, past, pace)):
+        raise SchemaError(f"{refusal}: {unconverted}")
+    reason = reason or await _faults_of_rows(db, schema, past, repair, pace)
     reason = reason or await _CodedIndexes(db, shared_rows(schema), pace, None).difference(past.row)
     if not reason:
         _warn_of_new_fields(schema, past.description)
@@ -93,7 +98,15 @@ async def check_adoption(
     )
     if not is_last:
         advice += ". If this is a test store that a later release has written before any `apply`, use a new store"
-    raise SchemaError(f"{step.migration} cannot adopt table {schema.name!r}, which is unchanged: {reason}. {advice}")
+    raise SchemaError(f"{refusal}: {reason}. {advice}")
+
+
+async def _unconverted_rows(db: AsyncTransactionClient, schema: StoredSchema, past: Past, pace: Pace) -> str:
+    """Describe the rows that await a conversion, or return an empty string."""
+    test = functools.partial(PendingConversions, schema, past.row, past.description)
+    if not test().are_expected:
+        return ""
+    return await Scan(db, schema, test, pace, None).faults_in([prefix_range(schema.place.rows_head)])
 
 
 def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> None:
@@ -123,9 +136,10 @@ async def _faults_of_rows(
 
     # A table whose rows all fit is read only once.
     reason = await faults("rules")
-    if not reason or (repair is None and not schema.checks):
+    least = _least_demand(schema, past.description, repair)
+    if not reason or (least == "types" and not schema.checks):
         return reason
-    if reason := await faults(_least_demand(repair)):
+    if reason := await faults(least):
         return reason
     logger.warning(
         "some rows of table %r break a check or a type of the file that adopts it. From apply on, all writes must keep "
@@ -135,11 +149,33 @@ async def _faults_of_rows(
     return ""
 
 
-def _least_demand(repair: MigrationStep | None) -> Demand:
-    if repair is None:
-        # A row may be older than a check that the running release already has, and all releases can read it.
-        return "types"
-    return "readable" if isinstance(repair, Backfill) else "nothing"
+def _least_demand(schema: StoredSchema, described: Description | None, repair: MigrationStep | None) -> Demand:
+    if repair is not None:
+        return "readable" if isinstance(repair, Backfill) else "nothing"
+    if described is not None and _knows_required_fields(described, schema):
+        # The running release can write such rows, and its validators may repair the older ones that it reads.
+        return "nothing"
+    # A row may be older than a check that the running release already has, and all releases can read it.
+    return "types"
+
+
+def _knows_required_fields(described: Description, schema: StoredSchema) -> bool:
+    """Return True if a description has each field that a schema requires, at any depth."""
+    known: dict[str, set[str]] = {}
+    for (name, stored_name), _ in described_fields(described):
+        known.setdefault(name, set()).add(stored_name)
+    records = [(schema.record, known.pop(TOP, set()))]
+    # A nested class may have been renamed, so that only the names of its fields are left to compare.
+    in_any_record = set[str]().union(*known.values())
+    for field in schema.fields.values():
+        nested = map(Record.of, definitions_in(field.type).values())
+        records += [(record, known.get(record.name, in_any_record)) for record in nested]
+    return all(
+        not names.isdisjoint(field.stored_names)
+        for record, names in records
+        for field in record.fields.values()
+        if field.is_required
+    )
 
 
 # --- the catalog row and the description ------------------------------------------------------------------------------
@@ -231,8 +267,7 @@ class EarlierRows:
         self._now = now
         self._knows_key = bool(row.rows)
         self._known = names_in(schema.record).union(schema.tag, (one.stored_name for one in schema.dropped))
-        upgrades = [*row.stored_memory.get("upgrades", ()), *(described.upgrades if described else ())]
-        self._last_upgraded = max(upgrades, default=-1)
+        self._check_converted = PendingConversions(schema, row, described)
         self._defaults = EarlierDefaults(schema, row, described)
         self._nested: list[Field] = []
         # Only a description tells whether nested records may have members that are no fields.
@@ -241,11 +276,8 @@ class EarlierRows:
 
     def __call__(self, row: StoredRow) -> None:
         """Raise RowError for a row that fails."""
-        codec = self._rows.codec
-        # The codec of a managed table hides the stored version.
-        if Framing.version_of(codec, row.values[0]) <= self._last_upgraded:
-            raise RowError("it needs an upgrade function: first run pytikv table apply with the release that has it")
-        members = plain_fields(codec, self._rows.records, row.values)
+        self._check_converted(row)
+        members = plain_fields(self._rows.codec, self._rows.records, row.values)
         for name in self._unknown(members):
             raise RowError(
                 f"it stores the field {name!r}, which the file leaves out. Declare it, or first delete its values with "

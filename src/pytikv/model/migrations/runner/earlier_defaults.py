@@ -27,7 +27,7 @@ class EarlierDefaults:
         # A class that was never applied may have added a field.
         forms = filter(None, (one.get("description") for one in row.stored_facts.get("classes", ())))
         unapplied = [decode(json.dumps(form).encode(), schema.place).description for form in forms]
-        self._earlier = dict(pair for one in filter(None, [*unapplied, described]) for pair in _fields_of(one))
+        self._earlier = dict(pair for one in filter(None, [*unapplied, described]) for pair in described_fields(one))
         self._nested_remedies: dict[str, str] = {}
         fields = schema.fields.values()
         self._remedies = [(field, remedy) for field in fields if (remedy := self._remedy(TOP, field))]
@@ -75,7 +75,7 @@ class EarlierDefaults:
                 raise RowError(f"it lacks the field {'.'.join(path)!r}, so {remedy}")
 
 
-def _fields_of(description: Description) -> Iterator[tuple[tuple[str, str], FieldDescription]]:
+def described_fields(description: Description) -> Iterator[tuple[tuple[str, str], FieldDescription]]:
     """Yield the fields at any depth, each after the name of its record and its stored name."""
     yield from (((TOP, field.stored_name), field) for field in description.fields.values())
     for name, definition in description.definitions.items():

@@ -1,0 +1,86 @@
+"""Find the rows of a table without migrations that still await an upgrade function or `migrate(convert=)`. No I/O.
+
+A managed table ignores the versions of its rows, so after an adoption nothing would convert these rows any more.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pytikv.model.catalog.row import BUILDING, READY, CatalogRow, marked_version
+from pytikv.model.description.value import Description
+from pytikv.model.errors import RowError
+from pytikv.model.migrations.runner.scans import shared_rows
+from pytikv.model.records.framing import Framing
+from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.storage.stored_rows import StoredRow
+
+_POSITION: Final = "migrate "
+"""The start of the name under which the catalog row has the position of a `migrate`. The version follows."""
+
+_APPLY_UPGRADE: Final = "First run pytikv table apply with the release that has this function"
+_CONTINUE_MIGRATE: Final = (
+    'First call table.migrate(db.with_options(strict=False, isolation="serializable"), convert=...) with the class of '
+    "that version and the same convert. If it had no convert, call table.migrate(db)"
+)
+_PUT_CONVERTED: Final = "The table has migrations by now, so convert each such row yourself, and store it with put"
+
+
+class PendingConversions:
+    """A `RowTest`: a row has had all conversions that the catalog row or the description records.
+
+    The catalog does not record whether a `migrate` had `convert`, so each unfinished one counts as a conversion.
+    """
+
+    def __init__(self, schema: StoredSchema, row: CatalogRow, described: Description | None) -> None:
+        self._version = schema.version
+        self._codec = shared_rows(schema).codec
+        self._is_adopted = bool(row.schema)
+        self._complete = max((marked_version(name) for name, state in row.indexes.items() if state == READY), default=0)
+        self._upgraded = _upgraded_version(row, described)
+        self._migrated = 0 if schema.place.is_text else _migrated_version(row)
+        self._position: bytes | None = None
+        if self._is_adopted:
+            # Only `put` is left to correct a row. It stores the version of the schema, and it moves no position.
+            self._upgraded = min(self._upgraded, schema.version)
+            self._migrated = min(self._migrated, schema.version)
+        elif schema.place.is_text and schema.version:
+            # Rows with text keys store no version. Only the position tells which of them were converted.
+            self._position = row.work.get(f"{_POSITION}{schema.version}")
+
+    @property
+    def are_expected(self) -> bool:
+        """Whether the catalog row leaves open that a row awaits a conversion."""
+        return self._position is not None or max(self._upgraded, self._migrated) > self._complete
+
+    def __call__(self, row: StoredRow) -> None:
+        """Raise RowError for a row that awaits a conversion."""
+        # The codec of a managed table hides the stored version.
+        version = Framing.version_of(self._codec, row.values[0])
+        if version < self._upgraded:
+            raise self._error(f"it needs an upgrade function to reach version {self._upgraded}", _APPLY_UPGRADE)
+        if version < self._migrated:
+            raise self._error(f"the migrate to version {self._migrated} is unfinished", _CONTINUE_MIGRATE)
+        if self._position is not None and row.row_key > self._position:
+            raise self._error(f"the migrate to version {self._version} is unfinished", _CONTINUE_MIGRATE)
+
+    def _error(self, reason: str, advice: str) -> RowError:
+        return RowError(f"{reason}. {_PUT_CONVERTED if self._is_adopted else advice}")
+
+
+def _upgraded_version(row: CatalogRow, described: Description | None) -> int:
+    """Return the highest version to which a release has upgraded the rows that it read, or 0."""
+    sources = [*row.stored_memory.get("upgrades", ()), *(described.upgrades if described else ())]
+    # A release that only reads leaves no other trace than these two.
+    targets = [*map(int, row.noted), *row.upgraded.values()]
+    return max([source + 1 for source in sources] + targets, default=0)
+
+
+def _migrated_version(row: CatalogRow) -> int:
+    """Return the highest version to which a `migrate` has begun, and may not have brought all rows, or 0."""
+    # A write of an older release withdraws a mark, whether its `migrate` had finished or was interrupted. Once the
+    # table is adopted, such a mark is harmless: the adoption has found no conversion behind it.
+    marks = [name for name, state in row.indexes.items() if state == BUILDING or (state != READY and not row.schema)]
+    # pytikv 0.1.0 has no marks.
+    positions = [int(name.removeprefix(_POSITION)) for name in row.work if name.startswith(_POSITION)]
+    return max([*map(marked_version, marks), *positions], default=0)
