@@ -1,9 +1,7 @@
 """What travels to the processes of an executor, and how often."""
 
-import collections
 import dataclasses
 import logging
-import pickle
 import random
 from concurrent.futures import Future
 
@@ -11,8 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.calls.current import current_context, current_deadline
-from pytikv.jobs import crews, turns, worker
-from pytikv.jobs.parts import JobPart
+from pytikv.jobs import crews, worker
 from tests.jobs.counting import Increment, counters, fill, process_pool, run
 from tests.support.executors import Elsewhere
 
@@ -108,47 +105,25 @@ def test_real_processes_get_the_context_and_few_parcels(served, monkeypatch):
     assert sum(is_whole) < len(is_whole) / 3
 
 
-def test_a_worker_with_another_version_is_reported_once(served, monkeypatch, caplog):
-    executor = Elsewhere(before=lambda _: monkeypatch.setattr(worker, "__version__", "9.9"))
+def test_a_worker_with_another_patch_version_is_reported_once(served, monkeypatch, caplog):
+    monkeypatch.setattr(worker, "__version__", "9.9.0")
+    executor = Elsewhere(before=lambda _: monkeypatch.setattr(worker, "__version__", "9.9.1"))
     with caplog.at_level(logging.WARNING, "pytikv"):
         run(served, executor=executor)
-    assert caplog.text.count(f"a worker has pytikv 9.9, but the caller has {pytikv.__version__}") == 1
+    assert caplog.text.count("a worker has pytikv 9.9.1, but the caller has 9.9.0") == 1
     assert counters(served) == [1] * 60
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("old", [0, 1])
-def test_a_worker_that_needs_the_parcel_with_each_turn_gets_it(served, monkeypatch, caplog, old):
-    class Mixed(Processes):
-        def run(self, function, parcel, *args):
-            future = super().run(function, parcel, *args)
-            if self.at != old or isinstance(future.result(), worker.Ended):
-                return future
-            # This is what version 0.5 makes of the first task, and of an empty parcel.
-            as_before = Future()
-            if function is worker.try_parcel:
-                as_before.set_result(None)
-            else:
-                as_before.set_exception(pytikv.InvalidArgument("a worker cannot load the job"))
-            return as_before
-
-    with caplog.at_level(logging.WARNING, "pytikv"):
-        run(served, executor=Mixed(monkeypatch, 2), turn_s=0)
-    assert caplog.text.count("a worker has pytikv 0.5 or older") == 1
-    assert counters(served) == [1] * 60
+def test_a_worker_with_another_minor_version_is_refused_before_it_writes(served, monkeypatch):
+    monkeypatch.setattr(worker, "__version__", "9.9.0")
+    executor = Elsewhere(before=lambda _: monkeypatch.setattr(worker, "__version__", "9.10.0"))
+    with pytest.raises(pytikv.InvalidArgument, match=r"a worker has pytikv 9\.10\.0, but the caller has 9\.9\.0"):
+        run(served, executor=executor)
+    assert counters(served) == [0] * 60
 
 
-def test_a_worker_whose_orders_have_fewer_fields_can_unpickle_one(monkeypatch):
-    """Dask ends the process of a worker that cannot unpickle a task."""
-    order = turns.Order(JobPart(0), None, None, None, 1.0, warned=frozenset("a"))
-    pickled = pickle.dumps(order)
-    assert (type(pickle.loads(pickled)), pickle.loads(pickled)) == (turns.Order, order)
-    monkeypatch.setattr(turns, "Order", collections.namedtuple("Order", order._fields[:-1]))
-    assert pickle.loads(pickled).seconds == 1.0
-
-
-def test_a_worker_that_cannot_compare_releases_is_refused_with_the_advice_to_upgrade(served, monkeypatch):
+def test_a_worker_that_lacks_a_class_of_the_job_is_refused_with_the_advice_to_upgrade(served, monkeypatch):
     parcel = worker.pack(Elsewhere(), [served], len)
-    monkeypatch.delattr(worker, "_Constants")  # as in 0.5.0
+    monkeypatch.delattr(worker, "CallerRelease")
     with pytest.raises(pytikv.InvalidArgument, match="the same version of pytikv"):
         worker.try_parcel(parcel)

@@ -9,7 +9,7 @@ import pytest
 import pytikv
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.import_log import IMPORT_LOG
-from pytikv.jobs.worker import Release
+from pytikv.jobs.worker import CallerRelease
 from tests.jobs.orders import Order, orders
 
 CALLS_X = "\ndef change(row): return X()"
@@ -83,7 +83,7 @@ def test_state_gives_a_warning_without_its_value(imported, case, used, unknown):
             function(None)
         return function
 
-    of_caller = Release([start("caller")])
+    of_caller = CallerRelease([start("caller")])
     start("worker")
     text = str(of_caller.warnings())
     assert text.count("its own value of job_cell.") == 1
@@ -94,7 +94,7 @@ def test_state_gives_a_warning_without_its_value(imported, case, used, unknown):
 @pytest.mark.parametrize("case", CONSTANTS)
 def test_other_code_or_another_constant_is_refused(imported, case, unknown):
     source = CONSTANTS[case] + CALLS_X
-    of_caller = Release([imported(source.replace("$", "1"), "caller" in unknown)])
+    of_caller = CallerRelease([imported(source.replace("$", "1"), "caller" in unknown)])
     imported(source.replace("$", "1"), "worker" in unknown)
     assert of_caller.require_same() == []
     imported(source.replace("$", "22"), "worker" in unknown)
@@ -108,7 +108,7 @@ def test_a_module_that_only_the_worker_has_imported_gives_a_warning(imported):
 
     imported(CALLS_X, False)
     del sys.modules["job_cell"]
-    of_caller = Release([change])
+    of_caller = CallerRelease([change])
     imported(CALLS_X, True)
     assert "another version of module job_cell" in of_caller.warnings()[0]
 

@@ -16,7 +16,7 @@ import pytest
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.import_log import IMPORT_LOG, ImportLog
 from pytikv.jobs.source_modules import ModuleSource
-from pytikv.jobs.worker import Release
+from pytikv.jobs.worker import CallerRelease
 from pytikv.model import Index
 from tests.jobs.order_jobs import backfill, filled, place, raise_by_files, served
 from tests.jobs.orders import ROWS, orders
@@ -100,7 +100,7 @@ def refused(module="job_"):
 @pytest.mark.parametrize("case", CHANGES | COMPARED_BY_SOURCE)
 def test_a_change_of_what_a_job_uses_refuses_the_worker(release, case):
     source = (CHANGES | COMPARED_BY_SOURCE)[case]
-    of_caller = Release([release(source, "1")])
+    of_caller = CallerRelease([release(source, "1")])
     release(source, "1")
     assert of_caller.require_same() == []
     release(source, "22")
@@ -111,7 +111,7 @@ def test_a_change_of_what_a_job_uses_refuses_the_worker(release, case):
 @pytest.mark.long(after=3)
 @pytest.mark.parametrize("case", CHANGES)
 def test_a_change_of_anything_else_does_not(release, case):
-    of_caller = Release([release("OTHER = 1\ndef unused(): return 1\n" + CHANGES[case], "1")])
+    of_caller = CallerRelease([release("OTHER = 1\ndef unused(): return 1\n" + CHANGES[case], "1")])
     release("OTHER = 2\n\n\ndef unused(): return 2\n" + CHANGES[case], "1")
     assert of_caller.require_same() == []
     assert of_caller.edited_modules() == ["job_code"]
@@ -127,7 +127,7 @@ def test_equal_files_do_not_hide_a_constant_that_was_imported_earlier(release, t
             del IMPORT_LOG._imported["job_code"]
         return function
 
-    of_caller = Release([start("caller")])
+    of_caller = CallerRelease([start("caller")])
     start("worker")
     with pytest.raises(InvalidArgument, match=r"job_code\.X differs"):
         of_caller.require_same()
@@ -138,13 +138,13 @@ def test_a_caller_that_does_not_know_its_source_only_warns_of_a_value_without_a_
     function = release(source, "1")
     # So it is after an entrypoint has changed the owner of the files, and in a zip archive.
     del IMPORT_LOG._imported["job_code"]
-    of_caller = Release([function])
+    of_caller = CallerRelease([function])
     release(source, "1")
     assert "may have another version of module job_code" in of_caller.warnings()[-1]
 
 
 def test_a_reload_does_not_hide_the_constant_that_another_module_has_copied(release, tmp_path):
-    of_caller = Release([release(CHANGES["imported constant"], "1")])
+    of_caller = CallerRelease([release(CHANGES["imported constant"], "1")])
     release(CHANGES["imported constant"], "22")
     (tmp_path / "job_rates.py").write_text("BY = 1\ndef by(): return 1")
     importlib.reload(sys.modules["job_rates"])
@@ -155,8 +155,8 @@ def test_a_reload_does_not_hide_the_constant_that_another_module_has_copied(rele
 
 
 def test_a_function_that_is_sent_by_value_needs_only_the_modules_that_it_imports(release):
-    of_caller = Release([release(CHANGES["function"], "1")], by_value=["job_code"])
-    importing = Release([release(CHANGES["inner import"], "1")], by_value=["job_code"])
+    of_caller = CallerRelease([release(CHANGES["function"], "1")], by_value=["job_code"])
+    importing = CallerRelease([release(CHANGES["inner import"], "1")], by_value=["job_code"])
     release(CHANGES["function"], "22")
     assert of_caller.require_same() == []
     with refused("job_rates"):
@@ -165,7 +165,7 @@ def test_a_function_that_is_sent_by_value_needs_only_the_modules_that_it_imports
 
 def test_a_job_that_reaches_too_much_is_compared_by_source(release, monkeypatch):
     monkeypatch.setattr("pytikv.introspection.used_globals.MAX_OBJECTS", 1)
-    of_caller = Release([release(CHANGES["other module"], "1")])
+    of_caller = CallerRelease([release(CHANGES["other module"], "1")])
     assert of_caller.require_same() == []
     release(CHANGES["other module"], "22")
     with pytest.raises(InvalidArgument, match="cannot be compared"):
@@ -174,7 +174,7 @@ def test_a_job_that_reaches_too_much_is_compared_by_source(release, monkeypatch)
 
 def test_an_edit_of_a_module_that_no_digest_shows_gives_a_warning(release):
     source = "import job_rates\nclass X: by: 'job_rates.Rate'" + USES_X
-    of_caller = Release([release(source, "1")])
+    of_caller = CallerRelease([release(source, "1")])
     assert of_caller.warnings() == []
     release(source, "22")
     assert "another version of module job_rates" in of_caller.warnings()[0]
@@ -183,7 +183,7 @@ def test_an_edit_of_a_module_that_no_digest_shows_gives_a_warning(release):
 def test_modules_beyond_the_limit_are_compared_without_parsing(release, monkeypatch):
     monkeypatch.setattr("pytikv.introspection.module_versions.MAX_PARSED_BYTES", 0)
     monkeypatch.delattr("pytikv.introspection.module_versions._parse")
-    of_caller = Release([release(COMPARED_BY_SOURCE["hidden state"], "1")])
+    of_caller = CallerRelease([release(COMPARED_BY_SOURCE["hidden state"], "1")])
     assert of_caller.require_same() == []
     release(COMPARED_BY_SOURCE["hidden state"], "22")
     with refused():
@@ -193,7 +193,7 @@ def test_modules_beyond_the_limit_are_compared_without_parsing(release, monkeypa
 def test_the_comparison_does_not_evaluate_a_lazy_object(release):
     source = "class Lazy:\n  def __getstate__(self): self.rows = @\nX = Lazy()" + USES_X
     function = release(source, "1")
-    of_caller = Release([function])
+    of_caller = CallerRelease([function])
     assert of_caller.require_same() == []
     assert vars(function(None)) == {}
     release(source, "22")
@@ -272,7 +272,7 @@ def test_an_installed_program_is_compared_too(release, tmp_path, monkeypatch, ca
     folder = tmp_path / "site-packages"
     folder.mkdir()
     monkeypatch.syspath_prepend(folder)
-    of_caller = Release([release(CHANGES[case], "1", folder)])
+    of_caller = CallerRelease([release(CHANGES[case], "1", folder)])
     assert of_caller.require_same() == []
     release(CHANGES[case], "22", folder)
     if is_preloaded:
@@ -297,7 +297,7 @@ def test_a_value_of_a_migration_file_gets_advice_that_a_backfill_can_follow(tmp_
     source = ModuleSource(str(tmp_path / "0002.py"), b"import os\nX = os.environ['TENANT']" + USES_X.encode())
     monkeypatch.setitem(sys.modules, source.name, None)
     monkeypatch.setenv("TENANT", "first")
-    of_caller = Release([source.load(again=True).change])
+    of_caller = CallerRelease([source.load(again=True).change])
     monkeypatch.setenv("TENANT", "second")
     source.load(again=True)
     [text] = of_caller.warnings()
@@ -308,7 +308,7 @@ def test_a_session_without_a_file_may_have_a_cache_but_no_other_constant(monkeyp
     session = types.ModuleType("job_session")
     monkeypatch.setitem(sys.modules, "job_session", session)
     exec("BY, CACHE = 1, {}\ndef change(row): return BY, CACHE", vars(session))
-    of_caller = Release([session.change])
+    of_caller = CallerRelease([session.change])
     session.CACHE[1] = 1
     assert of_caller.require_same() == ["job_session.CACHE"]
     session.BY = 2

@@ -21,17 +21,15 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import BrokenExecutor, Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from typing import Any, Final, Protocol, TypeVar
 
-from pytikv._version import __version__
 from pytikv.calls.current import current_context, current_deadline
 from pytikv.calls.outcome import count_writes
 from pytikv.client.handover import blocking_client
-from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError
+from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.jobs import detached, fence, worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import JobPart
 from pytikv.jobs.turns import Ended, Order, Turn, Work
-from pytikv.jobs.worker import OTHER_PYTIKV, UNKNOWN_VERSION
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
@@ -265,25 +263,16 @@ class _ProcessPool(_Pool):
         self._context = current_context()
         self._lacking: set[str] = set()
         self._due_at: dict[str, float] = {}
-        self._has_old_workers = False
 
     async def try_parcel(self) -> None:
         """Raise InvalidArgument if a worker cannot load the work function, or cannot connect."""
-        if not await self.result(lambda: self._executor.submit(worker.try_parcel, self._parcel), 0):
-            self._note_old_worker()
+        await self.result(lambda: self._executor.submit(worker.try_parcel, self._parcel), 0)
 
     async def _take_turn(self, order: Order) -> Ended | None:
-        if self._has_old_workers:
-            return await self._send(self._parcel, order)
         if self._lacking:
             self._due_at[self._lacking.pop()] = self._rt.now() + _DELIVERY_S
             return await self._send(self._parcel, order)
-        try:
-            return await self._send(worker.emptied(self._parcel), order)
-        except InvalidArgument:
-            # Only an old worker tries to unpack an empty parcel.
-            self._note_old_worker()
-            return None
+        return await self._send(worker.emptied(self._parcel), order)
 
     async def _send(self, parcel: worker.Parcel, order: Order) -> Ended | None:
         sealed, sent_at = worker.Sealed(order, self._context), self._rt.now()
@@ -296,10 +285,6 @@ class _ProcessPool(_Pool):
         else:
             self._lacking.add(ended.process)
         return None
-
-    def _note_old_worker(self) -> None:
-        self._has_old_workers = True
-        self._warn_of([OTHER_PYTIKV.format(UNKNOWN_VERSION, __version__)])
 
 
 def shares_memory(executor: Executor | None) -> bool:

@@ -27,10 +27,6 @@ class Order(NamedTuple):
     warned: frozenset[str] = frozenset()
     """The warnings of workers that the caller has logged."""
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        # A worker whose `Order` has fewer fields must still unpickle this one, or its process may end.
-        return tuple.__new__, (Order, tuple(self))
-
 
 class Ended(NamedTuple):
     """How a turn has ended. `worker` tells the workers of an executor apart."""

@@ -62,9 +62,6 @@ _PROCESS: Final = uuid.uuid4().hex
 class Sealed(Generic[T]):
     """An argument of a task. Its repr does not show the content, and an executor does not look inside."""
 
-    # A caller of version 0.5 sends none.
-    context: CallContext | None = None
-
     def __init__(self, content: T, context: CallContext | None = None) -> None:
         self.content = content
         self.context = context
@@ -76,8 +73,8 @@ class Sealed(Generic[T]):
 
 
 Parcel = Sealed[tuple[str, bytes, bytes, list[ModuleSource]]]
-"""A unique name for one call of a job, a pickle of its clients' addresses, one of its work function and `Release`, and
-the modules that the second pickle needs."""
+"""A unique name for one call of a job, a pickle of its clients' addresses, one of its work function and
+`CallerRelease`, and the modules that the second pickle needs."""
 
 
 class Missing(NamedTuple):
@@ -133,14 +130,14 @@ def _dumps(pickler: Any, value: object) -> bytes:
     return file.getvalue()
 
 
-def _release_of(executor: Executor, work: object) -> Release:
+def _release_of(executor: Executor, work: object) -> CallerRelease:
     pickler = _pickler(executor)
     by_value = []
     if pickler is not pickle.Pickler:
         by_value = ["__main__", *sys.modules["cloudpickle"].list_registry_pickle_by_value()]
     pickled: dict[int, object] = {}
     _dumps(type("Noting", (pickler,), {"persistent_id": lambda _, value: pickled.update({id(value): value})}), work)
-    return Release(list(pickled.values()), by_value)
+    return CallerRelease(list(pickled.values()), by_value)
 
 
 def _loads(pickled: bytes, sources: Sequence[ModuleSource] = ()) -> Any:
@@ -272,18 +269,14 @@ def release(parcel: Parcel) -> None:
     _shelf().release(parcel.content[0])
 
 
-def try_parcel(parcel: Parcel) -> bool:
-    """The first task of a job. It raises if the worker cannot load the work function, or cannot connect.
-
-    Returns True. Version 0.5, which needs the whole parcel with each turn, returns None.
-    """
+def try_parcel(parcel: Parcel) -> None:
+    """The first task of a job. It raises if the worker cannot load the work function, or cannot connect."""
 
     def unpack() -> None:
         with _shelf().use(parcel):
             pass
 
     contextvars.Context().run(unpack)
-    return True
 
 
 def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended | Missing:
@@ -359,8 +352,7 @@ _EDITED: Final = (
     "are equal: if it depends on anything else there, start the workers again"
 )
 
-OTHER_PYTIKV: Final = "a worker has pytikv {}, but the caller has {}: install the same version for both"
-UNKNOWN_VERSION: Final = "0.5 or older"
+_OTHER_PYTIKV: Final = "a worker has pytikv {}, but the caller has {}: install the same version for both"
 
 IMPORT_LOG.start()
 
@@ -386,18 +378,14 @@ class _Constants(NamedTuple):
         return any(mine - theirs and theirs - mine for mine, theirs in pairs)
 
 
-class Release:
+class CallerRelease:
     """The caller's tables and code.
 
     `pickled` are all objects in the pickle of the work function, and `by_value` the modules whose code that contains.
     """
 
-    _pytikv_version = UNKNOWN_VERSION
-
     def __init__(self, pickled: Sequence[Any], by_value: Collection[str] = ()) -> None:
         self._pytikv_version = __version__
-        # Version 0.5.0 cannot compare this release. It lacks this class, so it refuses the job and advises an upgrade.
-        self._needs = _Constants
         tables = [one for one in pickled if hasattr(type(one), "_declaration_for_workers")]
         self._tables = [(table, table._declaration_for_workers()) for table in tables]
 
@@ -422,6 +410,9 @@ class Release:
 
     def require_same(self) -> list[str]:
         """In a worker, raise InvalidArgument for a difference. Return the variables that have other values."""
+        # Pickles hold the fields of options and queries by position, and each minor version may move them.
+        if _minor_version(self._pytikv_version) != _minor_version(__version__):
+            raise InvalidArgument(_OTHER_PYTIKV.format(__version__, self._pytikv_version))
         for table, (name, digest) in self._tables:
             if table._declaration_for_workers() != (name, digest):
                 raise InvalidArgument(f"a worker has other fields or types for {name} than the caller: {_ADVICE}")
@@ -463,7 +454,7 @@ class Release:
         differing = self.require_same()
         texts = [(_OWN_RUN if source_of(name.partition(".")[0]) else _OWN_VALUE).format(name) for name in differing]
         if self._pytikv_version != __version__:
-            texts.append(OTHER_PYTIKV.format(__version__, self._pytikv_version))
+            texts.append(_OTHER_PYTIKV.format(__version__, self._pytikv_version))
         if uncompared := [name for name in map(str, self._uncompared) if name not in differing]:
             texts.append(_UNCOMPARED.format(textwrap.shorten(", ".join(uncompared), 300)))
         return texts + [_EDITED.format(module) for module in self.edited_modules()[:1]]
@@ -474,6 +465,10 @@ class Release:
             with contextlib.suppress(Exception):
                 importlib.import_module(module)
         return {name: ValueDigest(name.value, self._packages) for name in self._digests}
+
+
+def _minor_version(version: str) -> list[str]:
+    return version.split(".")[:2]
 
 
 def _require_versions(versions: dict[str, str], reason: str) -> None:
