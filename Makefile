@@ -54,7 +54,7 @@ endef
 # Two installers must not write to one environment at once.
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help tools peers kube demo test test-long test-tikv last-release release-tests newest pure-protobuf coverage lint type sim mutate bench interop docs check generate proto lock clean
+.PHONY: help tools peers kube demo test test-long test-tikv last-release newest pure-protobuf coverage lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -103,9 +103,6 @@ test-tikv: $(HAS)-test ## Run the tests on real PD and TiKV (BINARIES=~/.tiup, o
 
 last-release: $(HAS)-test ## Run the examples of the last release that the docs no longer have, with this source
 	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal tests/project/docs/released_examples.py $(ARGS)
-
-release-tests: $(HAS)-test ## Run the quick tests of a release with this source (RELEASE=0.3.0, ARGS=--last-failed)
-	$(BIN)/python tools/release_tests.py "$(RELEASE)" -n $(WORKERS) --dist worksteal $(ARGS)
 
 newest: ## Run the tests that depend on Python's version with the newest one, from PATH or conda-forge; without it, only name it
 	@python=$$(command -v python$(NEWEST)); \
