@@ -138,7 +138,7 @@ def _arguments(words: Sequence[str] | None) -> argparse.Namespace:
 def main(words: Sequence[str] | None = None) -> None:
     arguments = _arguments(words)
     turns, few = arguments.turns, min(arguments.turns, _FULL_SCAN_TURNS)
-    with pytikv.TransactionClient.connect(arguments.url, strict=True, timeout=60) as db:
+    with pytikv.TransactionClient.connect(arguments.url, timeout=60) as db:
         both = new, aged = Subject(db), Subject(db)
         aged.age(arguments.finished)
         aged.warm_up()

@@ -71,10 +71,10 @@ def _rounds(url: str, rows: int) -> tuple[Times, Times]:
         snapshot, (start, end) = db.snapshot(), table.rows.layout.everything()[0]
         ways: dict[str, Callable[[], object]] = {
             "scan": lambda: collections.deque(snapshot.scan(start, end), 0),
-            "records": lambda: collections.deque(table.query(snapshot), 0),
-            "arrow": lambda: collections.deque(table.arrow(snapshot).batches(), 0),
+            "records": lambda: collections.deque(table.select().iter(snapshot), 0),
+            "arrow": lambda: collections.deque(table.select().arrow(snapshot).batches(), 0),
         }
-        assert table.arrow(snapshot).read_all().num_rows == rows
+        assert table.select().arrow(snapshot).read_all().num_rows == rows
         for _ in range(_ROUNDS):
             for name, read in ways.items():
                 began, cpu_began = time.perf_counter(), time.process_time()

@@ -78,7 +78,7 @@ def one_round(db: pytikv.TransactionClient, root: str, rows: int, jobs: int, *, 
         timed("verify --against", lambda: verify(folder, db, jobs=jobs, identity=identity))
         rename = {name: restored.name}
         timed("restore", lambda: restore(folder, db, tables=[name], rename=rename, jobs=jobs, identity=identity))
-        assert restored.count(db.snapshot()) == rows
+        assert restored.select().count(db.snapshot()) == rows
     finally:
         for start in (prefix, table_prefix(restored.name)):
             db.delete_range(start, prefix_end(start))

@@ -179,7 +179,7 @@ async def with_tasks(store: Store, guests: list[Guest], case: Case) -> float:
 def with_threads(url: str, guests: list[Guest], case: Case) -> float:
     """Serve the guests with blocking clients, and return the seconds."""
     with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(pytikv.TransactionClient.connect(url, strict=True)) for _ in range(case.clients)]
+        clients = [stack.enter_context(pytikv.TransactionClient.connect(url)) for _ in range(case.clients)]
         for number, db in enumerate(clients):
             _warm_up_guest(guests[0], number).visit_blocking(db)
         if case.is_at_once:

@@ -53,7 +53,7 @@ def main() -> None:
         parser.error("the URL is empty")
     orders = Table(f"order_{uuid.uuid4().hex}", Order, key="id", index=["status", "customer"])
     pending = orders.select(status="pending")
-    with pytikv.TransactionClient.connect(url, strict=True, timeout=60) as db:
+    with pytikv.TransactionClient.connect(url, timeout=60) as db:
         _fill(db, orders)
         print_head("median", "mean", "slowest")
         print_row(["trial of both indexes", *_cells(db, pending, 1000)])

@@ -56,7 +56,7 @@ async def _sell(url: str, item: bytes, way: str, lag_s: float, seconds: float) -
             await asyncio.sleep(0.1 * random.random())
         return waits
 
-    async with await pytikv.AsyncTransactionClient.connect(url, strict=True, interceptors=(delay,)) as db:
+    async with await pytikv.AsyncTransactionClient.connect(url, interceptors=(delay,)) as db:
         run, end = GroupCommit(db).run if way == "GroupCommit" else db.run, time.monotonic() + seconds
         results = await asyncio.gather(*(buy_again_and_again() for _ in range(_BUYERS)))
     return [wait for waits in results for wait in waits]
@@ -106,7 +106,7 @@ async def book(txn: pytikv.AsyncTransaction, flight: str, guest: int, places: in
 async def _book_flight(url: str, guests: int, places: int) -> str:
     """Run one crowd in a new client, and return what is wrong."""
     flight = uuid.uuid4().hex
-    async with await pytikv.AsyncTransactionClient.connect(url, strict=True) as db:
+    async with await pytikv.AsyncTransactionClient.connect(url) as db:
         calls = (db.run(book, flight, guest, places) for guest in range(guests))
         failures = [end for end in await asyncio.gather(*calls, return_exceptions=True) if end is not None]
         sold = await seats.select(flight=flight).count(db)

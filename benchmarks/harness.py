@@ -160,6 +160,12 @@ def _line(process: subprocess.Popen[str], timeout: float) -> str:
     return line
 
 
+def environment_of(package: Path) -> dict[str, str]:
+    """Return the variables with which a process imports the pytikv in a folder, and uses today's default options."""
+    # In the versions 0.3 to 0.6, this variable selects those options. Still earlier versions ignore it.
+    return {"PYTHONPATH": str(package), "PYTIKV_STRICT": "true"}
+
+
 class Worker:
     """A contender in a child process. workers/loop.py describes the protocol. `script` is Python or Go.
 
@@ -177,7 +183,7 @@ class Worker:
     ) -> None:
         environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
         if package is not None:
-            environment["PYTHONPATH"] = str(package)
+            environment |= environment_of(package)
         self.name = name
         self.errors = (ROOT / ".cache" / "bench-errors").with_suffix(f".{name.replace(' ', '_')}")
         self.errors.parent.mkdir(exist_ok=True)

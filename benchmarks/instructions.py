@@ -93,7 +93,8 @@ def _counted(source: Path, worker: str, *arguments: str) -> tuple[list[int], str
         raise harness.Unavailable("valgrind is not installed")
     command = ["valgrind", "--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"]
     command += [sys.executable, str(harness.WORKERS / worker), *arguments]
-    environment = {**os.environ, "PYTHONPATH": str(source), "PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "1"}
+    environment = {**os.environ, **harness.environment_of(source)}
+    environment |= {"PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "1"}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=600, check=False)
     found = re.findall(r"I\s+refs:\s+([\d,]+)", done.stderr)
     if done.returncode or not found:

@@ -69,7 +69,7 @@ def import_jobs(url):
     """Import all that jobs need, which a long job does once. Much of it is imported by the first call."""
     import pytikv.model.upkeep.maintenance
 
-    with pytikv.TransactionClient.connect(url, strict=True, timeout=120) as db:
+    with pytikv.TransactionClient.connect(url, timeout=120) as db:
         new_jobs(db, 2)["backfill"]()
 
 
@@ -149,7 +149,7 @@ def main():
     with contextlib.ExitStack() as stack:
         url = given.url or stack.enter_context(harness.neutral_server(txn=True, delay_ms=given.delay)).url
         import_jobs(url)
-        db = stack.enter_context(pytikv.TransactionClient.connect(url, strict=True, timeout=120))
+        db = stack.enter_context(pytikv.TransactionClient.connect(url, timeout=120))
         if given.profile:
             profile(db, given.rows, given.profile)
         elif given.delay:

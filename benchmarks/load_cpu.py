@@ -1,6 +1,6 @@
 """The client's CPU time for a loaded row, beside version 0.3.0, in alternating rounds on the neutral server.
 
-A row has 400 bytes, an expiry, a unique index and another index. The client is strict.
+A row has 400 bytes, an expiry, a unique index and another index.
 
     python benchmarks/load_cpu.py [ROWS [ROUNDS [SOURCE ...]]]      sources: records, csv, jsonl, parquet
 """

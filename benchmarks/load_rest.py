@@ -1,6 +1,6 @@
 """The client's CPU time for the rest of a load or an export that was interrupted at 90 %, beside the part before.
 
-The rows are those of `load_cpu.py`, and the client is strict. The workers are one thread, so their time counts too.
+The rows are those of `load_cpu.py`. The workers are one thread, so their time counts too.
 
     python benchmarks/load_rest.py [ROWS [FORMAT ...]]
 """
@@ -91,7 +91,7 @@ def lines(rows: int, formats: list[str]) -> list[Line]:
     with (
         harness.neutral_server(txn=True) as server,
         harness.scratch() as top,
-        pytikv.TransactionClient.connect(server.url, strict=True) as db,
+        pytikv.TransactionClient.connect(server.url) as db,
     ):
         return [line for format in formats for line in _lines_of(db, top, format, rows)]
 

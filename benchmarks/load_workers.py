@@ -55,7 +55,7 @@ def lines(rows: int, processes: int, formats: list[str]) -> list[Line]:
     with (
         harness.neutral_server(txn=True) as server,
         harness.scratch() as top,
-        pytikv.TransactionClient.connect(server.url, strict=True) as db,
+        pytikv.TransactionClient.connect(server.url) as db,
         ProcessPoolExecutor(processes, context, _start, (context.Barrier(processes),)) as pool,
     ):
 

@@ -1,13 +1,11 @@
-"""Compares optimistic, pessimistic and adaptive transactions, from no contention to one hot row.
+"""Compares optimistic and pessimistic transactions, from no contention to one hot row.
 
 Each transaction books a seat: it reads a flight for update, sleeps for a while, like a program that asks another
 service, and writes the flight and a booking. `--workers` tasks book `hot` flights at the same time: fewer flights mean
-more contention. Each level has its own flights and its own `Adaptive`. The first rounds, in which `Adaptive` still
-learns, do not count. Rounds of the three kinds alternate. The result is the adaptive throughput divided by that of the
-better other kind, taken from neighbouring rounds.
+more contention. Each level has its own flights. The first rounds warm up and do not count. Rounds of the two kinds
+alternate. The result is the pessimistic throughput divided by the optimistic one, taken from neighbouring rounds.
 
-`--prepare-ms` adds a pause before the flight is read. `--programs` divides the workers among so many `Adaptive`, which
-know as little of each other as those of different programs.
+`--prepare-ms` adds a pause before the flight is read.
 
     python benchmarks/model_contention.py --embedded --serve
 """
@@ -21,9 +19,8 @@ import dataclasses
 import json
 import random
 import statistics
-import sys
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from typing import Any
 
 import contest
@@ -32,10 +29,9 @@ from report import Line
 
 import pytikv
 from pytikv.model import Table
-from pytikv.model.patterns import Adaptive, optimistic, pessimistic
 
 LEVELS = (4096, 256, 64, 16, 4, 1)
-WAYS = ("optimistic", "pessimistic", "adaptive")
+WAYS = ("optimistic", "pessimistic")
 
 
 @dataclasses.dataclass
@@ -74,7 +70,6 @@ class Level:
         self.hot = hot
         self.first = first
         self.options = options
-        self.adaptive = [Adaptive(db, attempts=1000) for _ in range(options.programs)]
         self.rates: dict[str, list[float]] = {way: [] for way in WAYS}
         self.sold = 0
 
@@ -89,27 +84,22 @@ class Level:
                 rate = await self.round(way)
                 if number >= 0:
                     self.rates[way].append(rate)
-        left = [row async for row in FLIGHTS.query(self.db.snapshot(), id=(flights.start, flights.stop))]
+        left = await FLIGHTS.select(FLIGHTS.c.id >= flights.start, FLIGHTS.c.id < flights.stop).all(self.db)
         assert -sum(row.seats for row in left) == self.sold, "updates were lost"
 
     async def round(self, way: str) -> float:
         """Return bookings a second."""
         end = time.perf_counter() + self.options.seconds
-        counts = await asyncio.gather(*(self.worker(number, way, end) for number in range(self.options.workers)))
+        counts = await asyncio.gather(*(self.worker(way, end) for _ in range(self.options.workers)))
         return sum(counts) / self.options.seconds
 
-    async def worker(self, number: int, way: str, end: float) -> int:
+    async def worker(self, way: str, end: float) -> int:
         """Book seats until the end of the round. Return how many."""
         rng, done = random.Random(), 0
         pauses = self.options.prepare_ms / 1000, self.options.think_ms / 1000
-        adaptive = self.adaptive[number % len(self.adaptive)]
         while time.perf_counter() < end:
             flight = self.first + rng.randrange(self.hot)
-            if way == "adaptive":
-                await adaptive.run(book, flight, *pauses, keys=[b"%d" % flight])
-            else:
-                run: Callable[..., Any] = optimistic if way == "optimistic" else pessimistic
-                await run(self.db, book, flight, *pauses, attempts=1000)
+            await self.db.run(book, flight, *pauses, attempts=1000, pessimistic=way == "pessimistic")
             self.sold += 1
             done += time.perf_counter() < end
         return done
@@ -117,9 +107,8 @@ class Level:
     def line(self) -> dict[str, Any]:
         """Return the figures of this level."""
         rates = {way: round(statistics.median(found), 1) for way, found in self.rates.items()}
-        better = max(("optimistic", "pessimistic"), key=lambda way: rates[way])
-        ratios = [mine / best for mine, best in zip(self.rates["adaptive"], self.rates[better], strict=True)]
-        return {"hot": self.hot, **rates, "better": better, "adaptive/better": round(statistics.median(ratios), 3)}
+        ratios = [one / other for one, other in zip(self.rates["pessimistic"], self.rates["optimistic"], strict=True)]
+        return {"hot": self.hot, **rates, "ratio": round(statistics.median(ratios), 3)}
 
 
 @contextlib.asynccontextmanager
@@ -151,9 +140,8 @@ def lines(effort: contest.Effort) -> list[Line]:
     found = [line for kind in ("embedded", "serve") for line in asyncio.run(measure(kind, options))]
     return [
         Line(
-            f"adaptive, of the better strategy, {line['hot']} hot rows, {line['store']}",
-            value=line["adaptive/better"],
-            goal=options.goal,
+            f"pessimistic rate against optimistic, {line['hot']} hot rows, {line['store']}",
+            value=line["ratio"],
             lower_is_better=False,
             detail=", ".join(f"{way} {line[way]:,.0f}/s" for way in WAYS),
             load=harness.load(),
@@ -162,14 +150,11 @@ def lines(effort: contest.Effort) -> list[Line]:
     ]
 
 
-def main() -> int:
-    """Measure and print the figures. The exit status says whether the goal was met."""
+def main() -> None:
+    """Measure and print the figures."""
     options = _parser().parse_args()
-    kinds = [kind for kind in ("embedded", "serve") if getattr(options, kind)] or ["embedded"]
-    found = [line for kind in kinds for line in asyncio.run(measure(kind, options))]
-    missed = [line for line in found if line["adaptive/better"] < options.goal]
-    print(f"{len(found) - len(missed)} of {len(found)} levels within the goal of {options.goal}")
-    return 1 if missed else 0
+    for kind in [kind for kind in ("embedded", "serve") if getattr(options, kind)] or ["embedded"]:
+        asyncio.run(measure(kind, options))
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -182,11 +167,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--warm", type=int, default=4)
     parser.add_argument("--prepare-ms", type=float, default=0.0)
     parser.add_argument("--think-ms", type=float, default=1.0)
-    parser.add_argument("--programs", type=int, default=1)
     parser.add_argument("--levels", type=int, nargs="+", default=LEVELS)
-    parser.add_argument("--goal", type=float, default=0.9)
     return parser
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

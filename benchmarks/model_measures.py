@@ -18,16 +18,17 @@ _TABLES = Contender("tables", "tables.py")
 _COUNTED = 10
 _ENCODE_GOAL_US = 1.5
 
-_BY_ROWS = "6c95a557"
-"""The last commit that decoded each row on its own."""
+_RELEASE = "90dfce7f"
+"""Version 0.6.0."""
+_NO_SLOWER = 1.02
 _READS = {
-    "whole": ("whole table of six fields, a row", 10_000, 2.5 / 3.6),
-    "by_index": ("query by a value of an index, a row", 2_000, 6 / 11.5),
-    "by_range": ("query by a range of an index, a row", 2_000, 6 / 11.5),
+    "whole": ("whole table of six fields, a row", 10_000, _NO_SLOWER),
+    "by_index": ("query by a value of an index, a row", 2_000, _NO_SLOWER),
+    "by_range": ("query by a range of an index, a row", 2_000, _NO_SLOWER),
     "page": ("page of 25 rows by an index", 30, None),
     "page_of_entries": ("page of 25 rows from the index only", 30, None),
 }
-"""The cases of `workers/table_reads.py`: name, counted operations, and the goal as a multiple of `_BY_ROWS`."""
+"""The cases of `workers/table_reads.py`: name, counted operations, and the goal as a multiple of `_RELEASE`."""
 _PAGE_GOAL_CALLS = 1200
 
 
@@ -48,7 +49,7 @@ def reads() -> list[Line]:
     """Count the client's instructions and calls while it reads many rows."""
     sizes = {case: size for case, (_, size, _) in _READS.items()} | {"page_of_rows": 30}
     try:
-        with harness.neutral_server(txn=True) as server, instructions.source_at(_BY_ROWS) as before:
+        with harness.neutral_server(txn=True) as server, instructions.source_at(_RELEASE) as before:
             now, then = (
                 instructions.of_cases(source, "table_reads.py", server.url, sizes)
                 for source in (harness.ROOT / "src", before)
@@ -60,7 +61,7 @@ def reads() -> list[Line]:
         new, old = now[case], then[case]
         detail = f"{new.instructions:,.0f} against {old.instructions:,.0f}; {new.calls:,.1f} calls, not {old.calls:.0f}"
         ratio = new.instructions / old.instructions
-        lines.append(Line(f"{name}, instructions against {_BY_ROWS}", "times", ratio, goal, detail=detail))
+        lines.append(Line(f"{name}, instructions against {_RELEASE}", "times", ratio, goal, detail=detail))
     covered = now["page_of_entries"].instructions / now["page_of_rows"].instructions
     return [
         *lines,

@@ -7,8 +7,9 @@ With a folder, each part gets a new cluster of one store. With a URL, the parts 
 them, but they leave a region border and catalog entries. API v1 must not mix raw and transactional data, so the part
 `raw` runs on a URL only if you name it alone.
 
-pytikv's clients are strict, so their transactions are serializable and their raw writes atomic. client-go's raw writes
-are atomic too. Times are the medians of all calls. A ratio compares the mean times of two turns that follow each other.
+pytikv's clients have the default options, so their transactions are serializable and their raw writes atomic.
+client-go's raw writes are atomic too. Times are the medians of all calls. A ratio compares the mean times of two turns
+that follow each other.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ def compare(url: str, part: str, turns: int) -> Iterator[list[str]]:
             client.split([f"{prefix}b".encode()])
         workers = []
         for contender in (OURS, THEIRS):
-            worker = dataclasses.replace(contender, arguments=(prefix,)).start(f"{url}?strict=true", harness.ALL_CORES)
+            worker = dataclasses.replace(contender, arguments=(prefix,)).start(url, harness.ALL_CORES)
             workers.append(stack.enter_context(contextlib.closing(worker)))
         workers[0].run("load" if part == "raw" else "load_txn", 1)
         for row in ROWS[part]:

@@ -3,7 +3,7 @@
     python benchmarks/query_cpu.py              # starts `pytikv serve`
     python benchmarks/query_cpu.py ~/.tiup      # starts one real PD and TiKV
 
-Both versions make the same calls with a strict client, in alternating rounds. A ratio is the median of the rounds'
+Both versions make the same calls with the same options, in alternating rounds. A ratio is the median of the rounds'
 ratios. For TPC-C it is the ratio of the sums, because only all rounds together have the specified mix.
 """
 

@@ -1,5 +1,7 @@
 """Compares ways to keep a reference valid: `refs=` with its guard keys, checked reads, and a lock on the parent's row.
 
+Only the checked reads are serializable. The other ways have snapshot isolation, so that each pays for one protection.
+
 Each writer has a connection of its own, as different programs have. For each way, this prints
 
 * the time of an insert without contention; `tests/model/references/test_simulated.py` counts its round trips,
@@ -55,9 +57,8 @@ class Way:
         self.posts = Table("post", Post, key="id", index=["author"], refs=refs, prefix=prefix)
         self.ids = itertools.count()
         self.attempts = 0
-        self._options: dict[str, Any] = {"causal": True}
-        if name == "checked reads":
-            self._options["isolation"] = "serializable"
+        isolation = "serializable" if name == "checked reads" else "SI"
+        self._options: dict[str, Any] = {"causal": True, "isolation": isolation}
 
     async def insert(self, db: Any, author: int) -> None:
         """Add a post. Raises ReferenceViolation."""
@@ -79,7 +80,7 @@ class Way:
             await db.run(self._delete, author, **self._options)
 
     async def _delete(self, txn: Any, author: int) -> None:
-        await self.posts.delete_many(txn, [post.id async for post in self.posts.query(txn, author=author)])
+        await self.posts.delete_many(txn, [post.id for post in await self.posts.select(author=author).all(txn)])
         await self.users.delete(txn, author)
 
 
@@ -125,7 +126,7 @@ async def busy_delete(way: Way, db: Any, writers: list[Any], author: int, childr
         result = f"{type(error).__name__} after {time.perf_counter() - began:.0f} s"
     is_over = True
     await asyncio.gather(*tasks)
-    assert await way.users.exists(db, author) or not await way.posts.count(db, author=author), "there are orphans"
+    assert await way.users.exists(db, author) or not await way.posts.select(author=author).count(db), "orphans"
     return result
 
 

@@ -1,4 +1,4 @@
-"""Sales of one item a second: `run`, `Adaptive` and `GroupCommit`, with tasks and threads, beside PostgreSQL.
+"""Sales of one item a second: `run` and `GroupCommit`, with tasks and threads, beside PostgreSQL.
 
     python benchmarks/sale.py                                 # starts a local cluster of our own servers
     python benchmarks/sale.py ~/.tiup --postgres              # real TiKV; needs PostgreSQL and psycopg
@@ -31,7 +31,7 @@ from on_tikv import about, print_head, print_row
 import pytikv
 from pytikv.cluster import LocalCluster
 from pytikv.model import Sequence, Table, columns
-from pytikv.model.patterns import Adaptive, GroupCommit
+from pytikv.model.patterns import GroupCommit
 from pytikv.rt.fault_proxy import FaultProxy
 
 _STOCK = 10**9
@@ -104,9 +104,8 @@ def our_rounds(db: Any, buyers: int) -> dict[str, Round]:
     """Return the rounds of a client. Each title is also the id of its item."""
     is_blocking = isinstance(db, pytikv.TransactionClient)
     kind, fn, repeated = ("threads", buy_blocking, in_threads) if is_blocking else ("tasks", buy, in_tasks)
-    adaptive = functools.partial(Adaptive(db).run, keys=[b"item"])
     rounds = {}
-    for name, run in {"run": db.run, "Adaptive": adaptive, "GroupCommit": GroupCommit(db).run}.items():
+    for name, run in {"run": db.run, "GroupCommit": GroupCommit(db).run}.items():
         title = f"{name}, {buyers} {kind}"
         rounds[title] = functools.partial(repeated, [functools.partial(run, fn, title)] * buyers)
     return rounds
@@ -193,7 +192,7 @@ async def overload(db: pytikv.AsyncTransactionClient, buyers: int, seconds: floa
 
 
 async def measure(url: str, given: argparse.Namespace) -> None:
-    async with await pytikv.AsyncTransactionClient.connect(url, strict=True) as db:
+    async with await pytikv.AsyncTransactionClient.connect(url) as db:
         if not given.overload:
             await compare(db, url, given)
             return

@@ -46,10 +46,10 @@ class Store:
     """The proxies in front of PD and the store, if there are any."""
 
     async def connect(self) -> AsyncTransactionClient:
-        """Open a strict client."""
+        """Open a client with the default options."""
         if self.is_simulated:
-            return await AsyncTransactionClient._open(self.rt, self.url, {"strict": True})
-        return await AsyncTransactionClient.connect(self.url, strict=True)
+            return await AsyncTransactionClient._open(self.rt, self.url, {})
+        return await AsyncTransactionClient.connect(self.url)
 
     @contextlib.asynccontextmanager
     async def new_prefix(self) -> AsyncIterator[bytes]:

@@ -1,4 +1,4 @@
-"""What the everyday work with a table costs in a given store, with a strict client, for `on_tikv.py`.
+"""What the everyday work with a table costs in a given store, for `on_tikv.py`.
 
 Every step checks its result.
 """
@@ -39,7 +39,7 @@ class Cost(NamedTuple):
 
 def measure(url: str, rows: int, rounds: int) -> dict[str, Cost]:
     """Return the median cost of each step. Each round has new tables, and deletes them."""
-    with pytikv.TransactionClient.connect(url, strict=True) as db, harness.scratch() as folder:
+    with pytikv.TransactionClient.connect(url) as db, harness.scratch() as folder:
         source = _write_csv(folder / "users.csv", rows)
         found = [_one_round(db, source, rows) | _backup_round(db, folder, rows) for _ in range(rounds)]
     return {

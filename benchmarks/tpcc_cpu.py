@@ -4,7 +4,7 @@
     python benchmarks/tpcc_cpu.py ~/.tiup                 # starts one real PD and TiKV
     python benchmarks/tpcc_cpu.py --profile tpcc.prof     # also writes a profile, for `python -m pstats`
 
-Both versions run today's program (`shop/on_pytikv.py`) with a strict client. The third column has 0.3.0 with the first
+Both versions run today's program (`shop/on_pytikv.py`) with the same options. The third column has 0.3.0 with the first
 form of that program, which wrote the rows of a Delivery one district at a time. All make the same calls in alternating
 rounds, one transaction at a time. Python calls include those of C functions. Requests for timestamps are not counted.
 """

@@ -34,9 +34,9 @@ TRANSACTIONS = {
     "async_causal": ("async commit over two regions, causal", 2),
     "1pc": ("1PC", 3),
     "1pc_causal": ("1PC, causal", 2),
-    "1pc_1_read": ("1PC after one read", 4),
-    "1pc_2_reads": ("1PC after two reads", 5),
-    "2pc_1_read": ("2PC over two regions after one read", 5),
+    "1pc_1_read": ("1PC after one read, SI", 4),
+    "1pc_2_reads": ("1PC after two reads, SI", 5),
+    "2pc_1_read": ("2PC over two regions after one read, SI", 5),
 }
 """Cases of `workers/ours_txn.py`: a description and the allowed number of round trips."""
 

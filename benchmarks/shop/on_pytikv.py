@@ -1,4 +1,4 @@
-"""The shop on pytikv, written as the guides teach: a strict client, references, `select` and `run`.
+"""The shop on pytikv, written as the guides teach: default options, references, `select` and `run`.
 
 Rows that will be written are read with `get_for_update`, so the same code is right under each isolation.
 """

@@ -1,7 +1,6 @@
 // Worker for client-go. The arguments are PD's address and an optional prefix of all keys. It has the cases of
 // `ours_like_go.py`, which writes the keys, and follows the protocol of `loop.py`. It is built in the module interop/go,
-// which pins the version of client-go. If the address ends with `?strict=true`, raw writes are atomic, like those of a
-// strict client of pytikv.
+// which pins the version of client-go. Raw writes are atomic, as pytikv's are by default.
 package main
 
 import (
@@ -223,10 +222,10 @@ func main() {
 	must(err)
 	log.ReplaceGlobals(quiet, properties)
 	var c clients
-	addresses, isStrict := strings.CutSuffix(os.Args[1], "?strict=true")
+	addresses := os.Args[1]
 	c.raw, err = rawkv.NewClientWithOpts(ctx, strings.Split(addresses, ","))
 	must(err)
-	c.raw.SetAtomicForCAS(isStrict)
+	c.raw.SetAtomicForCAS(true)
 	c.db, err = txnkv.NewClient(strings.Split(addresses, ","))
 	must(err)
 	serve(map[string]round{

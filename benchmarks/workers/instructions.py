@@ -3,6 +3,8 @@ calls.
 
 The difference between two runs with different N is the cost of the calls. KIND is `raw` or `snapshot` for a get, `put`,
 or `txn` for a transaction that reads and writes a key. Garbage collection is off, so that both runs do the same.
+
+Puts are not atomic and transactions have snapshot isolation, as in the version that they are compared with.
 """
 
 from __future__ import annotations
@@ -22,14 +24,14 @@ def main() -> None:
     kind, url, count = sys.argv[1], sys.argv[2], int(sys.argv[3])
     gc.disable()
     if kind in ("raw", "put"):
-        with pytikv.RawClient.connect(url) as client:
+        with pytikv.RawClient.connect(url, atomic=False) as client:
             client.put(_KEY, _VALUE)
             _repeat(client.get if kind == "raw" else lambda key: client.put(key, _VALUE), count)
         return
     with pytikv.TransactionClient.connect(url) as db:
 
         def change(key: bytes) -> None:
-            with db.begin() as txn:
+            with db.begin(isolation="SI") as txn:
                 txn.get(key)
                 txn.put(key, _VALUE)
 

@@ -34,7 +34,7 @@ class Member:
 
 def cases(url: str, folder: Path) -> dict[str, loop.Case]:
     """Connect, and return the cases. Each load fills a new table."""
-    db = pytikv.TransactionClient.connect(url, strict=True)
+    db = pytikv.TransactionClient.connect(url)
 
     @functools.cache
     def source(suffix: str, n: int) -> Path:

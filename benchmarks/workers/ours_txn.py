@@ -2,6 +2,8 @@
 
 The keys are spread over the server's regions, and `pair` has two keys of different regions. No snapshot reads a key
 twice, so none can answer from its cache.
+
+Transactions have snapshot isolation, as those of the peer do. `serializable.py` measures what the default level adds.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ KINDS: dict[str, dict[str, Any]] = {
 def main() -> None:
     """Write the keys that all workers read, then serve the cases."""
     raw = pytikv.RawClient.connect(sys.argv[1])
-    db = pytikv.TransactionClient.connect(sys.argv[1])
+    db = pytikv.TransactionClient.connect(sys.argv[1], isolation="SI")
     raw.batch_put([(key, loop.VALUE) for key in loop.KEYS])
     with db.begin() as loading:  # a real store does not return raw data to transactions
         for key in loop.KEYS:

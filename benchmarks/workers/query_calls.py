@@ -68,14 +68,14 @@ async def _in_tasks(db: pytikv.AsyncTransactionClient, tasks: int, call: _Call, 
 def cases(url: str, prefix: str, tasks: str) -> dict[str, loop.Case]:
     """Connect, fill the table, and return the cases."""
     orders = Table("order", Order, key="id", index=["customer", "status", "shop"], prefix=prefix.encode())
-    db = pytikv.TransactionClient.connect(url, strict=True)
+    db = pytikv.TransactionClient.connect(url)
     orders.put_many(db, [Order(id, id % _CUSTOMERS, "paid", id % _SHOPS, id, "n" * 30) for id in range(_ROWS)])
     calls = _calls(orders)
     if not int(tasks):
         return {name: functools.partial(_in_thread, db, *call) for name, call in calls.items()}
 
     run = asyncio.new_event_loop().run_until_complete
-    shared = run(pytikv.AsyncTransactionClient.connect(url, strict=True))
+    shared = run(pytikv.AsyncTransactionClient.connect(url))
     return {name: lambda n, call=call: run(_in_tasks(shared, int(tasks), *call, n)) for name, call in calls.items()}
 
 

@@ -53,7 +53,7 @@ def cases(url: str, prefix: str, seed: str, profile_file: str | None = None) -> 
         return await proceed(rpc)
 
     tables = Tables(prefix.encode())
-    db = run(pytikv.AsyncTransactionClient.connect(url, strict=True))
+    db = run(pytikv.AsyncTransactionClient.connect(url))
     plain = PytikvShop(db, tables)
     run(plain.load(population(_SIZE, random.Random(seed))))
     terminal = Terminal(_SIZE, random.Random(seed))
@@ -86,7 +86,7 @@ def cases(url: str, prefix: str, seed: str, profile_file: str | None = None) -> 
 
     def count_requests(n: int) -> loop.More:
         # An interceptor costs CPU time, so the requests are counted with another client.
-        counted = PytikvShop(run(pytikv.AsyncTransactionClient.connect(url, strict=True, interceptors=[count])), tables)
+        counted = PytikvShop(run(pytikv.AsyncTransactionClient.connect(url, interceptors=[count])), tables)
         run(work(counted, warm_up))
         requests.clear()
         run_mix(n, counted)

@@ -28,7 +28,7 @@ c = users.c
 
 def cases(url: str) -> dict[str, loop.Case]:
     """Connect, fill the table, and return the cases."""
-    db, numbers = pytikv.TransactionClient.connect(url, strict=True, timeout=60), itertools.count(1)
+    db, numbers = pytikv.TransactionClient.connect(url, timeout=60), itertools.count(1)
     users.put_many(db, [User(None, email, city) for email, city in everyday.ROWS])
 
     def new_user() -> User:

@@ -52,8 +52,8 @@ def new_jobs(db: pytikv.TransactionClient, rows: int) -> dict[str, Callable[...,
     table, newer = declare(index=["customer"]), declare(index=["customer"], version=1)
     newest = declare(index=["customer"], version=2, upgrade={1: capitalize})
     last = declare(index=["customer"], version=2)
-    # A strict client refuses upgrades.
-    lenient = db.with_options(strict=False, isolation="SI")
+    # A table with `upgrade` needs `strict=False`. Version 0.3.0 would change the isolation with it.
+    lenient = db.with_options(strict=False, isolation="serializable")
     return {
         "build": lambda **options: table.build_index(db, "customer", **options),
         "check": lambda **options: table.check(db, **options),
@@ -66,7 +66,7 @@ def new_jobs(db: pytikv.TransactionClient, rows: int) -> dict[str, Callable[...,
 
 def cases(url: str) -> dict[str, Callable[[int], Any]]:
     """Connect, and return a case for each job. The case `fill` gives them a new table."""
-    db = pytikv.TransactionClient.connect(url, strict=True, timeout=120)
+    db = pytikv.TransactionClient.connect(url, timeout=120)
     jobs: dict[str, Callable[..., Any]] = {}
 
     def case(name: str) -> Callable[[int], None]:

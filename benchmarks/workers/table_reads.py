@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytikv
-from pytikv.model import Index, Table
+from pytikv.model import Index, Select, Table
 
 ROWS = 10_000
 CUSTOMERS = 10
@@ -43,26 +43,27 @@ def cases(url: str) -> dict[str, Callable[[int], None]]:
             for number in range(ROWS):
                 writer.put(orders, order(number))
 
-    def rows(**query: Any) -> Callable[[int], None]:
+    def rows(query: Select[Any]) -> Callable[[int], None]:
         def run(n: int) -> None:
             while n > 0:
-                n -= len(list(orders.query(db.snapshot(), **query)))
+                n -= len(list(query.iter(db.snapshot())))
 
         return run
 
-    def pages(**query: Any) -> Callable[[int], None]:
+    def pages(query: Select[Any]) -> Callable[[int], None]:
         def run(n: int) -> None:
             cursor = None
             for _ in range(n):
-                cursor = orders.page(db.snapshot(), limit=PAGE_ROWS, cursor=cursor, **query).cursor
+                cursor = query.limit(PAGE_ROWS).page(db.snapshot(), cursor).cursor
 
         return run
 
+    paid = orders.select(status="paid").order_by("id")
     return {
-        "whole": rows(),
-        "by_index": rows(customer=7),
-        "by_range": rows(total=(0, 250)),
-        "page": pages(customer=7),
-        "page_of_rows": pages(status="paid"),
-        "page_of_entries": pages(status="paid", fields=("id", "total", "city")),
+        "whole": rows(orders.select()),
+        "by_index": rows(orders.select(customer=7)),
+        "by_range": rows(orders.select(orders.c.total >= 0, orders.c.total < 250)),
+        "page": pages(orders.select(customer=7).order_by("id")),
+        "page_of_rows": pages(paid),
+        "page_of_entries": pages(paid.only("id", "total", "city")),
     }

@@ -6,6 +6,7 @@ import asyncio
 import functools
 import uuid
 from collections.abc import Callable
+from typing import Any
 
 import loop
 from tables import Person, person
@@ -59,9 +60,15 @@ def cases(url: str) -> dict[str, loop.Case]:
         for _ in range(max(1, n // per_call)):
             call(filled[0], snapshot)
 
+    def of_working_age(rows: Table[Person]) -> Any:
+        return rows.select(rows.c.age >= 20, rows.c.age < 60)
+
     def two_pages(rows: Table[Person], snapshot: pytikv.Snapshot) -> None:
-        cursor = rows.page(snapshot, age=(20, 60), limit=20).cursor
-        assert len(rows.page(snapshot, age=(20, 60), limit=20, cursor=cursor).rows) == 20
+        query = of_working_age(rows).order_by("age").limit(20)
+        assert len(query.page(snapshot, query.page(snapshot).cursor).rows) == 20
+
+    def filtered(rows: Table[Person], snapshot: pytikv.Snapshot) -> None:
+        list(of_working_age(rows).where(rows.c.id >= 0).order_by("id").iter(snapshot))
 
     def put(rows: Table[Person], n: int) -> None:
         for record in _people(n):
@@ -87,13 +94,11 @@ def cases(url: str) -> dict[str, loop.Case]:
         "batch_put": batch_put,
         "check": check,
         "get": get,
-        "first": functools.partial(read, lambda rows, at: rows.first(at, age=30), 1),
-        "page_by_key": functools.partial(read, lambda rows, at: rows.page(at, limit=20), 1),
+        "first": functools.partial(read, lambda rows, at: rows.select(age=30).first(at), 1),
+        "page_by_key": functools.partial(read, lambda rows, at: rows.select().limit(20).page(at), 1),
         "page_by_index": functools.partial(read, two_pages, 2),
-        "whole_table": functools.partial(read, lambda rows, at: list(rows.query(at)), _QUERIED_ROWS),
-        "filtered": functools.partial(
-            read, lambda rows, at: list(rows.query(at, id=(0, None), age=(20, 60))), _QUERIED_ROWS
-        ),
+        "whole_table": functools.partial(read, lambda rows, at: list(rows.select().iter(at)), _QUERIED_ROWS),
+        "filtered": functools.partial(read, filtered, _QUERIED_ROWS),
         "put": functools.partial(put, plain),
         "put_indexed": functools.partial(put, table("replaced")),
         "put_uncommitted": put_uncommitted,

@@ -5,7 +5,7 @@ from typing import Annotated, Generic, TypeVar
 from uuid import UUID
 
 from fastapi import APIRouter, HTTPException, Query, Request
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, StrictInt
 
 from pytikv import AsyncTransaction
 from pytikv.model import Desc
@@ -22,11 +22,11 @@ router = APIRouter()
 Limit = Annotated[int, Query(ge=1, le=100)]
 
 
-class Purchase(BaseModel, extra="forbid", strict=True):
+class Purchase(BaseModel, extra="forbid"):
     """The body of an order. A misspelled field is an error, and does not buy the default quantity."""
 
     sku: Annotated[str, Field(max_length=64)]
-    quantity: Annotated[int, Field(ge=1, le=1000)] = 1
+    quantity: Annotated[StrictInt, Field(ge=1, le=1000)] = 1
 
 
 class Listing(BaseModel, Generic[T]):
