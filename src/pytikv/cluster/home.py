@@ -202,10 +202,6 @@ class Home:
     def write(self, description: ClusterFile) -> None:
         """Replace the cluster's description in one step. Raises ClusterError."""
         record: dict[str, Any] = {"format": _FORMAT, **dataclasses.asdict(description)}
-        for member in record["members"]:
-            # Older versions cannot read this field, which only a running cluster needs.
-            if not member["inner"]:
-                del member["inner"]
         new, path = self.path / "cluster.json.new", self.path / "cluster.json"
         try:
             new.write_text(json.dumps(record, indent=2) + "\n")

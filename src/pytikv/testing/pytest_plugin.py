@@ -14,7 +14,8 @@
 The ini option `pytikv_api_version` (`1`, `1ttl` or `2`) sets the API version of all these stores. Without the option,
 the embedded stores have version 2, and the server and the cluster version 1.
 
-With the ini option `pytikv_strict = true`, the clients of `tikv`, `tikv_db` and their asyncio forms are strict.
+The clients have the default options, and read the environment like any other client. The ini option `pytikv_strict`
+sets their option `strict`, and takes precedence over `PYTIKV_STRICT`.
 
 With the ini option `pytikv_migrations = shop/migrations`, the stores of `tikv_db`, `async_tikv_db` and
 `clean_tikv_server` have the tables of that folder. Override the fixture of the same name to choose other folders.
@@ -54,7 +55,8 @@ _EMBEDDED_OPTIONS = {"": "", "1": "?api_version=1", "1ttl": "?api_version=1&ttl=
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare the options."""
     parser.addini(_OPTION, "API version of the stores in pytikv's fixtures: 1, 1ttl or 2", default="")
-    parser.addini(_STRICT, "whether the clients of pytikv's fixtures are strict", type="bool", default=False)
+    strict = "the option strict of the clients in pytikv's fixtures (default: PYTIKV_STRICT, or true)"
+    parser.addini(_STRICT, strict, type="bool", default=None)
     parser.addini(_MIGRATIONS, "folders of migrations that pytikv's fixtures apply", type="paths", default=[])
     meaning = "folder with pd-server and tikv-server: the stores in pytikv's fixtures are then real PD and TiKV"
     parser.addini(_BINARIES, meaning, default="")
@@ -96,8 +98,9 @@ def _api_version(config: pytest.Config) -> str:
 
 
 def _client_options(config: pytest.Config) -> dict[str, Any]:
-    """Return the options of the clients. Without the setting, the environment may make them strict."""
-    return {"strict": True} if config.getini(_STRICT) else {}
+    """Return the options of the clients. Without the setting, the environment or the default applies."""
+    strict = config.getini(_STRICT)
+    return {} if strict is None else {"strict": strict}
 
 
 @pytest.fixture(scope="session")

@@ -86,8 +86,8 @@ class BlockWriter(NamedTuple):
         def put() -> None:
             present = occupancy.own_keys(store.raw, span, block)
             # An earlier attempt may have written a key that has expired by this clock, but not yet by the store's.
-            store.raw.batch_delete(present.difference(live.keys))
-            store.raw.batch_put(zip(live.keys, live.values, ttls, strict=True))
+            store.raw_writer.batch_delete(present.difference(live.keys))
+            store.raw_writer.batch_put(zip(live.keys, live.values, ttls, strict=True))
 
         now, live = int(time.time()), block
         if block.expires:

@@ -39,8 +39,6 @@ RAW_LEASE_S: Final = 10.0
 """Raw writes cannot depend on the marker. A run sends them for at most so long after it has read the marker."""
 
 _LANES: Final = 256
-_THREAD_LANES: Final = 64
-"""The caller's threads use only this many lanes, because earlier releases lock no more when they take over a run."""
 _MAX_ENTRY_BYTES: Final = 1 << 25
 _MAX_TXN_BYTES: Final = 1 << 40
 """Blocks and steps have their own limits."""
@@ -65,7 +63,7 @@ class Markers:
         self._kind: Kind = "txn" if store.holds_both else spans[0].kind
         self.are_transactional = self._kind == "txn"
         self._lanes: queue.SimpleQueue[int] = queue.SimpleQueue()
-        for lane in range(_THREAD_LANES):
+        for lane in range(_LANES):
             self._lanes.put(lane)
 
     def find(self, ts: int | None = None) -> list[Unfinished]:

@@ -79,7 +79,7 @@ def _delete_steps(fence: Fence, stores: Sequence[Store], piece: Piece) -> Steps:
         if kind == "txn":
             return fence.transact(store, piece.number, lambda txn: delete_first(txn, start, end))
         keys = patiently(lambda: [key for key, _ in store.raw.scan(start, end, limit=BLOCK_PAIRS, keys_only=True)])
-        fence.guard(store, lambda: store.raw.batch_delete(keys))
+        fence.guard(store, lambda: store.raw_writer.batch_delete(keys))
         return keys
 
     store, kind, end = stores[0], piece.span.kind, piece.span.end

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
+from pytikv._support.properties import cached_property
 from pytikv.backup.errors import BackupError
 from pytikv.backup.format.manifests import Origin
 from pytikv.backup.markers import RESERVED
@@ -42,14 +43,18 @@ LARGE_AT_ONCE: Final = 2
 _ATTEMPTS: Final = 3
 _TS_BYTES: Final = 8
 _PRIVATE: Final = "embedded://:memory:"
+_ANY_KEY_BYTES: Final = 8 << 20
+"""The largest value of the option `max_key_size`."""
 _MAX_RESPONSE_BYTES: Final = 34 << 20
 """Enough for the largest pair that a part can hold."""
+_MARKER_OPTIONS: Final = {"atomic": True, "retry_lost_writes": False}
+"""A raw marker is both swapped and deleted. After a lost response it must be read again, as another run may have it."""
 
 
 def patiently(call: Callable[[], T]) -> T:
     """Repeat a call after a temporary error. Our reads and transactions have the same effect if they are repeated.
 
-    A raw write that the client refuses to repeat is not repeated here either: it may still arrive, even after the run.
+    The error of a forwarded raw write is not temporary, because that write may still arrive, even after the run.
     """
     for _ in range(_ATTEMPTS - 1):
         try:
@@ -108,7 +113,7 @@ class Store:
             # No other client can open this store, so it has no data of the other kind.
             self.first = target
         else:
-            options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_without_haste(target)}
+            options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_MARKER_OPTIONS, **_without_haste(target)}
             self.first = stack.enter_context(RawClient.connect(target, **options))
         self._clients["raw" if isinstance(self.first, RawClient) else "txn"] = self.first
         patiently(lambda: confirm_version(self.first))
@@ -125,6 +130,16 @@ class Store:
     def raw(self) -> RawClient:
         """The raw client."""
         return cast("RawClient", self.client("raw"))
+
+    @cached_property
+    def raw_writer(self) -> RawClient:
+        """The raw client that writes and deletes the pairs in the range of a restore or a copy.
+
+        It resends a write whose response was lost. That is safe, because nobody else may write into the range, and
+        the repetition has the same pairs. It also writes keys over the store's limit, which an atomic write may have
+        left in the source: TiKV checks the size of a key only in other writes.
+        """
+        return self.raw.with_options(retry_lost_writes=True, atomic=True, max_key_size=_ANY_KEY_BYTES)
 
     @property
     def txn(self) -> TransactionClient:

@@ -26,6 +26,7 @@ from pytikv.backup.store.receipts import Receipts, Written, counting, delete_rec
 from pytikv.backup.store.stores import Store, patiently, wait_for_clock
 from pytikv.calls.current import deadline
 from pytikv.client.txn.blocking.client import Transaction
+from pytikv.codec.api import MAX_KEY_SIZE
 from pytikv.errors import (
     DeadlineExceeded,
     InvalidArgument,
@@ -48,6 +49,7 @@ HEARTBEAT_S: Final = 30.0
 FOR_DAMAGE: Final = "put a sound copy of the file in its place, or add --skip-damaged to do without it"
 
 _SPLITS_AT_ONCE: Final = 64
+_MAX_SPLIT_KEY_BYTES: Final = MAX_KEY_SIZE - 4  # with API v2, the prefix of the keyspace counts too
 _LAST_SAVE_S: Final = 2.0
 _STOP_AND_START_OVER: Final = (
     "stop the programs that use the range, and run it again with --start-over, which deletes all data in the range"
@@ -170,7 +172,8 @@ class Writer:
         report.continued = self._entry.continues
         report.txn_pairs, report.raw_pairs, report.bytes = marker.txn_pairs, marker.raw_pairs, marker.payload
         for kind in KINDS:
-            keys = [span.start for span in borders if span.kind == kind]
+            # A store refuses to delete a range that begins or ends at a longer key, as such a region would.
+            keys = [span.start for span in borders if span.kind == kind and len(span.start) <= _MAX_SPLIT_KEY_BYTES]
             for at in range(0, len(keys), _SPLITS_AT_ONCE):
                 self._split(kind, keys[at : at + _SPLITS_AT_ONCE])
 

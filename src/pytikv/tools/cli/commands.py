@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import importlib
+import warnings
 from collections.abc import Sequence
 from typing import Annotated, Any, Final
 
 import typer
 
 from pytikv._version import __version__
-from pytikv.tools.cli.failures import CommandGroup
+from pytikv.tools.cli import output
+from pytikv.tools.cli.failures import CommandGroup, for_commands
 from pytikv.tools.cli.options import command_name, epilog_of, lay_out
 
 _PANELS: Final = {
@@ -50,12 +52,24 @@ _EXAMPLES: Final = (
 )
 
 
+def _show_warning(message: Warning | str, *_place: Any, **_options: Any) -> None:
+    output.warn(for_commands(str(message)))
+
+
 class _Root(CommandGroup):
     """The `pytikv` command itself."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         lay_out(self, ctx)
         return super().parse_args(ctx, in_usual_order(self, args))
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Find the command. Only the shell runs the user's lines, to which Python's form of a warning refers."""
+        found = super().resolve_command(ctx, args)
+        if found[0] != "shell":
+            ctx.with_resource(warnings.catch_warnings())
+            warnings.showwarning = _show_warning
+        return found
 
     def list_commands(self, ctx: Any) -> list[str]:
         """Return the commands in the order of `COMMANDS`. Typer would list all groups last."""

@@ -26,40 +26,35 @@ def config(
     """Show the client options for a URL, and which of them are set.
 
     Options come from the URL's query, then from environment variables PYTIKV_<OPTION>, then from the TOML file named by
-    ?config= or PYTIKV_CONFIG. `pytikv config show` prints the source of each option. If the strict client of
-    pytikv.connect has another value than the classes' connect methods and the commands, both are shown.
+    ?config= or PYTIKV_CONFIG. `pytikv config show` prints the source of each option.
     """
     from pytikv.client.base import gathered_config
     from pytikv.settings.explain import GROUPS, explained
 
     target, gathered = gathered_config(url, {})
     options = explained(gathered.config, gathered.sources)
-    _, strict = gathered_config(url, {"strict": True})
-    of_connect = {one.name: one.value for one in explained(strict.config, strict.sources)}
     if as_json:
-        shown = {one.name: one.value if action is None else _record(one, of_connect[one.name]) for one in options}
+        shown = {one.name: one.value if action is None else _record(one) for one in options}
         output.print_json({"target": str(target), "options": shown})
         return
     by_name = {one.name: one for one in options}
     columns = ["option", "value", ""] if action is None else ["option", "value", "source", "allowed", "meaning"]
     for group, names in GROUPS.items():
-        rows = [_row(by_name[name], of_connect[name], is_long=action is not None) for name in names.split()]
+        rows = [_row(by_name[name], is_long=action is not None) for name in names.split()]
         output.table(columns, rows, title=f"{group}: {target}")
 
 
-def _row(one: Explained, of_connect: Any, *, is_long: bool) -> list[str]:
+def _row(one: Explained, *, is_long: bool) -> list[str]:
     value = _text(one.value)
-    if of_connect != one.value:
-        value += f" (pytikv.connect: {of_connect})"
     if is_long:
         return [one.name, value, _source(one), one.allowed, one.meaning]
     return [one.name, value, "" if one.is_default else "set"]
 
 
-def _record(one: Explained, of_connect: Any) -> dict[str, Any]:
+def _record(one: Explained) -> dict[str, Any]:
     record = dataclasses.asdict(one)
     del record["name"]
-    return record | {"with_connect": of_connect}
+    return record
 
 
 def _source(one: Explained) -> str:

@@ -71,7 +71,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass (drop|reset)_(column|field)s=\[(.*)\]", r"add --\1-\2 for each of \3"),
     (r"(pass|with) defer_fields=\[\.\.\.\]", r"\1 --defer-field"),
     (r"with defer_fields=\[([^]]*)\]", r"with --defer-field for each of \1"),
-    (r"with db\.with_options\(strict=False, [^)]*\)", "with ?strict=false&isolation=serializable in the URL"),
+    (r"db\.with_options\(strict=False[^)]*\)|strict=False", "?strict=false in the URL"),
     (r"pass null=('\\?\w*')", r"add --null \1"),
     (r"as in encoding='(\w+)'", r"as in --encoding \1"),
     (r"of a file: time_zone='UTC'", "of a file: --time-zone UTC"),

@@ -7,7 +7,7 @@ import dataclasses
 import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
@@ -27,6 +27,9 @@ from pytikv.transfer.opening import check_encoding
 from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
 from pytikv.transfer.template import ENCODINGS
 from pytikv.transfer.workbooks import Sheet, read_sheet
+
+if TYPE_CHECKING:
+    from pytikv import RawClient
 
 OnBad = Literal["stop", "skip"]
 
@@ -71,7 +74,8 @@ def import_(
 ) -> None:
     """Write the rows of a CSV or JSON file or a workbook into the store.
 
-    After Ctrl-C, the command prints how to resume.
+    After Ctrl-C, the command prints how to resume. A batch whose response is lost is sent again, unless the URL has
+    ?retry_lost_writes=false.
     """
     sheet, resume = reading.sheet, reading.resume
     written, charset = _encodings(encoding)
@@ -130,7 +134,10 @@ def _load(
     checkpoint: Checkpoint | None,
 ) -> LoadReport:
     name = f"import {Path(file).name}"
-    with raw_client(url) as client, output.task(name, known=bool(origin.size_bytes), total=origin.size_bytes) as update:
+    with (
+        _importing_client(url) as client,
+        output.task(name, known=bool(origin.size_bytes), total=origin.size_bytes) as update,
+    ):
 
         def progress(report: LoadReport) -> None:
             update(completed=origin.position(), detail=f"{report.rows:,} rows")
@@ -138,6 +145,19 @@ def _load(
                 checkpoint.save(report.acknowledged)
 
         return Loader(client.batch_put, options, progress=progress).run(rows)
+
+
+def _importing_client(url: str) -> RawClient:
+    """Connect a client that resends a batch after a lost response, unless the user has set `retry_lost_writes`.
+
+    An import overwrites its keys whatever they hold, so writing a batch twice has the result of one later write.
+    """
+    from pytikv.client.base import gathered_config
+
+    _, gathered = gathered_config(url, {})
+    if "retry_lost_writes" in gathered.sources:
+        return raw_client(url)
+    return raw_client(url, retry_lost_writes=True)
 
 
 def _rows(opened: Source, source: RowSource, given: Given) -> Iterator[Row | BadRow]:

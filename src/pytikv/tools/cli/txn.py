@@ -68,7 +68,7 @@ def txn(
     pessimistic: Annotated[bool, typer.Option("--pessimistic", help="Lock keys when they are written.")] = False,
     isolation: Annotated[
         Literal["SI", "serializable"] | None,
-        typer.Option(help="With serializable, start again if anything that was read has changed. Default: the URL's."),
+        typer.Option(help="With SI, commit even if a key that was only read has changed. Default: as in the URL."),
     ] = None,
     attempts: Annotated[
         int | None,
@@ -101,7 +101,8 @@ def txn(
         options["isolation"] = isolation
     if deletes_range:
         start, stop = _range(operations, flags.url, yes=yes)
-        deleted = _delete_range(flags.url, start, stop, options)
+        # A step writes every key that it reads. A serializable check would only fail steps beside steady inserts.
+        deleted = _delete_range(flags.url, start, stop, {"isolation": "SI", **options})
         output.result({"deleted": deleted}, f"deleted {output.amount(deleted, 'key')}", as_json=flags.as_json)
         return
     with transaction_client(flags.url, reads=not writes) as client:

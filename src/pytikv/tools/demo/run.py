@@ -232,7 +232,7 @@ def load(
 # --- rules ------------------------------------------------------------------------------------------------------------
 # Show that rules hold under concurrency, and that two releases of a program can share a table.
 #
-# Each scene returns what happened as text, and compares it with what must happen. The client must be strict.
+# Each scene returns what happened as text, and compares it with what must happen.
 
 _GUESTS: Final = 8
 _SEATS: Final = 3

@@ -1,7 +1,7 @@
 """Simulate raw data on one server with faults, with clients that use the same few keys.
 
 This is a `simulated.SimulatedRun`. Clients run random operations (`raw_workload`). At the end every key is read once
-more, and the history is checked for linearizability, with `retry_lost_writes` off and `atomic` on.
+more, and the history is checked for linearizability, which the default options promise.
 """
 
 from __future__ import annotations
@@ -99,4 +99,4 @@ class RawRun(SimulatedRun):
         return key_names(self.options.keys)
 
     def client_options(self) -> dict[str, Any]:
-        return super().client_options() | {"retry_lost_writes": self.options.retry_lost_writes, "atomic": True}
+        return super().client_options() | {"retry_lost_writes": self.options.retry_lost_writes}

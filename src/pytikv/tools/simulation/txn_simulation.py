@@ -151,6 +151,11 @@ class TxnRun(SimulatedRun):
         self.workload = TxnWorkload(options)
         self.workload.last_issued_ts = self.last_issued_ts
 
+    def client_options(self) -> dict[str, Any]:
+        # The checks are those of snapshot isolation, whose faults a serializable commit would hide. The workload of
+        # `serial_simulation` chooses a level for each transaction.
+        return super().client_options() | {"isolation": "SI"}
+
     def last_issued_ts(self) -> int | None:
         """Return PD's newest timestamp, or None while PD starts."""
         pd = self.server.server.pd

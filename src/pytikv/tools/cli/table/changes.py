@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import re
-import warnings
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from pytikv.errors import InvalidArgument
-from pytikv.settings.strictness import Hazard, report
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure, fail
@@ -37,7 +36,7 @@ def put(
     from pytikv.model.storage.layout import given_key
 
     table = find_table(flags.tables, name)
-    record, surplus = _record(table, row)
+    record = _record(table, row)
 
     def replace(txn: Transaction) -> bool:
         existed = table.exists(txn, given_key(table.rows.layout.key_of(record)))
@@ -45,14 +44,13 @@ def put(
         return existed
 
     with transaction_client(flags.url) as db:
-        _report_surplus(surplus, db)
         existed = db.run(replace)
     text = "1 row replaced" if existed else "1 row added"
     output.result({"table": name, "replaced": existed}, text, as_json=flags.as_json)
 
 
-def _record(table: Table[Any], row: str) -> tuple[Any, list[str]]:
-    """Return the record of a JSON object, and its `_surplus`. Two messages that are meant for files are replaced."""
+def _record(table: Table[Any], row: str) -> Any:
+    """Return the record of a JSON object. Two messages that are meant for files are replaced."""
     from pytikv.model.files.json_objects import ObjectReader
 
     def refuse_unknown(note: str) -> None:
@@ -68,27 +66,20 @@ def _record(table: Table[Any], row: str) -> tuple[Any, list[str]]:
         advice = "give the whole row, or change some fields with `pytikv table update`"
         raise Failure(f"a row of table {table.name!r} needs {needed}", advice=advice, code=USAGE) from None
     members = json.loads(row)
-    given = zip(reader.fields_of(tuple(members)), members.values(), strict=True)
-    return record, [text for field, value in given for text in _surplus(table, field, value)]
+    for field, value in zip(reader.fields_of(tuple(members)), members.values(), strict=True):
+        _refuse_surplus(table, field, value)
+    return record
 
 
-def _surplus(table: Table[Any], name: str, value: Any) -> list[str]:
-    """Describe the members of a value that its class ignores. Raises Failure for one of a plain record."""
+def _refuse_surplus(table: Table[Any], name: str, value: Any) -> None:
+    """Raise Failure if the value of a field has a member that its class would ignore."""
     from pytikv.model.files.members import unknown_members, unknown_plain_members
 
     # A field with its own serializer may be written in any shape.
     field = None if name in texts_of(table).ambiguous else table.rows.records.fields.get(name)
     hints = [field.hint] if field else []
-    subject = f"field {name!r} of table {table.name!r}"
-    for member in unknown_plain_members(hints, value):
-        raise _not_written(f"{subject} has no member {member!r}")
-    return [f"{subject} has no member {member!r}" for member in dict.fromkeys(unknown_members(hints, value))]
-
-
-def _report_surplus(surplus: Sequence[str], db: TransactionClient) -> None:
-    for text in surplus:
-        error, warning = _not_written(text), f"{text}, so it is ignored"
-        report(Hazard.SURPLUS_KEY, error, strict=db.config.strict, text=warning, show=output.warn)
+    for member in itertools.chain(unknown_plain_members(hints, value), unknown_members(hints, value)):
+        raise _not_written(f"field {name!r} of table {table.name!r} has no member {member!r}")
 
 
 def _not_written(what: str) -> Failure:
@@ -115,15 +106,10 @@ def update(
     texts, given = texts_of(table), _assignments(changes)
     check_fields(table, list(given))
     wanted, values = key_of(table, key), {field: texts.value(field, text) for field, text in given.items()}
-    surplus: list[str] = []
     for field, text in given.items():
         with contextlib.suppress(ValueError, RecursionError):  # most texts are not JSON
-            surplus += _surplus(table, field, json.loads(text))
-    with flags.connect() as db, warnings.catch_warnings():
-        _report_surplus(surplus, db)
-        if surplus:
-            # The table would warn of the same members again.
-            warnings.filterwarnings("ignore", ".* ignores a key of the change")
+            _refuse_surplus(table, field, json.loads(text))
+    with flags.connect() as db:
         row = table.update(db, wanted, **values)
     if row is None:
         raise no_row(table, key)

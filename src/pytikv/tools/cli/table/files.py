@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import functools
 import logging
-import warnings
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
@@ -111,12 +110,11 @@ def load(
 ) -> None:
     """Write the rows of a CSV, JSON or Parquet file or a workbook into a table, with all indexes.
 
-    Cells are converted to the types of the table's class. Columns that match no field are reported and ignored.
+    Cells are converted to the types of the table's class.
 
     A row replaces the whole stored row with its key. Fields without a column get their defaults.
 
-    With ?strict=true in the URL, the load stops before it drops a column, resets a stored value or meets a key twice,
-    unless a flag allows that.
+    The load stops before it drops a column, resets a stored value or meets a key twice, unless a flag allows that.
 
     With --processes or --dask, the files of a folder are loaded at once, and the same command can resume.
     """
@@ -131,9 +129,7 @@ def load(
         transaction_client(flags.url) as db,
         workers.executor(functools.partial(find_tables, flags.tables)) as executor,
         output.task(f"load {name}", known=file != "-") as update,
-        warnings.catch_warnings(),
     ):
-        warnings.showwarning = _show_warning
         written, is_resumable = 0, reading.resume is not None or executor is not None
 
         def tell(report: LoadReport) -> None:
@@ -165,10 +161,6 @@ def load(
             _note_interruption(written, is_resumable)
             raise typer.Exit(INTERRUPTED) from None
     _finish(report, resumable=is_resumable, as_json=flags.as_json)
-
-
-def _show_warning(message: Warning | str, *_place: Any, **_options: Any) -> None:
-    output.note(f"warning: {for_commands(str(message))}")
 
 
 def _layout(reading: InputFlags) -> dict[str, Any]:

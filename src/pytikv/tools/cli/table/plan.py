@@ -43,8 +43,8 @@ def plan(
 ) -> None:
     """List what is due or unsafe if these tables are deployed, and when. Nothing is written.
 
-    The exit code is 0 if there is nothing to list, otherwise 1. In a pipeline, use --fail-on unsafe. If strict
-    clients use a table, that fails for each step that they would refuse, until `table accept` has stored it.
+    The exit code is 0 if there is nothing to list, otherwise 1. In a pipeline, use --fail-on unsafe. That
+    fails for each step that the table's clients would refuse, until `table accept` has stored it.
     """
     from pytikv import model
 
@@ -63,7 +63,7 @@ def plan(
     for name in sorted(named - {step.subject for step in steps}):
         output.note(f"no step is about {name}, so --accept {name} has no effect")
     if refused := dict.fromkeys(step.subject for step in steps if step.is_refused):
-        output.note(f"a strict client refuses {', '.join(refused)}: correct the change, or see pytikv table accept")
+        output.note(f"clients refuse {', '.join(refused)}: correct the change, or see pytikv table accept")
     failing = [step for step in steps if fail_on == "any" or step.action in ("unsafe", fail_on)]
     if not all(map(is_accepted, failing)):
         raise typer.Exit(FAILED)
@@ -99,7 +99,7 @@ def _record(step: Step) -> dict[str, object]:
 
 @command("pytikv table accept user.status --tables shop.tables")
 def accept(names: NamesArgument, sample: SampleOption = 10_000, flags: TableFlags = TableFlags()) -> None:
-    """Store that you have reviewed these steps of `table plan`, so that strict clients may use the tables.
+    """Store that you have reviewed these steps of `table plan`, so that clients may use the tables.
 
     Run it before the deployment, with the code of the new release. It holds only for these declarations, and changes
     no row.
