@@ -1,4 +1,4 @@
-"""`pytikv.connect` and `pytikv.connect_async` give a strict client without being asked."""
+"""`pytikv.connect` and `pytikv.connect_async`. `tests/settings/test_defaults.py` has their defaults."""
 
 import asyncio
 
@@ -31,14 +31,6 @@ def test_the_asyncio_client_is_awaited_or_entered():
     asyncio.run(main())
 
 
-def test_only_the_keyword_turns_strictness_off(monkeypatch):
-    monkeypatch.setenv("PYTIKV_STRICT", "0")
-    with pytikv.connect(f"{URL}?strict=false") as db, pytikv.connect(URL, strict=False) as lenient:
-        assert (db.config.strict, lenient.config.strict) == (True, False)
-    with pytikv.connect(URL, strict=None) as db:
-        assert db.config.strict
-
-
-def test_a_client_for_the_store_of_another_client_is_strict():
+def test_a_client_for_the_store_of_another_client_takes_its_options():
     with pytikv.RawClient.connect(f"{URL}shared", timeout=7) as kv, pytikv.connect(kv) as db:
         assert (db.config.strict, db.config.isolation, db.config.timeout) == (True, "serializable", 7)

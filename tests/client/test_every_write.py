@@ -32,8 +32,8 @@ from pytikv.client.connections import rpcs
 from pytikv.client.txn.backend.key_batches import send_to_key
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.codec import api
-from pytikv.model import Select, Table, bulk
-from pytikv.model.patterns import Adaptive, Counter, GroupCommit, Lease, Sequence
+from pytikv.model import Select, Sequence, Table, bulk
+from pytikv.model.patterns import Counter, GroupCommit, Lease
 from pytikv.model.storage import registry
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.config import ServeConfig
@@ -278,10 +278,6 @@ WRITES: dict[str, list[Write]] = {
     "Table.migrate": [Write(lambda db: table(version=2).migrate(db, batch=1), rows_of(UNINDEXED_ROWS))],
     "Table.truncate": [Write(lambda db: ROWS.truncate(db, batch=1), rows_of(ROWS))],
     "Table.sweep": [Write(lambda db: LOGINS.sweep(db, batch=1), lambda db: db.run(LOGINS.put, Login(1, "a", PAST)))],
-    "Table.delete_where": [Write(lambda db: ROWS.delete_where(db, age=(0, 99), batch=1), rows_of(ROWS))],
-    "Table.update_where": [
-        Write(lambda db: ROWS.update_where(db, {"age": 99}, ROWS.c.age < 99, batch=1), rows_of(ROWS))
-    ],
     "Select.update": [Write(lambda db: ROWS.select(ROWS.c.age < 99).update(db, age=ROWS.c.age + 1), rows_of(ROWS))],
     "Select.delete": [Write(lambda db: ROWS.select(ROWS.c.age < 99).delete(db), rows_of(ROWS))],
     "Select.backfill": [Write(lambda db: ROWS.select().backfill(db, lambda _: {"age": 99}, batch=1), rows_of(ROWS))],
@@ -299,7 +295,6 @@ WRITES: dict[str, list[Write]] = {
     "Lease.renew": [leased("renew")],
     "Lease.release": [leased("release")],
     "GroupCommit.run": [Write(lambda db: GroupCommit(db).run(put_all, [b"a"]))],
-    "Adaptive.run": [Write(lambda db: Adaptive(db).run(put_all, [b"a"], keys=[b"a"]))],
     "model.apply": [Write(lambda db: model.apply(db, [ROWS], sample=1), rows_of(UNINDEXED_ROWS))],
     "model.accept": [Write(lambda db: model.accept(db, [UNINDEXED_ROWS], ["row"]), rows_of(table(version=1)))],
     "bulk.load": [Write(load, rows_of(UNINDEXED_ROWS))],
@@ -369,7 +364,6 @@ WRITES_NOTHING = {
     "Sequence": "",
     "Lease": "guard",
     "GroupCommit": "",
-    "Adaptive": "is_pessimistic",
     "model": "columns multi_get plan",
     "bulk": "",
     "backup": "backup list_backups prune_backups unfinished verify",
@@ -383,7 +377,7 @@ TWINS = [
 
 
 @pytest.mark.parametrize(
-    "public", [*TWINS, Table, Select, Counter, Sequence, Lease, Adaptive, GroupCommit], ids=lambda cls: cls.__name__
+    "public", [*TWINS, Table, Select, Counter, Sequence, Lease, GroupCommit], ids=lambda cls: cls.__name__
 )
 def test_every_public_method_is_listed(public: type) -> None:
     name = public.__name__.removeprefix("Async")

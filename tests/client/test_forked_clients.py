@@ -12,7 +12,7 @@ import pytest
 
 import pytikv
 from pytikv.client.lifetime import open_connections
-from pytikv.model.patterns import Sequence
+from pytikv.model import Sequence
 from pytikv.observe import telemetry
 from tests.client.watch.conftest import QUICK
 from tests.support.cases import only

@@ -11,9 +11,9 @@ import pytest
 import pytikv
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.client.txn.writes.heartbeat import Heartbeats
-from pytikv.model import Sweeper, Table
+from pytikv.model import Sequence, Sweeper, Table
 from pytikv.model.catalog.leases import _Connection
-from pytikv.model.patterns import Adaptive, Lease, Sequence
+from pytikv.model.patterns import Lease
 from tests.client.watch.conftest import QUICK
 from tests.support.cases import only
 from tests.support.every_call import ITEMS, KEYS, LONG, MANY, Clients, Item, prepare, run_now
@@ -55,7 +55,7 @@ def reads_of(reader):
         lambda: list(reader.scan()),
         lambda: list(reader.scan_prefix(b"s")),
         lambda: ITEMS.get(reader, 1),
-        lambda: list(ITEMS.query(reader, size=1)),
+        lambda: ITEMS.select(size=1).all(reader),
     ]
 
 
@@ -135,16 +135,16 @@ def test_a_child_leaves_a_transaction_whose_heartbeat_was_being_started(db):
 
 @pytest.mark.long(on_tikv=True)
 @after_a_plain_call
-def test_snapshots_scans_and_attempts(clients):
+def test_snapshots_and_scans(clients):
     db, snapshot = clients.db, clients.db.snapshot()
     with db.begin() as txn:
         scans = [reader.scan_prefix(b"s", batch_size=LONG) for reader in (clients.kv, snapshot, txn)]
         firsts = [[next(scan) for _ in range(5)] for scan in scans]
-        rows, attempts = ITEMS.query(db, size=2), db.attempts()
+        rows = ITEMS.select(size=2).iter(db)
 
         def child():
             assert db.snapshot().get(b"a") == clients.kv.get(b"a") == b"1"
-            assert_refused(*reads_of(snapshot), *reads_of(txn), lambda: next(attempts), lambda: list(rows))
+            assert_refused(*reads_of(snapshot), *reads_of(txn), lambda: list(rows))
             assert_refused(*(lambda scan=scan: list(scan) for scan in scans))
 
         forked(child)
@@ -245,23 +245,11 @@ def test_a_table_reads_its_catalog_again(db):
     def child():
         assert _Connection not in db._core._backend.shared
         old.put(db, Note(2, "child"))
-        return [note.id for note in new.query(db, tag="child")]
+        return [note.id for note in new.select(tag="child").iter(db)]
 
     new.put(db, Note(1, "parent"))
     old.get(db, 1)
     assert forked(child) == [2]
-
-
-@pytest.mark.long(after=1, on_tikv=True)
-def test_adaptive_does_not_wait_for_transactions_of_the_parent(db):
-    adaptive = Adaptive(db)
-
-    def child():
-        with adaptive._work([b"turn"]) as work:
-            assert not work.waits
-        return adaptive.run(lambda txn: txn.get(b"turn"), keys=[b"turn"])
-
-    assert adaptive.run(lambda txn: forked(child), keys=[b"turn"]) is None
 
 
 @dataclasses.dataclass

@@ -19,8 +19,7 @@ if mode == "gevent":
 
 import dataclasses, gc, os, signal, threading
 import pytikv
-from pytikv.model import Table
-from pytikv.model.patterns import Adaptive, Sequence
+from pytikv.model import Sequence, Table
 
 @dataclasses.dataclass
 class Job:
@@ -30,7 +29,7 @@ class Job:
 jobs, ids, parent = Table("job", Job, key="id", index=["pid"]), Sequence("jobs", block=3), os.getpid()
 options = {"timeout": 60, "metrics": mode == "observed", "tracing": mode == "observed"}
 kv, db = pytikv.RawClient.connect(url, **options), pytikv.TransactionClient.connect(url, **options)
-adaptive, done, is_over = Adaptive(db), [], False
+done, is_over = [], False
 
 def add(txn, id):
     txn.put(b"count", b"%d" % (int(txn.get_for_update(b"count") or 0) + 1))
@@ -38,8 +37,8 @@ def add(txn, id):
 
 def step():
     kv.increment(b"count")
-    adaptive.run(add, ids.next(db), keys=[b"count"])
-    assert jobs.page(db, pid=os.getpid(), limit=2).rows
+    db.run(add, ids.next(db))
+    assert jobs.select(pid=os.getpid()).limit(2).page(db).rows
     done.append(None)
 
 def work():
@@ -72,8 +71,8 @@ with db.watch(b"count") as watch, db.begin(pessimistic=True) as txn:
     count = int(db.snapshot().get(b"count"))
     assert [int(watch.poll(60).value) for _ in range(count)] == list(range(1, count + 1))
 assert db.snapshot().get(b"held") == b"parent"
-assert jobs.count(db, pid=-1) == len(list(kv.scan_prefix(b"child"))) == forks
-assert jobs.count(db, pid=parent) == len(done)
+assert jobs.select(pid=-1).count(db) == len(list(kv.scan_prefix(b"child"))) == forks
+assert jobs.select(pid=parent).count(db) == len(done)
 assert int(kv.get(b"count")) == count == len(done) + forks
 kv.close()
 db.close()

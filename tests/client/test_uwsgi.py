@@ -29,7 +29,7 @@ pytestmark = [
 APP = """
 import json, os
 import pytikv
-from pytikv.model.patterns import Sequence
+from pytikv.model import Sequence
 
 kv = pytikv.RawClient.connect(os.environ["PYTIKV_URL"], timeout=60)
 db = pytikv.TransactionClient.connect(os.environ["PYTIKV_URL"], timeout=60)

@@ -315,7 +315,7 @@ def test_a_conflict_names_key_and_transactions(db: pytikv.TransactionClient) -> 
     assert db.snapshot().get(b"k") == b"won"
 
 
-def test_run_and_attempts_try_again(db: pytikv.TransactionClient) -> None:
+def test_run_tries_again(db: pytikv.TransactionClient) -> None:
     commit(db, k=b"0")
     tries = []
 
@@ -329,12 +329,7 @@ def test_run_and_attempts_try_again(db: pytikv.TransactionClient) -> None:
 
     assert db.run(add) == "done"
     assert tries == [0, 10, 20]
-    tries.clear()
-    for txn in db.attempts(10):
-        with txn:
-            add(txn)
-    assert tries == [21, 31, 41]
-    assert db.snapshot().get(b"k") == b"42"
+    assert db.snapshot().get(b"k") == b"21"
 
 
 @pytest.mark.long
@@ -354,13 +349,11 @@ def test_a_hot_key_is_tried_for_as_long_as_there_is_time(target: str, monkeypatc
 
         db.run(add)
         assert len(tries) == 15
-        for txn in db.attempts():
-            with txn:
-                add(txn)
-        assert len(tries) == 30
         began = time.monotonic()
         with pytest.raises(pytikv.WriteConflict, match=r"gave up after \d+ attempts in .* pessimistic=True"):
-            db.with_options(timeout=0.1).run(lambda txn: (txn.put(b"k", b"mine"), commit(db, k=b"theirs")))
+            db.with_options(timeout=0.1, isolation="SI").run(
+                lambda txn: (txn.put(b"k", b"mine"), commit(db, k=b"theirs"))
+            )
         assert time.monotonic() - began < 5
 
     async def body() -> None:
@@ -375,11 +368,7 @@ def test_a_hot_key_is_tried_for_as_long_as_there_is_time(target: str, monkeypatc
                             await other.put(b"k", b"theirs")
 
             await db.run(add)
-            assert len(tries) == 45
-            async for txn in db.attempts():
-                async with txn:
-                    await add(txn)
-            assert len(tries) == 60
+            assert len(tries) == 30
 
     asyncio.run(body())
 
@@ -391,63 +380,8 @@ def test_the_last_error_is_raised(db: pytikv.TransactionClient) -> None:
 
     with pytest.raises(pytikv.WriteConflict):
         db.run(always_late, attempts=2)
-
-    def loop() -> None:
-        for txn in db.attempts(2):
-            with txn:
-                always_late(txn)
-
-    with pytest.raises(pytikv.WriteConflict):
-        loop()
     with pytest.raises(ZeroDivisionError):
         db.run(lambda txn: 1 // 0)
-
-
-def test_returning_from_the_block_never_hides_a_failed_commit(db: pytikv.TransactionClient) -> None:
-    def careless(*, fights: bool) -> str:
-        for txn in db.attempts(10):
-            with txn:
-                txn.put(b"k", b"mine")
-                if fights:
-                    commit(db, k=b"theirs")
-                return "done"
-        return "never"
-
-    with pytest.raises(pytikv.WriteConflict) as caught:
-        careless(fights=True)
-    assert "use `run`" in caught.value.__notes__[0]
-    assert careless(fights=False) == "done"
-    assert db.snapshot().get(b"k") == b"mine"
-
-
-@pytest.mark.long(after=2)
-@pytest.mark.parametrize("leaves", [False, True])
-def test_a_loop_that_is_left_before_its_retry_logs_the_lost_transaction(target, caplog, leaves):
-    def work(db, tries):
-        for txn in db.attempts():
-            with txn:
-                if tries.pop():
-                    raise pytikv.TransactionAborted("lost a race")
-            if leaves:
-                return
-
-    async def async_work(tries):
-        async with await pytikv.AsyncTransactionClient.connect(target) as db:
-            async for txn in db.attempts():
-                async with txn:
-                    if tries.pop():
-                        raise pytikv.TransactionAborted("lost a race")
-                if leaves:
-                    break
-
-    with pytikv.TransactionClient.connect(target) as db:
-        work(db, [False])
-        work(db, [False, True])
-    asyncio.run(async_work([False]))
-    asyncio.run(async_work([False, True]))
-    logged = [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
-    assert len(logged) == 2 * leaves
-    assert all("was rolled back and not retried" in text and "lost a race" in text for text in logged)
 
 
 def test_the_same_in_asyncio(target: str) -> None:
@@ -466,25 +400,10 @@ def test_the_same_in_asyncio(target: str) -> None:
                 return value
 
             assert await db.run(add, 1) == 20
-            async for txn in db.attempts(10):
-                async with txn:
-                    assert await add(txn, 1) == 21
+            assert await db.run(add, 1) == 21
             assert await db.snapshot().get(b"k") == b"22"
             with pytest.raises(pytikv.WrongType, match="async function"):
                 await db.run(lambda txn: 7)  # type: ignore[arg-type,return-value]
-
-            async def careless() -> str:
-                async for txn in db.attempts(10):
-                    async with txn:
-                        await txn.put(b"k", b"mine")
-                        with as_rival():
-                            async with db.begin() as other:
-                                await other.put(b"k", b"theirs")
-                        return "done"
-                return "never"
-
-            with pytest.raises(pytikv.WriteConflict):
-                await careless()
 
     asyncio.run(body())
 

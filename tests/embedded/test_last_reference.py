@@ -34,10 +34,7 @@ def test_blocking(url: str) -> None:
         assert txn.get(b"b") == b"1"
         del txn
     with warned():
-        for txn in connect(url).attempts():
-            with txn:
-                assert txn.get(b"a") == b"2"
-        del txn
+        assert connect(url).run(lambda txn: txn.get(b"a")) == b"2"
 
 
 def test_raw_scan(tmp_path: Path) -> None:
@@ -56,10 +53,7 @@ def test_asyncio(url: str) -> None:
         with warned():
             assert len([pair async for pair in (await connect(url)).snapshot().scan(batch_size=1)]) == 2
         with warned():
-            async for txn in (await connect(url)).attempts():
-                async with txn:
-                    await txn.put(b"b", b"2")
-            del txn
+            await (await connect(url)).run(lambda txn: txn.put(b"b", b"2"))
 
     asyncio.run(main())
     # The collection ends the threads of the asyncio clients, which nobody closed.

@@ -25,18 +25,9 @@ def blocking(way, conflicts):
     with pytikv.TransactionClient.connect(URL) as db:
         if way == "run":
             db.run(work, attempts=3)
-        elif way == "begin":
+        else:
             with db.begin() as txn:
                 work(txn)
-        elif way == "attempts":
-            for txn in db.attempts(3):
-                with txn:
-                    work(txn)
-        else:
-            for txn in db.attempts(3):
-                with txn:
-                    work(txn)
-                    break
 
 
 def with_asyncio(way, conflicts):
@@ -51,18 +42,9 @@ def with_asyncio(way, conflicts):
         async with pytikv.AsyncTransactionClient.connect(URL) as db:
             if way == "run":
                 await db.run(work, attempts=3)
-            elif way == "begin":
+            else:
                 async with db.begin() as txn:
                     await work(txn)
-            elif way == "attempts":
-                async for txn in db.attempts(3):
-                    async with txn:
-                        await work(txn)
-            else:
-                async for txn in db.attempts(3):
-                    async with txn:
-                        await work(txn)
-                        break
 
     asyncio.run(main())
 
@@ -74,10 +56,7 @@ def with_asyncio(way, conflicts):
     ("way", "conflicts", "warning"),
     [
         ("run", 2, None),
-        ("attempts", 2, None),
         ("run", 3, "gave up after 3 attempts"),
-        ("attempts", 3, "gave up after 3 attempts"),
-        ("break", 1, "transaction failed"),
         ("begin", 1, "txn_commit failed"),
     ],
 )

@@ -39,7 +39,7 @@ WAYS = {
 
 @pytest.fixture(scope="module")
 def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:", strict=True) as client:
+    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
         users.put_many(client, [User(1, "a"), User(2, "b")])
         yield client
 

@@ -174,11 +174,9 @@ def test_transactions_of_an_embedded_store(recorder: RecordingSink) -> None:
     assert commit.attributes["start_ts"] > 0
 
 
-def test_attempts_and_run_report_every_attempt(recorder: RecordingSink) -> None:
+def test_run_reports_every_attempt(recorder: RecordingSink) -> None:
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
-        for txn in db.attempts(3):
-            with txn:
-                txn.put(b"a", b"1")
+        db.run(lambda txn: txn.put(b"a", b"1"), attempts=3)
         db.run(lambda txn: txn.put(b"a", b"2"))
     assert recorder.methods() == ["txn_begin", "txn_commit"] * 2
 
@@ -194,9 +192,7 @@ def test_asynchronous_clients(recorder: RecordingSink) -> None:
             snapshot = db.snapshot()
             assert type(snapshot) is ObservedSnapshot
             assert await snapshot.get(b"k") == b"v"
-            async for txn in db.attempts(2):
-                async with txn:
-                    assert await txn.get(b"k") == b"v"
+            assert await db.run(lambda txn: txn.get(b"k")) == b"v"
         assert telemetry.current_record() is None
 
     asyncio.run(use())

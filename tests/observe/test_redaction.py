@@ -205,7 +205,7 @@ def test_maintain_reports_failures_without_their_rows(run, url, tmp_path):
 
 
 def test_a_raw_call_shows_neither_key_nor_value(written):
-    with pytikv.RawClient.connect("embedded://:memory:", strict=True) as kv:
+    with pytikv.RawClient.connect("embedded://:memory:") as kv:
         kv.put(KEY, KEY)
         with pytest.raises(pytikv.InvalidArgument, match=MARK):
             kv.increment(KEY)

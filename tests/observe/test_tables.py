@@ -15,7 +15,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from prometheus_client import CollectorRegistry
 
 import pytikv
-from pytikv.model import Not, RowExists, Table
+from pytikv.model import RowExists, Table
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.export import export
@@ -39,7 +39,7 @@ class Sale:
 
 sales = Table("observed_sale", Sale, key="id", index=["shop"])
 SALES = [Sale(at, at % 2, "paid" if at < 190 else "new") for at in range(200)]
-OPEN = {"shop": 1, "state": Not("paid")}
+OPEN = sales.select(sales.c.state != "paid", shop=1)
 
 IN_TRANSACTION = {
     "get": ([1], {}),
@@ -49,11 +49,6 @@ IN_TRANSACTION = {
     "exists": ([1], {}),
     "by": ([], {"id": 1}),
     "by_for_update": ([], {"id": 1}),
-    "query": ([], OPEN),
-    "first": ([], OPEN),
-    "count": ([], OPEN),
-    "page": ([], {"limit": 2}),
-    "explain": ([], OPEN),
     "put": ([SALES[0]], {}),
     "put_many": ([SALES[:1]], {}),
     "insert": ([Sale(-1, 0, "")], {}),
@@ -64,6 +59,17 @@ IN_TRANSACTION = {
     "delete": ([1], {}),
     "delete_many": ([[2]], {}),
 }
+READS_OF_SELECT = {
+    "query": lambda txn: next(OPEN.iter(txn)),
+    "first": OPEN.first,
+    "count": OPEN.count,
+    "page": sales.select().limit(2).page,
+    "explain": OPEN.explain,
+}
+JOBS_OF_SELECT = {
+    "backfill": lambda db: sales.select(id=1).backfill(db, lambda _: {"state": "moved"}),
+    "delete_in_steps": sales.select(id=1).delete_in_steps,
+}
 WITH_CLIENT = {
     "build_index": (["shop"], {}),
     "check": ([], {}),
@@ -71,8 +77,6 @@ WITH_CLIENT = {
     "needs_migration": ([], {}),
     "index_states": ([], {}),
     "index_report": ([], {}),
-    "update_where": ([{"state": "moved"}], {"id": 1}),
-    "delete_where": ([], {"id": 1}),
     "truncate": ([], {}),
     "drop_index": (["gone"], {}),
 }
@@ -101,7 +105,7 @@ def slow_lines(caplog, monkeypatch):
 
 def test_the_tests_know_every_method_of_a_table():
     methods = {name for name, _ in inspect.getmembers(Table, inspect.isfunction) if not name.startswith("_")}
-    assert methods - {"sweep", "arrow", "watch", "reflect", "select"} == {*IN_TRANSACTION, *WITH_CLIENT}
+    assert methods - {"sweep", "watch", "reflect", "select"} == {*IN_TRANSACTION, *WITH_CLIENT}
 
 
 def test_the_endings_of_select_are_counted_with_their_table(db, registry):
@@ -118,13 +122,16 @@ def test_the_endings_of_select_are_counted_with_their_table(db, registry):
 def test_every_operation_is_counted_once_with_its_table(db, registry):
     with db.begin() as txn:
         for name, (arguments, options) in IN_TRANSACTION.items():
-            result = getattr(sales, name)(txn, *arguments, **options)
-            if name == "query":
-                assert next(result).id == 191
+            getattr(sales, name)(txn, *arguments, **options)
+        assert [read(txn) for read in READS_OF_SELECT.values()][0].id == 191
+    for job in JOBS_OF_SELECT.values():
+        job(db)
     for name, (arguments, options) in WITH_CLIENT.items():
         getattr(sales, name)(db, *arguments, **options)
     found = counts(registry, "tikv_table_operation_duration_seconds")
-    assert found == {(name, "ok", sales.name): 1 for name in (*IN_TRANSACTION, *WITH_CLIENT)}
+    assert found == {
+        (name, "ok", sales.name): 1 for name in (*IN_TRANSACTION, *WITH_CLIENT, *READS_OF_SELECT, *JOBS_OF_SELECT)
+    }
     assert not [method for method, _ in counts(registry, "tikv_request_duration_seconds") if "table" in method]
 
 
@@ -133,10 +140,10 @@ def test_asyncio_operations_and_their_rows(registry):
         async with await pytikv.AsyncTransactionClient.connect(URL) as db:
             await db.run(sales.put_many, SALES)
             snapshot = await db.snapshot()
-            assert len([row async for row in sales.query(snapshot, id=(180, None), state="new")]) == 10
-            assert (await sales.page(snapshot, shop=0, limit=5)).cursor
-            assert await sales.count(snapshot, shop=0) == 100
-            assert (await sales.explain(snapshot, **OPEN)).rows_returned == 5
+            assert len([row async for row in sales.select(sales.c.id >= 180, state="new").iter(snapshot)]) == 10
+            assert (await sales.select(shop=0).limit(5).page(snapshot)).cursor
+            assert await sales.select(shop=0).count(snapshot) == 100
+            assert (await OPEN.explain(snapshot)).rows_returned == 5
             with pytest.raises(RowExists):
                 await db.run(sales.insert, SALES[0])
 
@@ -156,7 +163,7 @@ def test_operations_of_other_modules(db, registry, tmp_path):
     export(db, sales, tmp_path / "sales.jsonl")
     load(db, sales, tmp_path / "sales.jsonl")
     multi_get(db.snapshot(), {sales: [1]})
-    assert pyarrow.table(sales.arrow(db.snapshot())).num_rows == len(SALES)
+    assert pyarrow.table(sales.select().arrow(db.snapshot())).num_rows == len(SALES)
     found = counts(registry, "tikv_table_operation_duration_seconds")
     assert set(found) == {(name, "ok", sales.name) for name in ("export", "load", "multi_get", "arrow")}
     assert samples(registry, "tikv_table_rows_returned_total") == {("arrow", sales.name): len(SALES)}
@@ -176,7 +183,7 @@ def test_a_span_names_table_index_and_rows(db):
     exporter, provider = InMemorySpanExporter(), TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     with tracing.enable(provider):
-        sales.count(db.snapshot(), **OPEN)
+        OPEN.count(db.snapshot())
     *inner, span = [one for one in exporter.get_finished_spans() if one.name != "snapshot_begin"]
     assert span.name == "table_count observed_sale"
     wanted = {"db.collection.name": sales.name, "tikv.index": "shop", "tikv.rows_read": 100}
@@ -189,9 +196,9 @@ def test_a_slow_operation_has_one_line_with_the_requests_of_its_calls(slow_lines
     with Serving() as server, pytikv.TransactionClient.connect(server.url, slow_log=1e-9) as db:
         db.run(sales.put_many, SALES)
         snapshot = db.snapshot()
-        sales.first(snapshot, shop=0)
+        sales.select(shop=0).first(snapshot)
         caplog.clear()
-        sales.page(snapshot, limit=200, **OPEN)
+        OPEN.limit(200).page(snapshot)
         (line,) = [one for one in slow_lines() if "snapshot_begin" not in one.message]
         assert line.message.startswith("table_page of table 'observed_sale' took ")
         assert ": read 100 rows by index 'shop' and returned 5; " in line.message
@@ -220,7 +227,7 @@ def test_a_query_whose_pages_are_slow_only_in_sum(slow_lines):
     with pytikv.TransactionClient.connect(URL, slow_log=150) as db:
         db.run(sales.put_many, SALES)
         db._core._backend.shared[Telemetry]._now = lambda: clock[0]
-        assert len(list(sales.query(db.snapshot(), where=costs_a_second))) == 50
+        assert len(sales.select(costs_a_second).allow_scan().all(db.snapshot())) == 50
     assert [line.message for line in slow_lines()] == [
         "table_query of table 'observed_sale' took 200000 ms: read 200 rows by the key in 3 pages and returned 50"
     ]
@@ -243,11 +250,23 @@ def test_nothing_is_recorded_while_nothing_observes(db, monkeypatch):
     with db.begin() as txn:
         for name, (arguments, options) in IN_TRANSACTION.items():
             getattr(sales, name)(txn, *arguments, **options)
-        assert len(list(sales.query(txn, **OPEN))) == 5
+        for read in READS_OF_SELECT.values():
+            read(txn)
+        assert len(list(OPEN.iter(txn))) == 5
 
 
 @pytest.mark.long(after=2)
-@pytest.mark.parametrize("query", [{}, {"shop": 1}, {"shop": [0, 1], "order_by": "id"}, {"limit": 3}, {"id": 1}])
+@pytest.mark.parametrize(
+    "query",
+    [
+        sales.select(),
+        sales.select(shop=1),
+        sales.select(sales.c.shop.in_([0, 1])).order_by("id"),
+        sales.select().limit(3),
+        sales.select(id=1),
+    ],
+    ids=["all", "index", "merged", "limit", "key"],
+)
 @pytest.mark.parametrize("reader", ["snapshot", "transaction", "transaction with writes"])
 def test_a_query_has_no_span_without_work(db, query, reader):
     exporter, provider = InMemorySpanExporter(), TracerProvider()
@@ -255,7 +274,7 @@ def test_a_query_has_no_span_without_work(db, query, reader):
     with tracing.enable(provider), db.begin() as txn:
         if reader.endswith("writes"):
             sales.put(txn, Sale(-1, 1, "new"))
-        rows = list(sales.query(db.snapshot() if reader == "snapshot" else txn, **query))
+        rows = list(query.iter(db.snapshot() if reader == "snapshot" else txn))
     spans = [one for one in exporter.get_finished_spans() if one.name.startswith("table_query")]
     returned = [one.attributes["db.response.returned_rows"] for one in spans]
     assert all(returned)
@@ -264,7 +283,7 @@ def test_a_query_has_no_span_without_work(db, query, reader):
 
 def test_the_transactions_of_a_batch_count_for_their_tables(db, registry):
     other = Table("other_sale", Sale, key="id", unique=["state"])
-    with db.batch() as writer:
+    with pytest.raises(pytikv.IncompleteWrite), db.batch() as writer:  # noqa: PT012
         writer.put(sales, Sale(-1, 0, "new"))
         writer.put(other, Sale(1, 0, "new"))
         writer.flush()

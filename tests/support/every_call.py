@@ -112,6 +112,11 @@ def rows(name: str, *args: Any, locks: bool = False, **options: Any) -> tuple[st
     return f"Table.{name}", in_transaction(lambda txn: getattr(ITEMS, name)(txn, *args, **options), pessimistic=locks)
 
 
+def selected(name: str) -> tuple[str, Use]:
+    query = ITEMS.select(size=1).limit(1) if name == "page" else ITEMS.select(size=1)
+    return f"Select.{name}", in_transaction(lambda txn: getattr(query, name)(txn))
+
+
 def needing(feature: Feature, use: Use) -> Use:
     """Return a use that a TiKV without the feature may refuse."""
 
@@ -294,8 +299,7 @@ CALLS: dict[str, Use] = dict(
             lambda clients: done(clients.db.with_options(timeout=20).snapshot().get(b"a")),
         ),
         *(rows(name, 1) for name in ("get", "exists")),
-        *(rows(name, size=1) for name in ("query", "count", "first")),
-        rows("page", size=1, limit=1),
+        *(selected(name) for name in ("iter", "count", "first", "page")),
         rows("get_many", [1, 2]),
         rows("get_for_update", 1, locks=True),
         rows("get_many_for_update", [1, 2], locks=True),
@@ -305,7 +309,7 @@ CALLS: dict[str, Use] = dict(
         rows("delete", 99),
         rows("delete_many", [98, 99]),
         ("Table.check", lambda clients: done(ITEMS.check(clients.db))),
-        ("Table.delete_where", lambda clients: done(ITEMS.delete_where(clients.db, size=99))),
+        ("Select.delete_in_steps", lambda clients: done(ITEMS.select(size=99).delete_in_steps(clients.db))),
         ("Counter.add_now", lambda clients: done(Counter("every call").add_now(clients.db, 1))),
         ("Sequence.next", lambda clients: done(Sequence("every call").next(clients.db))),
         ("Lease.acquire", lease),

@@ -11,7 +11,7 @@ from pytikv import ClientConfig, ConfigError, ConnectionFailed, KindPolicy, Over
 from pytikv.client.connections import backoff
 from pytikv.client.connections.backoff import Backoffer, RetryRules
 from pytikv.client.resilience.budgets import RetryBudget
-from pytikv.settings.client_config import check_config, gather_config
+from pytikv.settings.client_config import gather_config
 from pytikv.settings.policies import BACKOFF_KINDS, BreakerPolicy, BulkheadPolicy, LimitPolicy
 
 
@@ -136,7 +136,7 @@ def test_the_file(tmp_path):
     path.write_text(
         "[retry]\nmax-attempts = 5\ntotal_ms = 2000\n"
         "[retry.kinds.tikvRPC]\nbase_ms = 20\njitter = 'full'\n"
-        "[retry.budget]\nratio = 0.2\n"
+        "[retry_budget]\nratio = 0.2\n"
         "[breaker]\nwindow_s = 5\nerror_rate = 0.25\n"
         "[bulkhead]\nmax_in_flight = 16\nmax_queue_s = '50ms'\n"
         "[adaptive_limit]\nmin = 2\n"
@@ -146,8 +146,8 @@ def test_the_file(tmp_path):
         max_attempts=5,
         total_ms=2000,
         kinds={"tikvRPC": KindPolicy(base_ms=20, jitter="full")},
-        budget=RetryBudgetPolicy(ratio=0.2),
     )
+    assert config.retry_budget == RetryBudgetPolicy(ratio=0.2)
     assert config.breaker == BreakerPolicy(window_s=5, error_rate=0.25)
     assert config.bulkhead == BulkheadPolicy(max_in_flight=16, max_queue_s=0.05)
     assert config.adaptive_limit == LimitPolicy(min=2)
@@ -172,6 +172,7 @@ def test_the_file(tmp_path):
             {"retry": {"kinds": {"tikvRPC": {"base_ms": 100, "cap_ms": 5}}}},
             "'retry.kinds.tikvRPC': cap_ms (5) must not be below base_ms (100)",
         ),
+        ({"retry": {"budget": 0.1}}, "'retry' has no field 'budget'"),
         ({"retry": {"max_attempts": 0}}, "'retry.max_attempts' must be an integer between 1 and 1000, not 0"),
     ],
 )
@@ -179,9 +180,3 @@ def test_errors_name_the_wrong_option(options, text):
     with pytest.raises(ConfigError) as error:
         ClientConfig(**options)
     assert text in str(error.value)
-
-
-def test_a_budget_is_given_once():
-    config = ClientConfig(retry=RetryPolicy(budget=RetryBudgetPolicy()), retry_budget=0.1)
-    with pytest.raises(ConfigError, match=r"'retry_budget' and 'retry.budget' are the same"):
-        check_config(config)

@@ -1,4 +1,4 @@
-"""Inside a transaction's block, a strict client cannot stand in for the transaction."""
+"""Inside a transaction's block, the client cannot stand in for the transaction."""
 
 import asyncio
 import contextvars
@@ -27,7 +27,7 @@ seats = Table("beside_seat", Seat, key="id")
 
 @pytest.fixture
 def db(new_place):
-    with new_place().connect(strict=True) as client:
+    with new_place().connect() as client:
         seats.put(client, Seat(1))
         yield client
 
@@ -42,8 +42,7 @@ READS = [
     lambda db: seats.get_many(db, [1]),
     lambda db: seats.exists(db, 1),
     lambda db: seats.by(db, id=1),
-    lambda db: seats.count(db),
-    lambda db: list(seats.query(db)),
+    lambda db: list(seats.select().iter(db)),
     lambda db: seats.select(id=1).all(db),
     lambda db: seats.select(id=1).count(db),
     lambda db: multi_get(db, {seats: [1]}),
@@ -53,8 +52,6 @@ WRITES = [
     lambda db: load(db, seats, [Seat(2)]),
     lambda db: seats.select(id=1).delete_in_steps(db),
     lambda db: seats.select(id=1).backfill(db, lambda seat: {"guest": "a"}),
-    lambda db: seats.update_where(db, {"guest": "a"}, id=1),
-    lambda db: seats.delete_where(db, id=1),
     lambda db: seats.truncate(db),
     lambda db: seats.migrate(db),
     lambda db: seats.check(db, repair=True),
@@ -66,7 +63,9 @@ def test_reads_need_the_transaction_or_a_snapshot(db):
         with db.begin() as txn:
             with pytest.raises(InvalidArgument, match=r"pass the transaction, or db\.snapshot\(\)"):
                 read(db)
-            inside = [read(txn), read(db.snapshot()), read(db.with_options(strict=False, isolation="SI"))]
+            inside = [read(txn), read(db.snapshot())]
+            with pytest.warns(UserWarning, match="misses the transaction's writes"):
+                inside.append(read(db.with_options(strict=False)))
         assert inside == [read(db)] * 3
 
 
@@ -75,6 +74,18 @@ def test_jobs_that_write_are_refused(db):
         with pytest.raises(InvalidArgument, match="a rollback would not undo it"):
             db.run(lambda txn, write=write: write(db))
     assert seats.select().all(db) == [Seat(1)]
+
+
+@pytest.mark.parametrize("begins_strictly", [False, True])
+def test_without_strict_a_write_warns_at_its_line_and_survives_the_rollback(db, begins_strictly):
+    lenient = db.with_options(strict=False)
+    with db.with_options(strict=begins_strictly).begin() as txn:
+        for write in (lambda: seats.put(lenient, Seat(3)), lambda: batch(lenient)):
+            with pytest.warns(UserWarning, match="a rollback will not undo it") as caught:
+                write()
+            assert {warning.filename for warning in caught} == {__file__}
+        txn.rollback()
+    assert seats.select().all(db) == [Seat(1), Seat(2), Seat(3)]
 
 
 def test_patterns_and_reports_may_use_the_client(db):
@@ -114,9 +125,9 @@ async def helper(db, call, argument):
     await call(db, argument)
 
 
-def with_strict_client(test):
+def with_client(test):
     async def main():
-        async with await AsyncTransactionClient.connect("embedded://:memory:", strict=True) as db:
+        async with await AsyncTransactionClient.connect("embedded://:memory:") as db:
             await test(db)
 
     asyncio.run(main())
@@ -131,7 +142,7 @@ def test_a_task_that_the_block_is_seen_to_await_is_refused(wait):
                     await wait(helper(db, *call))
         assert await seats.select().all(db) == []
 
-    with_strict_client(test)
+    with_client(test)
 
 
 async def as_completed(work):
@@ -163,7 +174,7 @@ def test_any_other_task_of_an_open_block_is_warned_and_goes_on(wait):
                     await wait(helper(db, *call))
         assert await seats.select().all(db) == [Seat(1)]
 
-    with_strict_client(test)
+    with_client(test)
 
 
 def test_each_remedy_of_the_warning_avoids_it():
@@ -179,14 +190,13 @@ def test_each_remedy_of_the_warning_avoids_it():
             await asyncio.create_task(helper(db, seats.put, Seat(3)), context=contextvars.Context())
         assert await seats.select().all(db) == [Seat(1), Seat(2), Seat(3)]
 
-    with_strict_client(test)
+    with_client(test)
 
 
 def test_a_task_is_not_warned_after_the_block_or_with_another_client():
     async def test(db):
-        async with await AsyncTransactionClient.connect("embedded://:memory:", strict=True) as other, db.begin():
+        async with await AsyncTransactionClient.connect("embedded://:memory:") as other, db.begin():
             await by_event(helper(other, seats.put, Seat(1)))
-            await by_event(helper(db.with_options(strict=False, isolation="SI"), seats.put, Seat(1)))
             has_ended = asyncio.Event()
 
             async def later():
@@ -198,7 +208,7 @@ def test_a_task_is_not_warned_after_the_block_or_with_another_client():
         await task
         assert await seats.select().all(db) == [Seat(1), Seat(2)]
 
-    with_strict_client(test)
+    with_client(test)
 
 
 def test_a_task_is_refused_in_a_block_of_its_own():
@@ -210,7 +220,7 @@ def test_a_task_is_refused_in_a_block_of_its_own():
         async with db.begin():
             await by_event(own_block())
 
-    with_strict_client(test)
+    with_client(test)
 
 
 @dataclass
@@ -230,4 +240,4 @@ def test_a_sweeper_does_not_belong_to_the_block_that_starts_it():
         async with db.begin(), sweeper:
             assert await (await asyncio.wait_for(reads.get(), 60)) == Seat(1)
 
-    with_strict_client(test)
+    with_client(test)

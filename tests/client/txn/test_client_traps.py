@@ -1,5 +1,5 @@
 # ruff: noqa: PT012 (a failure may come from any step of a transaction)
-"""Mistakes with transactions and raw data. A strict client gives the right result or a clear error."""
+"""Mistakes with transactions and raw data. The client gives the right result or a clear error."""
 
 import asyncio
 import concurrent.futures
@@ -8,21 +8,15 @@ import pickle
 import pytest
 
 import pytikv
-from pytikv import IncompleteWrite, InvalidArgument, Outcome, ReadConflict, WriteConflict
+from pytikv import IncompleteWrite, InvalidArgument, Outcome, ReadConflict
 from pytikv.model.patterns import Lease
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.rivals import as_rival
 
 
-@pytest.fixture
-def db(new_place):
-    with new_place().connect(strict=True) as client:
-        yield client
-
-
 def run_async(place, work):
     async def main():
-        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options, strict=True) as db:
+        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options) as db:
             return await work(db)
 
     return asyncio.run(main())
@@ -41,76 +35,6 @@ def test_get_and_put_in_a_pessimistic_transaction_lose_no_increment(db):
 
     db.run(increment, pessimistic=True)
     assert db.snapshot().get(b"n") == b"2"
-
-
-class Failing:
-    """Fails once, like a call that meets a deadlock."""
-
-    calls = 0
-
-    def __call__(self):
-        self.calls += 1
-        if self.calls == 1:
-            raise WriteConflict("try again")
-
-
-def return_after(db, work):
-    for txn in db.attempts():
-        with txn:
-            work()
-        return
-
-
-def break_after(db, work):
-    for _ in range(1):
-        for txn in db.attempts():
-            with txn:
-                work()
-            break
-
-
-def only_the_block(db, work):
-    for txn in db.attempts():
-        with txn:
-            work()
-
-
-def return_inside(db, work):
-    for txn in db.attempts():
-        try:
-            with txn:
-                return work()
-        except KeyError:
-            continue
-
-
-@pytest.mark.parametrize("loop", [return_after, break_after])
-def test_leaving_attempts_after_a_failed_block_raises_the_failure(db, loop):
-    with pytest.raises(WriteConflict) as caught:
-        loop(db, Failing())
-    assert "put everything inside the block" in caught.value.__notes__[0]
-
-
-@pytest.mark.parametrize("loop", [only_the_block, return_inside])
-def test_attempts_still_retry_a_failed_block(db, loop):
-    loop(db, work := Failing())
-    assert work.calls == 2
-
-
-def test_asyncio_attempts_retry_or_raise_alike(new_place):
-    async def loops(db):
-        work = Failing()
-        async for txn in db.attempts():
-            async with txn:
-                work()
-        assert work.calls == 2
-        async for txn in db.attempts():
-            async with txn:
-                Failing()()
-            return
-
-    with pytest.raises(WriteConflict):
-        run_async(new_place(), loops)
 
 
 def test_a_write_of_a_failed_savepoint_of_another_task_is_not_committed(new_place):
@@ -165,7 +89,7 @@ def test_puts_are_ordered_with_swaps(new_place):
             sent.append(kvrpcpb.RawPutRequest.FromString(rpc.request).for_cas)
         return await proceed(rpc)
 
-    with new_place("served v2").connect_raw(strict=True, interceptors=note) as kv:
+    with new_place("served v2").connect_raw(interceptors=note) as kv:
         kv.put(b"k", b"v")
     assert sent == [True]
 
@@ -178,14 +102,14 @@ def test_a_lost_put_is_not_repeated_over_a_newer_value(new_place):
         other.put(b"k", b"newer")
         raise pytikv.ConnectionFailed("the response was lost", outcome=Outcome.UNDETERMINED)
 
-    with place.connect_raw() as other, place.connect_raw(strict=True, interceptors=lose) as kv:
+    with place.connect_raw() as other, place.connect_raw(interceptors=lose) as kv:
         with pytest.raises(pytikv.ConnectionFailed) as caught:
             kv.put(b"k", b"older")
         assert (caught.value.outcome, other.get(b"k")) == (Outcome.UNDETERMINED, b"newer")
 
 
 def test_a_swap_drops_no_expiry_unasked(new_place):
-    with new_place().connect_raw(strict=True) as kv:
+    with new_place().connect_raw() as kv:
         kv.put(b"k", b"1", ttl=1000)
         with pytest.raises(InvalidArgument, match=r"Nothing was written: pass ttl=pytikv.KEEP"):
             kv.compare_and_swap(b"k", b"1", b"2")
@@ -199,7 +123,7 @@ def test_a_raw_batch_raises_its_failures(new_place):
     async def refuse(rpc, proceed):
         raise InvalidArgument("refused")
 
-    with new_place("served v2").connect_raw(strict=True, interceptors=refuse) as kv:
+    with new_place("served v2").connect_raw(interceptors=refuse) as kv:
         with pytest.raises(IncompleteWrite, match="written: 0, failed: 1") as caught, kv.batch() as writer:
             writer.put(b"k", b"v")
         assert list(pickle.loads(pickle.dumps(caught.value)).result.errors) == [b"k"]
@@ -215,7 +139,7 @@ def test_a_raw_batch_raises_its_failures(new_place):
 
 
 def test_a_shared_lease_and_an_early_timestamp_raise(db, new_place):
-    lease = Lease("strict", ttl_s=600)
+    lease = Lease("shared", ttl_s=600)
     assert lease.acquire(db)
     token = lease.token
     with concurrent.futures.ThreadPoolExecutor(1) as pool, pytest.raises(InvalidArgument, match="its own Lease"):

@@ -17,18 +17,7 @@ def test_any_number_of_missing_keys_may_come_before_the_first_lock(db):
         assert [(lock.key, lock.primary) for lock in db.list_locks()] == [(keys[1400],) * 2, (keys[1450], keys[1400])]
 
 
-def with_run(db, work):
-    db.run(work, attempts=4)
-
-
-def with_attempts(db, work):
-    for txn in db.attempts(4):
-        with txn:
-            work(txn)
-
-
-@pytest.mark.parametrize("retry", [with_run, with_attempts])
-def test_a_deadline_that_passes_after_conflicts_names_them(db, retry):
+def test_a_deadline_that_passes_after_conflicts_names_them(db):
     attempts = []
 
     def lose(txn):
@@ -40,4 +29,4 @@ def test_a_deadline_that_passes_after_conflicts_names_them(db, retry):
             rival.put(b"stock", b"theirs")
 
     with pytest.raises(pytikv.DeadlineExceeded, match=r"^the time ran out after 3 conflicts .*b'stock'.*Then: PD did"):
-        retry(db, lose)
+        db.run(lose, attempts=4)

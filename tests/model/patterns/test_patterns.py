@@ -1,4 +1,4 @@
-"""Single patterns: with both kinds of clients, their errors, clock skew, and the choice of a strategy."""
+"""Single patterns: with both kinds of clients, their errors, and clock skew."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import contextlib
 import dataclasses
 import pickle
 import threading
-from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -16,19 +15,8 @@ import pytest
 import pytikv
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument, WriteConflict, WrongType
-from pytikv.model import RowError, Table
-from pytikv.model.patterns import (
-    Adaptive,
-    Counter,
-    Lease,
-    LeaseLost,
-    Sequence,
-    StaleRow,
-    optimistic,
-    pessimistic,
-    put_version,
-)
-from pytikv.model.patterns.estimate import Range
+from pytikv.model import Sequence, StaleRow, Table
+from pytikv.model.patterns import Counter, Lease, LeaseLost
 from pytikv.model.storage.tuples import decode, encode
 from tests.support.cases import each_pair
 from tests.support.expiry import Clock
@@ -41,7 +29,7 @@ class Page:
     version: int = 0
 
 
-PAGES = Table("page", Page, key="id")
+PAGES = Table("page", Page, key="id", revision="version")
 
 
 def test_blocking(db: pytikv.TransactionClient) -> None:
@@ -59,13 +47,6 @@ def test_blocking(db: pytikv.TransactionClient) -> None:
     lease.renew(db)
     lease.release(db)
     assert lease.token == 0
-    adaptive = Adaptive(db)
-    for run in (optimistic, pessimistic):
-        assert run(db, lambda txn, number: number, 5) == 5
-    assert adaptive.run(lambda txn: txn.get(b"k"), keys=[b"k"]) is None
-    with db.begin() as txn:
-        page: Page = put_version(txn, PAGES, Page(1, "a"))
-    assert page.version == 1
 
 
 def test_asyncio(new_place) -> None:
@@ -81,39 +62,28 @@ def test_asyncio(new_place) -> None:
             assert await lease.acquire(db)
             async with db.begin(pessimistic=True) as txn:
                 await lease.guard(txn)
-                page = await put_version(txn, PAGES, Page(1, "a"))
+                await PAGES.put(txn, Page(1, "a"))
             await lease.renew(db)
             await lease.release(db)
-
-            async def name(txn: Any, key: int) -> str:
-                row = await PAGES.get_for_update(txn, key)
-                return "" if row is None else row.text
-
-            adaptive = Adaptive(db)
-            assert await adaptive.run(name, 1, keys=[b"1"]) == page.text
-            assert [await optimistic(db, name, 1), await pessimistic(db, name, 1)] == ["a", "a"]
+            assert await PAGES.get(db, 1) == Page(1, "a", 1)
 
     asyncio.run(run())
 
 
 def test_a_version_is_written_once(db: pytikv.TransactionClient) -> None:
     with db.begin() as txn:
-        first = put_version(txn, PAGES, Page(1, "a"))
+        first = PAGES.put(txn, Page(1, "a"))
     with db.begin() as txn:
-        second = put_version(txn, PAGES, dataclasses.replace(first, text="b"))
+        PAGES.put(txn, dataclasses.replace(first, text="b"))
         with pytest.raises(
             StaleRow, match="has version 2 now, but the record has version 1: read the row again"
         ) as caught:
-            put_version(txn, PAGES, first)
+            PAGES.put(txn, first)
         assert (caught.value.stored, caught.value.table, caught.value.field) == (2, "page", "version")
         with pytest.raises(StaleRow, match="the row of table 'page' was deleted"):
-            put_version(txn, PAGES, Page(2, "x", 7))
+            PAGES.put(txn, Page(2, "x", 7))
         with pytest.raises(StaleRow, match="has version 2"):
-            put_version(txn, PAGES, Page(1, "new"))
-        with pytest.raises(
-            RowError, match="field 'text' of table 'page' must be an int, since it counts versions, not 'b'"
-        ):
-            put_version(txn, PAGES, second, field="text")
+            PAGES.put(txn, Page(1, "new"))
     with db.begin() as txn:
         assert PAGES.get(txn, 1) == Page(1, "b", 2)
 
@@ -355,151 +325,6 @@ def test_a_transaction_adds_to_one_shard_and_transactions_use_all(db: pytikv.Tra
     assert counter.value(db) == 400
 
 
-# --- the choice of a strategy -----------------------------------------------------------------------------------------
-
-
-def test_adaptive_transactions_take_turns(db: pytikv.TransactionClient) -> None:
-    """Threads that write the same key neither conflict nor lock. Those of other keys do not wait for them."""
-    adaptive, attempts = Adaptive(db), 0
-    is_inside, may_end = threading.Event(), threading.Event()
-
-    def add(txn: pytikv.Transaction, key: bytes) -> None:
-        nonlocal attempts
-        attempts += 1
-        assert not txn.is_pessimistic
-        txn.put(key, b"%d" % (int(txn.get_for_update(key) or 0) + 1))
-        is_inside.set()
-        assert may_end.wait(10)
-
-    with ThreadPoolExecutor(9) as pool:
-        running = [pool.submit(adaptive.run, add, b"a", keys=[b"a", b"b"]) for _ in range(4)]
-        running += [pool.submit(adaptive.run, add, b"a", keys=[b"c", b"a"]) for _ in range(4)]
-        assert is_inside.wait(10)
-        is_inside.clear()
-        running.append(pool.submit(adaptive.run, add, b"d", keys=[b"d"]))
-        assert is_inside.wait(10)
-        may_end.set()
-        for one in running:
-            one.result()
-    assert attempts == 9
-    assert db.snapshot().get(b"a") == b"8"
-
-
-def test_no_transaction_waits_long_for_its_turn(store: Any) -> None:
-    one = store.node()
-
-    async def run() -> None:
-        adaptive = Adaptive(Client(one).made)
-        ended: list[tuple[str, float]] = []
-
-        async def work(txn: Any, name: str, seconds: float) -> None:
-            await one.rt.sleep(seconds)
-            await txn.put(name.encode(), b"")
-
-        async def start(name: str, seconds: float, after_s: float) -> None:
-            await one.rt.sleep(after_s)
-            await adaptive.run(work, name, seconds, keys=[b"k"])
-            ended.append((name, round(one.rt.now() - began, 1)))
-
-        began = one.rt.now()
-        await one.rt.gather(start("slow", 5, 0), start("second", 0.5, 0.1), start("third", 0, 0.9))
-        assert ended == [("second", 1.6), ("third", 1.9), ("slow", 5.0)]
-        cancelled = one.rt.spawn(start("cancelled", 5, 0), name="cancelled")
-        await one.rt.sleep(0.1)
-        cancelled.cancel()
-        began = one.rt.now()
-        await start("last", 0, 0)
-        assert ended[-1] == ("last", 0.0)
-
-    store.run(run(), one)
-
-
-@pytest.mark.long(on_tikv=True)
-def test_adaptive_locks_keys_that_other_programs_write(db: pytikv.TransactionClient) -> None:
-    adaptive = Adaptive(db)
-    attempts = 0
-
-    def lose(txn: pytikv.Transaction, times: int) -> bool:
-        nonlocal attempts
-        attempts += 1
-        if attempts <= times:
-            raise WriteConflict("another was faster")
-        attempts = 0
-        return txn.is_pessimistic
-
-    for _ in range(40):
-        assert not adaptive.run(lose, 1, keys=[b"warm"])
-    assert not adaptive.is_pessimistic([b"warm"])
-    while not adaptive.is_pessimistic([b"hot"]):
-        assert not adaptive.run(lose, 4, keys=[b"hot"])
-    assert adaptive.run(lose, 0, keys=[b"hot"])
-
-
-def work_together(key_range: Range, workers: int, count: int, turn_s: float, locked_s: float) -> tuple[float, float]:
-    """Run `count` transactions of so many workers. `turn_s`, `locked_s`: the time for each with either strategy.
-
-    Return the time they took, and the share of those that locked.
-    """
-    now_s, begun, locked = 0.0, 0, 0
-    running = deque[bool]()
-    while begun < count or running:
-        while begun < count and len(running) < workers:
-            running.append(key_range.begin(now_s))
-            begun += 1
-        is_pessimistic = running.popleft()
-        now_s += locked_s if is_pessimistic else turn_s
-        locked += is_pessimistic
-        key_range.end(now_s, is_pessimistic, 0, 0 if is_pessimistic else len(running))
-    return now_s, locked / count
-
-
-@pytest.mark.long(after=1)
-@pytest.mark.parametrize(
-    ("workers", "turn_s", "locked_s", "share"),
-    [(16, 0.002, 0.004, 0.03), (16, 0.02, 0.002, 0.99), (4, 0.02, 0.002, 0.0), (1, 0.001, 0.001, 0.0)],
-    ids=["turns are faster", "locks are faster", "short queue", "alone"],
-)
-def test_the_faster_strategy_is_kept(workers: int, turn_s: float, locked_s: float, share: float) -> None:
-    key_range = Range()
-    took_s, locked = work_together(key_range, workers, 20_000, turn_s, locked_s)
-    assert locked == pytest.approx(share, abs=0.03)
-    if workers > 4:
-        assert took_s < 20_000 * min(turn_s, locked_s) * 1.1
-    work_together(key_range, 1, 20_000, 0.001, 0.001)  # the contention is over
-    assert not key_range.is_pessimistic
-
-
-def test_locks_end_after_20_times_the_time_of_the_conflicts() -> None:
-    key_range, now_s = Range(), 0.0
-    while not key_range.is_pessimistic:
-        now_s += 0.01
-        key_range.end(now_s, key_range.begin(now_s - 0.01), 4, 0)
-    assert now_s == pytest.approx(0.16)
-    assert work_together(key_range, 1, 3000, 0.001, 0.001)[1] == 1
-    assert work_together(key_range, 1, 3000, 0.001, 0.001)[1] == pytest.approx(0.2 / 3, abs=0.01)
-
-
-def test_adaptive_becomes_pessimistic_if_optimistic_attempts_fail(db: pytikv.TransactionClient) -> None:
-    """From the second half of the attempts on, so that no transaction fails that would succeed pessimistically."""
-    ways = []
-
-    def lose(txn: pytikv.Transaction) -> str:
-        ways.append(txn.is_pessimistic)
-        if not txn.is_pessimistic:
-            raise WriteConflict("another was faster")
-        return "done"
-
-    adaptive = Adaptive(db, attempts=4)
-    assert adaptive.is_pessimistic([b"a"]) is None
-    assert adaptive.run(lose, keys=[b"a", b"b"]) == "done"
-    assert ways == [False, False, True]
-    assert adaptive.is_pessimistic([b"a"]) is False
-    with pytest.raises(WriteConflict):
-        Adaptive(db, attempts=1).run(lose)
-    with pytest.raises(ZeroDivisionError):
-        adaptive.run(lambda txn: 1 // 0)
-
-
 # --- bad input --------------------------------------------------------------------------------------------------------
 
 
@@ -529,12 +354,6 @@ def test_bad_input(db: pytikv.TransactionClient) -> None:
         Lease("l", ttl_s=0)
     with pytest.raises(LeaseLost, match="is not held"):
         Lease("l").renew(db)
-    with pytest.raises(WrongType, match="Adaptive needs a transaction client, not int"):
-        Adaptive(3)  # type: ignore[arg-type]
-    with pytest.raises(InvalidArgument, match="attempts"):
-        Adaptive(db, attempts=0)
-    with pytest.raises(WrongType, match="keys must be bytes, not str"):
-        Adaptive(db).run(lambda txn: None, keys=["k"])  # type: ignore[list-item]
 
 
 def test_a_release_that_failed_can_be_repeated(tikv_db):
@@ -547,24 +366,24 @@ def test_a_release_that_failed_can_be_repeated(tikv_db):
     assert Lease("repeated").acquire(tikv_db)
 
 
-def test_a_held_lease_that_another_thread_acquires_gives_a_warning(tikv_db):
+def test_a_held_lease_that_another_thread_acquires_is_refused(tikv_db):
     lease = Lease("shared", ttl_s=3600)
     assert lease.acquire(tikv_db)
     assert lease.acquire(tikv_db)
     with ThreadPoolExecutor(1) as other:
-        with pytest.warns(RuntimeWarning, match="its own Lease"):
-            assert other.submit(lease.acquire, tikv_db).result()
+        with pytest.raises(InvalidArgument, match="its own Lease"):
+            other.submit(lease.acquire, tikv_db).result()
         lease.release(tikv_db)
         assert lease.acquire(tikv_db)
 
 
-def test_a_held_lease_that_another_task_acquires_gives_a_warning():
+def test_a_held_lease_that_another_task_acquires_is_refused():
     async def main():
         lease = Lease("shared", ttl_s=3600)
         async with pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
             assert await lease.acquire(db)
             assert await lease.acquire(db)
-            with pytest.warns(RuntimeWarning, match="its own Lease"):
+            with pytest.raises(InvalidArgument, match="its own Lease"):
                 await asyncio.create_task(lease.acquire(db))
 
     asyncio.run(main())
@@ -584,41 +403,6 @@ def test_a_counter_adds_one_by_default_and_takes_the_limits_of_its_shards(db):
     for amount in (True, 1.5):
         with pytest.raises(WrongType, match="amount must be an int"):
             Counter("c").add_now(db, amount)
-
-
-def conflicting(times, ways):
-    """Return a transaction that conflicts so many times, and notes in `ways` whether each attempt locks."""
-
-    def work(txn):
-        ways.append(txn.is_pessimistic)
-        if len(ways) <= times:
-            raise WriteConflict("another was faster")
-
-    return work
-
-
-def test_adaptive_judges_near_keys_together_once_they_had_a_conflict(db):
-    for near, known in [(0, [b"ab"]), (1, [b"ab", b"ac"]), (5, [b"ab", b"ac", b"xb"])]:
-        adaptive = Adaptive(db, near=near, attempts=1000)
-        adaptive.run(conflicting(0, []), keys=[b"xb"])
-        adaptive.run(conflicting(1, []), keys=[b"ab"])
-        assert [key for key in (b"ab", b"ac", b"xb") if adaptive.is_pessimistic([key]) is not None] == known
-        assert adaptive.is_pessimistic() is None
-    for options in ({"near": -1}, {"attempts": 1001}):
-        with pytest.raises(InvalidArgument, match="must be"):
-            Adaptive(db, **options)
-
-
-def test_each_strategy_keeps_to_its_attempts(db):
-    for run, wanted in [
-        (lambda work: optimistic(db, work, attempts=2), [False, False]),
-        (lambda work: pessimistic(db, work, attempts=2), [True, True]),
-        (Adaptive(db, attempts=2).run, [False, True]),
-    ]:
-        ways = []
-        with pytest.raises(WriteConflict):
-            run(conflicting(2, ways))
-        assert ways == wanted
 
 
 def test_a_released_lease_has_no_token_and_did_not_expire(db):
@@ -683,13 +467,3 @@ def test_a_transaction_that_has_not_added_sees_the_counter_as_of_its_start(db, o
         assert counter.value(txn) == 1
         counter.add(db)
         assert counter.value(txn) == 1
-
-
-def test_adaptive_counts_the_retries_of_a_key_after_its_first_conflict(db, monkeypatch):
-    monkeypatch.setattr("pytikv.model.patterns.estimate._BLOCK", 1)
-    adaptive, locks = Adaptive(db), []
-    for conflicts in (1, 1, 2):
-        adaptive.run(conflicting(conflicts, []), keys=[b"ab"])
-        locks.append(adaptive.is_pessimistic([b"ab"]))
-    assert (locks, adaptive.is_pessimistic([b"ac"])) == ([False, False, True], None)
-    assert adaptive.run(lambda txn: txn.is_pessimistic, keys=[b"ab"])

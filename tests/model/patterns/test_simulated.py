@@ -11,18 +11,8 @@ import pytest
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.errors import TikvError
-from pytikv.model import Table
-from pytikv.model.patterns import (
-    Adaptive,
-    Counter,
-    Lease,
-    LeaseLost,
-    Sequence,
-    StaleRow,
-    optimistic,
-    pessimistic,
-    put_version,
-)
+from pytikv.model import Sequence, StaleRow, Table, columns
+from pytikv.model.patterns import Counter, Lease, LeaseLost
 from pytikv.model.patterns.lease import _Held, _read
 from pytikv.model.rows.id_blocks import IdBlocks
 from pytikv.model.storage.tuples import decode, encode
@@ -53,7 +43,8 @@ class Counting(Work):
                 if rng.random() < 0.5:
                     await self.counter.add_now(db, amount)
                 else:
-                    await db.run(self.counter.add, amount, pessimistic=rng.random() < 0.5)
+                    isolation = rng.choice(["SI", "serializable"])
+                    await db.run(self.counter.add, amount, pessimistic=rng.random() < 0.5, isolation=isolation)
             await rt.sleep(rng.random() * 0.05)
 
     async def finish(self, db: AsyncTransactionClient) -> None:
@@ -93,7 +84,7 @@ class Numbering(Work):
 
 
 class Updating(Work):
-    """Increments of two rows by all strategies at the same time: no update is lost."""
+    """Increments of two rows by all kinds of transactions at the same time: no update is lost."""
 
     def __init__(self) -> None:
         self.accounts = Table("person", Account, key="id", index=["value"])
@@ -109,17 +100,12 @@ class Updating(Work):
         await self.accounts.update(txn, key, value=row.value + 1)
 
     async def client(self, db: AsyncTransactionClient, name: str, rt: SimRuntime, rng: random.Random) -> None:
-        adaptive = Adaptive(db)
         for _ in range(self.operations):
             key = rng.choice([1, 1, 1, 2])
-            way = rng.randrange(3)
+            # Only with SI does the lock alone prevent a lost update.
+            options = {"pessimistic": rng.random() < 0.5, "isolation": rng.choice(["SI", "serializable"])}
             async with self.tallies[key].attempt():
-                if way == 0:
-                    await optimistic(db, self._add, key)
-                elif way == 1:
-                    await pessimistic(db, self._add, key)
-                else:
-                    await adaptive.run(self._add, key, keys=[b"%d" % key])
+                await db.run(self._add, key, **options)
 
     async def finish(self, db: AsyncTransactionClient) -> None:
         for key, tally in self.tallies.items():
@@ -134,7 +120,7 @@ class Versioned(Work):
     """Read in one transaction and written in another: only one of the readers of a version writes the next one."""
 
     def __init__(self) -> None:
-        self.accounts = Table("versioned", Account, key="id", unique=["value"])
+        self.accounts = Table("versioned", Account, key="id", unique=["value"], revision="version")
         self.winners: dict[int, str] = {}
         self.tally = Tally()
         self.stale: list[tuple[Any, int]] = []
@@ -149,8 +135,7 @@ class Versioned(Work):
             async with self.tally.attempt():
                 try:
                     written = await db.run(
-                        put_version,
-                        self.accounts,
+                        self.accounts.put,
                         dataclasses.replace(row, value=row.value + 1),
                         pessimistic=rng.random() < 0.5,
                     )
@@ -212,7 +197,7 @@ class Leased(Work):
 
     async def finish(self, db: AsyncTransactionClient) -> None:
         assert len(set(self.tokens)) == len(self.tokens) > 0
-        rows = [row async for row in self.log.query(db.snapshot(), id=(1, None))]
+        rows = [row async for row in self.log.select(columns(Account).id >= 1).iter(db.snapshot())]
         tokens = [row.version for row in rows]
         assert tokens == sorted(tokens)
         for token, count in self.seen:  # after an acquisition, no entry of an earlier holder follows

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.model import Table
+from pytikv.model import Sequence, Table
 from pytikv.model.batch import batch
-from pytikv.model.patterns import Adaptive, Counter, GroupCommit, Lease, Sequence, optimistic, pessimistic
+from pytikv.model.patterns import Counter, GroupCommit, Lease
 from tests.support.serving import Serving
 
 TIMEOUT_S = 0.02
@@ -42,12 +42,6 @@ def put(txn: Any) -> None:
     txn.put(b"k", b"v")
 
 
-def loop(db: pytikv.TransactionClient) -> None:
-    for txn in db.attempts():
-        with txn:
-            put(txn)
-
-
 def write_batch(db: pytikv.TransactionClient) -> None:
     with batch(db) as writer:
         writer.put(PAGES, Page(1, "a"))
@@ -58,17 +52,14 @@ def write_batch(db: pytikv.TransactionClient) -> None:
     "work",
     [
         lambda db: db.run(put),
-        loop,
         write_batch,
-        lambda db: optimistic(db, put),
-        lambda db: pessimistic(db, put),
-        lambda db: Adaptive(db).run(put),
+        lambda db: db.run(put, pessimistic=True),
         lambda db: GroupCommit(db).run(put),
         lambda db: Counter("c").add_now(db),
         lambda db: Lease("l").acquire(db),
         lambda db: Sequence("s").next(db),
     ],
-    ids=["run", "attempts", "batch", "optimistic", "pessimistic", "adaptive", "group", "counter", "lease", "sequence"],
+    ids=["run", "batch", "pessimistic", "group", "counter", "lease", "sequence"],
 )
 def test_without_a_server_all_attempts_take_the_time_of_one_call(
     gone: Any, work: Callable[[Any], object], monkeypatch: pytest.MonkeyPatch
@@ -96,9 +87,7 @@ def test_without_a_server_all_attempts_take_the_time_of_one_call(
     assert any(timeit.timeit(give_up, number=1) < 2 * TIMEOUT_S + 0.45 for _ in range(5))
 
 
-def test_a_loop_retries_the_begin_of_a_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Like `run`."""
-
+def test_run_retries_the_begin_of_a_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail_twice(backend: Any) -> None:
         timestamp, calls = type(backend).timestamp, []
 
@@ -112,16 +101,14 @@ def test_a_loop_retries_the_begin_of_a_transaction(monkeypatch: pytest.MonkeyPat
 
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         fail_twice(db._core._backend)
-        loop(db)
+        db.run(put)
         monkeypatch.undo()
         assert db.snapshot().get(b"k") == b"v"
 
     async def body() -> None:
         async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
             fail_twice(db._backend)
-            async for txn in db.attempts():
-                async with txn:
-                    await txn.put(b"k", b"v")
+            await db.run(lambda txn: txn.put(b"k", b"v"))
             monkeypatch.undo()
             assert await db.snapshot().get(b"k") == b"v"
 

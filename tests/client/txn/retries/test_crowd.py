@@ -63,7 +63,7 @@ class Quota:
 
 async def clients_of(sim, rule, count, **options):
     """Return clients that have used the rule's table before."""
-    clients = [await sim.connect(strict=True, **options) for _ in range(count)]
+    clients = [await sim.connect(**options) for _ in range(count)]
     for number, db in enumerate(clients):
         await db.run(rule.book, -1 - number, 0)
     return clients
@@ -147,7 +147,7 @@ async def test_a_crowd_that_writes_one_row(sim, clients, isolation):
 @in_simulation
 async def test_one_line_calls_that_write_one_row(sim, clients, recorder):
     guests, pages = 32, Table("page", Page, key="id")
-    dbs = [await sim.connect(strict=True) for _ in range(clients)]
+    dbs = [await sim.connect() for _ in range(clients)]
     for db in dbs:
         await pages.put(db, Page(1))
     recorder.clear()

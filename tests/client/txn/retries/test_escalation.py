@@ -91,7 +91,7 @@ async def test_a_write_of_many_rows_commits_while_others_keep_changing_them(sim,
         return await proceed(rpc)
 
     pages, next_ids = Table("page", Page, key="id"), []
-    db, rival = await sim.connect(strict=True, interceptors=(view_a_page,)), await sim.connect()
+    db, rival = await sim.connect(interceptors=(view_a_page,)), await sim.connect()
     await pages.put_many(db, [Page(id) for id in ROWS])
     next_ids += ROWS
 
@@ -116,7 +116,7 @@ async def test_a_write_of_many_rows_gives_no_deadlock_to_others(sim, write, firs
             await pages.get_for_update(txn, second, wait=1)
 
     pages = Table("page", Page, key="id")
-    db, rival = await sim.connect(strict=True), await sim.connect()
+    db, rival = await sim.connect(), await sim.connect()
     await pages.put_many(db, [Page(id) for id in ROWS])
 
     await sim.rt.gather(lock_two_pages(), sim.after(0.02, WRITES[write](pages, db)))

@@ -14,12 +14,12 @@ import pytest
 
 import pytikv
 from pytikv import Outcome
-from pytikv.model import Ref, Table, UniqueViolation
-from pytikv.model.patterns import Adaptive, Counter, Lease, Sequence
+from pytikv.model import Ref, Sequence, Table, UniqueViolation
+from pytikv.model.patterns import Counter, Lease
 from pytikv.model.references import guards
 from tests.support.cases import each_pair, each_value
 from tests.support.every_call import done, inside
-from tests.support.retrying import LEVELS, MODES, STORES, STRICTNESS, TWINS, WAYS, places, play
+from tests.support.retrying import LEVELS, MODES, STORES, TWINS, places, play
 from tests.support.rivals import as_rival
 
 __all__ = ["places"]
@@ -133,19 +133,19 @@ def waited_for_by(helper, inner_locks=False, **options):
 
 
 @pytest.mark.long(after=5, on_tikv=True)
-@each_pair(HELPERS, TWINS, WAYS, STORES, MODES, INNER_MODES, LEVELS, STRICTNESS)
+@each_pair(HELPERS, TWINS, STORES, MODES, INNER_MODES, LEVELS)
 def test_a_transaction_that_meets_its_inner_one_applies_it_at_most_once(
-    places, helper, twin, way, kind, pessimistic, inner_locks, isolation, strict
+    places, helper, twin, kind, pessimistic, inner_locks, isolation
 ):
     script = (waited_for_by if pessimistic else overtaken_by)(helper, inner_locks, isolation=isolation)
-    play(script, places[kind], twin, way, strict=strict)
+    play(script, places[kind], twin)
 
 
 @pytest.mark.long(after=4, on_tikv=True)
-@each_pair(TASKS, WAYS, STORES, MODES, INNER_MODES, STRICTNESS)
-def test_a_task_that_the_block_awaits_is_part_of_the_block(places, helper, way, kind, pessimistic, inner_locks, strict):
+@each_pair(TASKS, STORES, MODES, INNER_MODES)
+def test_a_task_that_the_block_awaits_is_part_of_the_block(places, helper, kind, pessimistic, inner_locks):
     script = (waited_for_by if pessimistic else overtaken_by)(helper, inner_locks)
-    play(script, places[kind], "asyncio", way, strict=strict)
+    play(script, places[kind], "asyncio")
 
 
 @each_value(TWINS, STORES)
@@ -176,8 +176,8 @@ def test_an_outer_transaction_does_not_wait_for_the_lock_of_an_inner_one(places,
     play(script, places[kind], twin)
 
 
-@each_value(TWINS, WAYS, STORES)
-def test_a_clash_on_the_second_level_is_not_retried_on_the_first(places, twin, way, kind):
+@each_value(TWINS, STORES)
+def test_a_clash_on_the_second_level_is_not_retried_on_the_first(places, twin, kind):
     async def script(program):
         async def order(txn):
             await program.add(txn, b"balance", 1)
@@ -187,12 +187,12 @@ def test_a_clash_on_the_second_level_is_not_retried_on_the_first(places, twin, w
             await program.retried(lambda txn: done(program.db.run(program.function(order))))
         assert (program.attempts, await program.number(b"balance")) == (1, 10)
 
-    play(script, places[kind], twin, way)
+    play(script, places[kind], twin)
 
 
 @pytest.mark.long(after=3, on_tikv=True)
-@each_pair(HELPERS, TWINS, WAYS, LEVELS, STRICTNESS)
-def test_an_inner_transaction_may_create_a_missing_key(places, helper, twin, way, isolation, strict):
+@each_pair(HELPERS, TWINS, LEVELS)
+def test_an_inner_transaction_may_create_a_missing_key(places, helper, twin, isolation):
     async def script(program):
         async def order(txn):
             if not await program.number(b"balance"):
@@ -202,7 +202,7 @@ def test_an_inner_transaction_may_create_a_missing_key(places, helper, twin, way
         await program.retried(order, isolation=isolation)
         assert (program.attempts, await program.number(b"balance")) == (2, 11)
 
-    play(script, places["embedded"], twin, way, strict=strict)
+    play(script, places["embedded"], twin)
 
 
 @each_pair(pytest.mark.parametrize("use", ["get", "scan", "put"]), TWINS, MODES)
@@ -223,7 +223,7 @@ def test_an_inner_transaction_may_store_the_same_values_again(places, use, twin,
             await program.retried(order, pessimistic=pessimistic)
         assert (program.attempts, await program.number(b"orders")) == (2, 0 if is_endless else 1)
 
-    play(script, places["embedded"], twin, strict=True)
+    play(script, places["embedded"], twin)
 
 
 @each_pair(TWINS, MODES, INNER_MODES)
@@ -243,7 +243,7 @@ def test_a_repeated_inner_insert_raises_key_exists(places, twin, pessimistic, in
             await program.retried(order, pessimistic=pessimistic)
         assert (program.attempts, await program.number(b"balance")) == (2, 11)
 
-    play(script, places["embedded"], twin, strict=True)
+    play(script, places["embedded"], twin)
 
 
 @TWINS
@@ -264,7 +264,7 @@ def test_an_inner_update_is_not_blamed_if_a_rival_changes_a_count(places, twin):
             await program.retried(order)
         assert await program.number(b"count") == 2
 
-    play(script, places["embedded"], twin, strict=True)
+    play(script, places["embedded"], twin)
 
 
 @TWINS
@@ -285,7 +285,7 @@ def test_a_key_that_was_only_locked_or_did_not_conflict_is_not_blamed(places, tw
             await program.retried(order)
         assert (await program.number(b"balance"), await program.number(b"audit")) == (11, 2)
 
-    play(script, places["embedded"], twin, strict=True)
+    play(script, places["embedded"], twin)
 
 
 @TWINS
@@ -300,7 +300,7 @@ def test_a_repeated_insert_into_a_scanned_range_is_refused_also_with_a_new_key(p
             await program.retried(order)
         assert (await program.number(b"log1"), await program.number(b"log2")) == (10, 0)
 
-    play(script, places["embedded"], twin, strict=True)
+    play(script, places["embedded"], twin)
 
 
 @each_value(TWINS, pytest.mark.parametrize("wait", [0, 0.001]))
@@ -336,9 +336,9 @@ def test_children_of_one_parent_do_not_meet_at_a_guard(places, twin, pessimistic
             await done(children.put(txn, Account(0, 1)))
 
         await program.retried(order, pessimistic=pessimistic)
-        assert (program.attempts, await done(children.count(program.db))) == (1, guards.FEW + 1)
+        assert (program.attempts, await done(children.select().count(program.db))) == (1, guards.FEW + 1)
 
-    play(script, places["embedded"], twin, strict=True)
+    play(script, places["embedded"], twin)
 
 
 READS = {
@@ -349,9 +349,9 @@ READS = {
 }
 
 
-@each_pair(pytest.mark.parametrize("read", READS), TWINS, WAYS, STORES, MODES)
+@each_pair(pytest.mark.parametrize("read", READS), TWINS, STORES, MODES)
 def test_a_serializable_transaction_ends_if_its_inner_one_changes_what_it_has_read(
-    places, read, twin, way, kind, pessimistic
+    places, read, twin, kind, pessimistic
 ):
     async def script(program):
         async def order(txn):
@@ -363,7 +363,7 @@ def test_a_serializable_transaction_ends_if_its_inner_one_changes_what_it_has_re
             await program.retried(order, isolation="serializable", pessimistic=pessimistic)
         assert (program.attempts, await program.number(b"balance"), await program.number(b"orders")) == (2, 10, 0)
 
-    play(script, places[kind], twin, way)
+    play(script, places[kind], twin)
 
 
 async def in_a_batch(accounts, db):
@@ -379,15 +379,15 @@ ONE_LINE_CALLS = {
     "put_many": lambda accounts, db: accounts.put_many(db, [Account(1, 10), Account(2, 0)]),
     "delete": lambda accounts, db: accounts.delete(db, 1),
     "select": lambda accounts, db: accounts.select(id=1).update(db, balance=10),
-    "update_where": lambda accounts, db: accounts.update_where(db, {"balance": 10}, id=1),
+    "backfill": lambda accounts, db: accounts.select(id=1).backfill(db, lambda _: {"balance": 10}),
     "batch": in_a_batch,
 }
 
 
 @pytest.mark.long(after=3, on_tikv=True)
 @MODES
-@each_value(pytest.mark.parametrize("call", ONE_LINE_CALLS), TWINS, WAYS, STORES, LEVELS)
-def test_a_call_that_is_given_the_client_is_an_inner_transaction(places, call, twin, way, kind, pessimistic, isolation):
+@each_value(pytest.mark.parametrize("call", ONE_LINE_CALLS), TWINS, STORES, LEVELS)
+def test_a_call_that_is_given_the_client_is_an_inner_transaction(places, call, twin, kind, pessimistic, isolation):
     async def script(program):
         accounts = accounts_of(program)
         await done(accounts.put(program.db, Account(1, 0)))
@@ -404,7 +404,7 @@ def test_a_call_that_is_given_the_client_is_an_inner_transaction(places, call, t
         assert await done(accounts.get(program.db, 1)) == (Account(1, 0) if pessimistic else applied)
         assert program.attempts == (1 if pessimistic else 2)
 
-    play(script, places[kind], twin, way)
+    play(script, places[kind], twin)
 
 
 @each_pair(TWINS, MODES, LEVELS)
@@ -418,13 +418,13 @@ def test_an_insert_of_what_the_inner_transaction_has_stored_fails(places, twin, 
 
         with pytest.warns(UserWarning, match=REPEATED), pytest.raises(UniqueViolation):
             await program.retried(order, pessimistic=pessimistic, isolation=isolation)
-        assert (program.attempts, await done(accounts.count(program.db))) == (2, 1)
+        assert (program.attempts, await done(accounts.select().count(program.db))) == (2, 1)
 
     play(script, places["embedded"], twin)
 
 
-@each_pair(TWINS, MODES, STRICTNESS)
-def test_a_counter_is_not_added_to_twice(places, twin, pessimistic, strict):
+@each_pair(TWINS, MODES)
+def test_a_counter_is_not_added_to_twice(places, twin, pessimistic):
     async def script(program):
         counter = Counter("visits", shards=1, prefix=program.prefix)
 
@@ -436,22 +436,6 @@ def test_a_counter_is_not_added_to_twice(places, twin, pessimistic, strict):
             await program.retried(visit, pessimistic=pessimistic)
         assert await done(counter.value(program.db)) == (0 if pessimistic else 10)
 
-    play(script, places["embedded"], twin, strict=strict)
-
-
-@TWINS
-def test_an_adaptive_transaction_does_not_queue_behind_the_one_around_it(places, twin, monkeypatch):
-    async def script(program):
-        adaptive, keys = Adaptive(program.db), [program.prefix + b"balance"]
-        monkeypatch.setattr(adaptive._turns.__class__, "wait", lambda *_: pytest.fail("it waits for its own turn"))
-
-        async def order(txn):
-            await program.add(txn, b"balance", 1)
-            await done(adaptive.run(program.function(program.add), b"balance", 10, keys=keys))
-
-        with pytest.raises(pytikv.WriteConflict, match=CLASH):
-            await done(adaptive.run(program.function(order), keys=keys))
-
     play(script, places["embedded"], twin)
 
 
@@ -459,10 +443,8 @@ def test_an_adaptive_transaction_does_not_queue_behind_the_one_around_it(places,
 
 
 @pytest.mark.long(after=3, on_tikv=True)
-@each_pair(HELPERS, TWINS, WAYS, STORES, MODES, LEVELS, STRICTNESS)
-def test_an_independent_inner_transaction_commits_and_stays(
-    places, helper, twin, way, kind, pessimistic, isolation, strict
-):
+@each_pair(HELPERS, TWINS, STORES, MODES, LEVELS)
+def test_an_independent_inner_transaction_commits_and_stays(places, helper, twin, kind, pessimistic, isolation):
     async def script(program):
         async def order(txn, is_refused):
             await program.add(txn, b"balance", 1)
@@ -475,12 +457,12 @@ def test_an_independent_inner_transaction_commits_and_stays(
             await program.retried(order, True, pessimistic=pessimistic, isolation=isolation)
         assert (await program.number(b"balance"), await program.number(b"audit")) == (1, 20)
 
-    play(script, places[kind], twin, way, strict=strict)
+    play(script, places[kind], twin)
 
 
 @pytest.mark.long(after=2, on_tikv=True)
-@each_pair(HELPERS, TWINS, WAYS, MODES, STRICTNESS)
-def test_retries_that_repeat_an_inner_transaction_warn_once(places, helper, twin, way, pessimistic, strict):
+@each_pair(HELPERS, TWINS, MODES)
+def test_retries_that_repeat_an_inner_transaction_warn_once(places, helper, twin, pessimistic):
     async def script(program):
         async def order(txn):
             await program.add(txn, b"balance", 1)
@@ -491,11 +473,11 @@ def test_retries_that_repeat_an_inner_transaction_warn_once(places, helper, twin
             await program.retried(order, pessimistic=pessimistic)
         assert (len(caught), await program.number(b"balance"), await program.number(b"audit")) == (1, 1, 40)
 
-    play(script, places["embedded"], twin, way, strict=strict)
+    play(script, places["embedded"], twin)
 
 
-@each_value(TWINS, WAYS)
-def test_a_warning_that_is_raised_prevents_the_repetition(places, twin, way):
+@each_value(TWINS)
+def test_a_warning_that_is_raised_prevents_the_repetition(places, twin):
     async def script(program):
         async def order(txn):
             await by_run(program, b"audit")
@@ -505,11 +487,11 @@ def test_a_warning_that_is_raised_prevents_the_repetition(places, twin, way):
             await program.retried(order)
         assert await program.number(b"audit") == 10
 
-    play(script, places["embedded"], twin, way)
+    play(script, places["embedded"], twin)
 
 
-@each_value(TWINS, WAYS)
-def test_the_last_error_counts_the_inner_transactions_that_remain(places, twin, way):
+@each_value(TWINS)
+def test_the_last_error_counts_the_inner_transactions_that_remain(places, twin):
     async def script(program):
         async def order(txn):
             await by_run(program, b"audit")
@@ -519,7 +501,7 @@ def test_the_last_error_counts_the_inner_transactions_that_remain(places, twin, 
         with pytest.warns(UserWarning, match=REPEATED), pytest.raises(pytikv.WriteConflict, match=remain):
             await program.retried(order, attempts=2)
 
-    play(script, places["embedded"], twin, way)
+    play(script, places["embedded"], twin)
 
 
 async def take_ids(program, txn):
@@ -568,8 +550,8 @@ HARMLESS = [take_ids, use_a_new_table, insert_without_an_id, hold_a_lease, only_
 
 
 @pytest.mark.long(after=3, on_tikv=True)
-@each_pair(pytest.mark.parametrize("step", HARMLESS), TWINS, MODES, STRICTNESS)
-def test_a_retry_gives_no_warning_for_what_is_safe_to_repeat(places, step, twin, pessimistic, strict):
+@each_pair(pytest.mark.parametrize("step", HARMLESS), TWINS, MODES)
+def test_a_retry_gives_no_warning_for_what_is_safe_to_repeat(places, step, twin, pessimistic):
     async def script(program):
         async def order(txn):
             await program.add(txn, b"balance", 1)
@@ -579,7 +561,7 @@ def test_a_retry_gives_no_warning_for_what_is_safe_to_repeat(places, step, twin,
         await program.retried(order, pessimistic=pessimistic)
         assert (program.attempts, await program.number(b"balance")) == (3, 1)
 
-    play(script, places["embedded"], twin, strict=strict)
+    play(script, places["embedded"], twin)
 
 
 @each_value(TWINS, STORES)
@@ -611,9 +593,9 @@ def in_a_thread(call, *args):
     thread.join()
 
 
-@each_value(WAYS, STORES)
+@each_value(STORES)
 @pytest.mark.parametrize("inherits", [False, True], ids=["own context", "copied context"])
-def test_a_conflict_with_a_thread_is_retried(places, way, kind, inherits):
+def test_a_conflict_with_a_thread_is_retried(places, kind, inherits):
     async def script(program):
         async def order(txn):
             await program.add(txn, b"balance", 1)
@@ -624,7 +606,7 @@ def test_a_conflict_with_a_thread_is_retried(places, way, kind, inherits):
         await program.retried(order)
         assert (program.attempts, await program.number(b"balance")) == (2, 11)
 
-    play(script, places[kind], "blocking", way)
+    play(script, places[kind], "blocking")
 
 
 def test_the_repeated_commit_of_a_thread_is_refused(places):
@@ -645,8 +627,8 @@ async def beside(work):
 
 
 @pytest.mark.long(after=2, on_tikv=True)
-@each_pair(WAYS, STORES, STRICTNESS)
-def test_conflicts_with_a_task_from_before_the_block_are_retried(places, way, kind, strict):
+@each_pair(STORES)
+def test_conflicts_with_a_task_from_before_the_block_are_retried(places, kind):
     async def script(program):
         asked, answered = asyncio.Queue(), asyncio.Queue()
 
@@ -664,11 +646,11 @@ def test_conflicts_with_a_task_from_before_the_block_are_retried(places, way, ki
         await asyncio.gather(worker(), program.retried(order))
         assert (program.attempts, await program.number(b"balance")) == (4, 31)
 
-    play(script, places[kind], "asyncio", way, strict=strict)
+    play(script, places[kind], "asyncio")
 
 
-@each_value(WAYS, STORES, STRICTNESS)
-def test_one_conflict_with_a_task_that_the_block_has_only_started_is_retried(places, way, kind, strict):
+@each_value(STORES)
+def test_one_conflict_with_a_task_that_the_block_has_only_started_is_retried(places, kind):
     async def script(program):
         async def order(txn):
             await program.add(txn, b"balance", 1)
@@ -678,11 +660,11 @@ def test_one_conflict_with_a_task_that_the_block_has_only_started_is_retried(pla
         await program.retried(order)
         assert (program.attempts, await program.number(b"balance")) == (2, 11)
 
-    play(script, places[kind], "asyncio", way, strict=strict)
+    play(script, places[kind], "asyncio")
 
 
-@each_pair(WAYS, STORES, STRICTNESS)
-def test_the_repeated_commit_of_a_task_is_refused(places, way, kind, strict):
+@each_pair(STORES)
+def test_the_repeated_commit_of_a_task_is_refused(places, kind):
     async def script(program):
         async def order(txn):
             await program.add(txn, b"balance", 1)
@@ -692,11 +674,11 @@ def test_the_repeated_commit_of_a_task_is_refused(places, way, kind, strict):
             await program.retried(order)
         assert (program.attempts, await program.number(b"balance")) == (2, 10)
 
-    play(script, places[kind], "asyncio", way, strict=strict)
+    play(script, places[kind], "asyncio")
 
 
-@each_pair(WAYS, STORES, STRICTNESS)
-def test_a_task_that_the_block_has_only_started_waits_for_its_lock(places, way, kind, strict):
+@each_pair(STORES)
+def test_a_task_that_the_block_has_only_started_waits_for_its_lock(places, kind):
     async def script(program):
         tasks, is_locking = [], asyncio.Event()
 
@@ -713,4 +695,4 @@ def test_a_task_that_the_block_has_only_started_waits_for_its_lock(places, way, 
         await asyncio.gather(*tasks)
         assert (program.attempts, await program.number(b"balance")) == (1, 11)
 
-    play(script, places[kind], "asyncio", way, strict=strict)
+    play(script, places[kind], "asyncio")

@@ -27,7 +27,7 @@ from pytikv.model.regions import arrow_part, regions
 from tests.support.cases import each_pair, each_value
 from tests.support.every_call import done, inside
 from tests.support.public_names import COMMAND, is_ours, public_names
-from tests.support.retrying import LEVELS, MODES, STORES, STRICTNESS, TWINS, WAYS, places, play
+from tests.support.retrying import LEVELS, MODES, STORES, STRICTNESS, TWINS, places, play
 
 __all__ = ["places"]
 
@@ -124,9 +124,6 @@ CALLS = {
     "Table.put_many records": lambda s, given: s.items.put_many(s.txn, given(ROWS)),
     "Table.insert_many records": lambda s, given: s.items.insert_many(s.txn, given(ROWS)),
     "Table.delete_many keys": lambda s, given: s.items.delete_many(s.txn, given([0, 1])),
-    "Table.query fields": lambda s, given: s.items.query(s.txn, fields=given(["id"])),
-    "Table.first fields": lambda s, given: s.items.first(s.txn, fields=given(["id"])),
-    "Table.page fields": lambda s, given: s.items.page(s.txn, limit=1, fields=given(["id"])),
     "Table.update changes": lambda s, given: s.items.update(s.txn, 0, tags=given(["new"])),
     "Table.update_many changes": lambda s, given: s.items.update_many(s.txn, {0: {"tags": given(["new"])}}),
     "Table.upsert by": lambda s, given: s.items.upsert(s.txn, Item(0), by=given(["id"])),
@@ -156,7 +153,7 @@ CALLS = {
 
 LEFT_OUT = {
     # These refuse an iterator, or do not pass its items to a transaction.
-    *("Adaptive.run keys", "Adaptive.is_pessimistic keys", "Condition.of_chain terms", "context.from_headers headers"),
+    *("Condition.of_chain terms", "context.from_headers headers"),
     *("Has.of_chain terms", "Field older_stored_names", "Migrations.make drops", "Migrations.make tables"),
     *("Field retired_names", "Record dropped"),
     # It commits by itself, so the retry of a surrounding transaction loses nothing.
@@ -233,9 +230,9 @@ SOURCES = {
 
 
 @pytest.mark.long(after=2, on_tikv=True)
-@each_pair(pytest.mark.parametrize("source", SOURCES), TWINS, WAYS, STORES, MODES, LEVELS, STRICTNESS)
+@each_pair(pytest.mark.parametrize("source", SOURCES), TWINS, STORES, MODES, LEVELS, STRICTNESS)
 def test_the_rows_of_an_iterator_are_stored_or_the_call_raises(
-    places, source, twin, way, kind, pessimistic, isolation, strict
+    places, source, twin, kind, pessimistic, isolation, strict
 ):
     async def script(program):
         items, outside = (await scene_of(program)).items, SOURCES[source](ROWS)
@@ -251,14 +248,11 @@ def test_the_rows_of_an_iterator_are_stored_or_the_call_raises(
         await program.retried(work, lambda: SOURCES[source](ROWS), pessimistic=pessimistic, isolation=isolation)
         assert (program.attempts, await done(items.get_many(program.db, [1, 2]))) == (2, ROWS)
 
-    play(script, places[kind], twin, way, strict=strict)
+    play(script, places[kind], twin, strict=strict)
 
 
 NO_ITERATORS = {
-    "query": lambda s, ids: s.items.query(s.txn, id=ids),
-    "count": lambda s, ids: s.items.count(s.txn, id=model.Not(ids)),
     "select": lambda s, ids: s.items.select(id=ids).all(s.txn),
-    "delete_where": lambda s, ids: s.items.delete_where(s.txn, id=ids),
     "comparison": lambda s, ids: s.items.select(s.items.c.tags == ids).all(s.txn),
     "record": lambda s, ids: s.items.put(s.txn, Item(1, ids)),
     "batch": lambda s, ids: s.db.batch().put(s.items, Item(1, ids)),
@@ -276,8 +270,8 @@ def test_conditions_by_keyword_and_records_take_no_iterator_at_all(places, call)
     play(script, places["embedded"])
 
 
-@each_value(TWINS, WAYS)
-def test_an_iterator_that_an_inner_transaction_has_read_is_refused_by_the_outer_retry(places, twin, way):
+@each_value(TWINS)
+def test_an_iterator_that_an_inner_transaction_has_read_is_refused_by_the_outer_retry(places, twin):
     async def script(program):
         keys = generator([program.prefix])
 
@@ -288,11 +282,11 @@ def test_an_iterator_that_an_inner_transaction_has_read_is_refused_by_the_outer_
         with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
             await program.retried(work)
 
-    play(script, places["embedded"], twin, way)
+    play(script, places["embedded"], twin)
 
 
-@each_value(TWINS, WAYS)
-def test_the_rest_of_an_iterator_that_has_failed_is_refused(places, twin, way):
+@each_value(TWINS)
+def test_the_rest_of_an_iterator_that_has_failed_is_refused(places, twin):
     def pair(key):
         if key == b"b":
             raise pytikv.Deadlock("met while the item was made")
@@ -303,14 +297,14 @@ def test_the_rest_of_an_iterator_that_has_failed_is_refused(places, twin, way):
         with pytest.raises(pytikv.InvalidArgument, match=USED_UP):
             await program.retried(lambda txn: done(txn.batch_put(pairs)))
 
-    play(script, places["embedded"], twin, way)
+    play(script, places["embedded"], twin)
 
 
 # --- iterators that lose nothing --------------------------------------------------------------------------------------
 
 
-@each_pair(TWINS, WAYS, STRICTNESS)
-def test_a_cursor_that_each_attempt_executes_again_is_stored(places, twin, way, strict):
+@each_pair(TWINS, STRICTNESS)
+def test_a_cursor_that_each_attempt_executes_again_is_stored(places, twin, strict):
     async def script(program):
         keys = [program.prefix + b"a", program.prefix + b"b"]
 
@@ -324,11 +318,11 @@ def test_a_cursor_that_each_attempt_executes_again_is_stored(places, twin, way, 
 
     with contextlib.closing(sqlite3.connect(":memory:")) as source:
         cursor = source.cursor()
-        play(script, places["embedded"], twin, way, strict=strict)
+        play(script, places["embedded"], twin, strict=strict)
 
 
-@each_pair(TWINS, WAYS, STRICTNESS)
-def test_a_generator_that_was_empty_or_is_still_untouched_is_retried(places, twin, way, strict):
+@each_pair(TWINS, STRICTNESS)
+def test_a_generator_that_was_empty_or_is_still_untouched_is_retried(places, twin, strict):
     async def script(program):
         async def work(txn, empty, late):
             await done(txn.batch_delete(empty))
@@ -339,7 +333,7 @@ def test_a_generator_that_was_empty_or_is_still_untouched_is_retried(places, twi
         await program.retried(work, generator([]), generator([(program.prefix + b"a", b"1")]))
         assert await program.number(b"a") == 1
 
-    play(script, places["embedded"], twin, way, strict=strict)
+    play(script, places["embedded"], twin, strict=strict)
 
 
 async def in_an_inner_block(s, rows):
@@ -410,8 +404,8 @@ def doubt(strict):
     return pytest.raises(pytikv.InvalidArgument, match=DOUBT) if strict else pytest.warns(UserWarning, match=DOUBT)
 
 
-@each_pair(TWINS, WAYS, STRICTNESS)
-def test_an_iterator_that_gives_a_retry_other_items_is_reported(places, twin, way, strict):
+@each_pair(TWINS, STRICTNESS)
+def test_an_iterator_that_gives_a_retry_other_items_is_reported(places, twin, strict):
     async def script(program):
         inbox = Inbox([b"a", b"b"])
 
@@ -423,7 +417,7 @@ def test_an_iterator_that_gives_a_retry_other_items_is_reported(places, twin, wa
         with pytest.warns(UserWarning, match=DOUBT):
             await program.retried(work)
 
-    play(script, places["embedded"], twin, way, strict=strict)
+    play(script, places["embedded"], twin, strict=strict)
 
 
 # --- iterators that the program reads itself --------------------------------------------------------------------------
@@ -501,7 +495,7 @@ def test_each_call_that_is_retried_with_spent_rows_is_logged(places, source, lin
             with doubt(strict=False):
                 await program.retried(work, source(["a"]))
 
-    play(script, places["embedded"], strict=True)
+    play(script, places["embedded"])
     assert sum("may not come again" in line for line in caplog.messages) == lines
 
 
@@ -518,7 +512,7 @@ def test_a_generator_of_which_only_the_rest_is_committed_gives_a_warning(places,
         with doubt(strict=False):
             await program.retried(work, generator(scene.pairs))
 
-    play(script, places["embedded"], twin, strict=True)
+    play(script, places["embedded"], twin)
 
 
 def test_a_file_for_output_is_no_source(places, tmp_path):
@@ -527,11 +521,11 @@ def test_a_file_for_output_is_no_source(places, tmp_path):
             await program.retried(lambda txn, _: program.lose(txn), log)
         assert program.attempts == 2
 
-    play(script, places["embedded"], strict=True)
+    play(script, places["embedded"])
 
 
-@each_value(TWINS, WAYS)
-def test_a_fresh_generator_around_a_used_up_one_is_logged(places, twin, way, caplog):
+@each_value(TWINS)
+def test_a_fresh_generator_around_a_used_up_one_is_logged(places, twin, caplog):
     async def script(program):
         names = generator([b"a"])
 
@@ -542,5 +536,5 @@ def test_a_fresh_generator_around_a_used_up_one_is_logged(places, twin, way, cap
         await program.retried(work)
 
     with caplog.at_level(logging.WARNING, "pytikv"):
-        play(script, places["embedded"], twin, way)
+        play(script, places["embedded"], twin)
     assert ["has passed an empty generator" in line for line in caplog.messages] == [True]

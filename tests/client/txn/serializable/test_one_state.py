@@ -23,17 +23,10 @@ READS = {
 }
 
 
-def in_a_loop(db, work):
-    for txn in db.attempts(**OPTIONS):
-        with txn:
-            work(txn)
-
-
 @pytest.mark.long(after=6, on_tikv=True)
 @pytest.mark.parametrize("read", READS)
 @pytest.mark.parametrize("rolls_back", [False, True])
-@pytest.mark.parametrize("start", [lambda db, work: db.run(work, **OPTIONS), in_a_loop], ids=["run", "attempts"])
-def test_a_body_that_gives_up_on_a_mixed_state_is_run_again(db, start, rolls_back, read):
+def test_a_body_that_gives_up_on_a_mixed_state_is_run_again(db, rolls_back, read):
     write(db, OLD)
     seen = []
 
@@ -47,12 +40,11 @@ def test_a_body_that_gives_up_on_a_mixed_state_is_run_again(db, start, rolls_bac
                 raise ValueError("the keys differ")
             txn.rollback()
 
-    start(db, work)
+    db.run(work, **OPTIONS)
     assert seen == [{b"old", b"new"}, {b"new"}]
 
 
-@pytest.mark.parametrize("is_loop", [False, True], ids=["run", "attempts"])
-def test_an_insert_of_a_number_that_another_has_taken_is_run_again(is_loop):
+def test_an_insert_of_a_number_that_another_has_taken_is_run_again():
     async def main():
         async with pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
             rivals = [lambda: db.run(take)]
@@ -65,12 +57,7 @@ def test_an_insert_of_a_number_that_another_has_taken_is_run_again(is_loop):
                 await txn.insert(b"invoice %d" % number, b"")
                 await txn.put(b"next", b"%d" % (number + 1))
 
-            if is_loop:
-                async for txn in db.attempts(**OPTIONS):
-                    async with txn:
-                        await take(txn)
-            else:
-                await db.run(take, **OPTIONS)
+            await db.run(take, **OPTIONS)
             assert await db.snapshot().get(b"next") == b"3"
 
     asyncio.run(main())

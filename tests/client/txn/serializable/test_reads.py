@@ -370,16 +370,9 @@ def skews(db, start):
     return len(attempts) == 1
 
 
-def in_a_loop(db, work):
-    for txn in db.attempts():
-        with txn:
-            work(txn)
-
-
 def test_the_client_has_the_default(new_place):
     with new_place("embedded").connect(isolation="serializable") as db:
         assert not skews(db, db.run)
-        assert not skews(db, lambda work: in_a_loop(db, work))
         assert skews(db, lambda work: db.run(work, isolation="SI"))
         assert skews(db, db.with_options(isolation="SI").run)
         with pytest.raises(InvalidArgument, match=r"'pipelined' contradicts isolation 'serializable'.*isolation='SI'"):

@@ -53,7 +53,7 @@ def test_a_reader_waits_for_a_commit_on_a_slow_link(play, case, pessimistic):
     commits, options = CASES[case]
 
     async def script(scene):
-        usual = {"strict": True, "timeout": 90, "rpc_timeout": 60}
+        usual = {"timeout": 90, "rpc_timeout": 60}
         far = await pytikv.AsyncTransactionClient._open(scene.rt, URL, usual | options)
         scene.clients.append(far)
         reader = scene.world.process("reader")

@@ -96,11 +96,11 @@ def test_closing_the_client_ends_the_waiting_calls(place):
         assert [type(call.exception(20)) for call in calls] == [errors.ClientClosed] * 3
 
 
-def run_in_one_group(place, *functions, strict=True):
+def run_in_one_group(place, *functions):
     """Return how each function ends, and the stored pairs whose keys begin with `row`."""
 
     async def main():
-        async with await pytikv.AsyncTransactionClient.connect(place.url, strict=strict, **place.options) as db:
+        async with await pytikv.AsyncTransactionClient.connect(place.url, **place.options) as db:
             sales = GroupCommit(db, max_seconds=10)
             calls = [sales.run(lambda txn: txn.get(b"first")), *(sales.run(fn, db) for fn in functions)]
             ends = await asyncio.gather(*calls, return_exceptions=True)
@@ -138,7 +138,7 @@ def test_a_task_that_outlives_a_failed_function_writes_nothing(place, is_reading
         await asyncio.wait(tasks)
         return await add_one(txn)
 
-    ends, stored = run_in_one_group(place, fail, follow, strict=False)
+    ends, stored = run_in_one_group(place, fail, follow)
     assert (type(ends[0]), ends[1], stored) == (KeyError, 0, {b"row": b"1"})
     # A call that is running may still write, into the savepoint that is then undone.
     assert all(isinstance(task.exception(), errors.TikvError) or is_reading for task in tasks)
@@ -160,7 +160,7 @@ def test_a_call_that_is_cancelled_before_the_commit_writes_nothing(place):
     assert (type(ends[0]), ends[1], stored) == (asyncio.CancelledError, 0, {b"row": b"1"})
 
 
-def test_a_strict_client_is_refused_in_place_of_the_transaction(place):
+def test_the_client_is_refused_in_place_of_the_transaction(place):
     orders = Table("order", Order, key="guest")
     [end], _ = run_in_one_group(place, lambda txn, db: orders.insert(db, Order(1)))
     assert "was given the client inside a transaction" in str(end)

@@ -48,7 +48,7 @@ async def test_an_overloaded_row_keeps_its_rate_when_calls_have_deadlines(sim, w
 
 @in_simulation
 async def test_writers_of_a_field_that_the_range_was_not_read_for_do_not_queue(sim):
-    players, db = Table("player", Player, key=("team", "id")), await sim.connect(strict=True)
+    players, db = Table("player", Player, key=("team", "id")), await sim.connect()
     await players.insert_many(db, [Player(1, id) for id in range(12)])
 
     async def play(txn, id):
@@ -66,7 +66,7 @@ async def test_writers_of_a_field_that_the_range_was_not_read_for_do_not_queue(s
 @pytest.mark.long
 @in_simulation
 async def test_a_child_retries_at_the_guard_whose_turn_it_has(sim):
-    teams, db = Table("team", Player, key="id"), await sim.connect(strict=True)
+    teams, db = Table("team", Player, key="id"), await sim.connect()
     players = Table("player", Player, key="id", index=["team"], refs={"team": Ref(teams)})
     await apply(db, [teams, players])
     await teams.put(db, Player(1, 1))
@@ -111,7 +111,7 @@ async def test_a_slow_transaction_gets_past_quick_writers_of_another_client(sim,
 @pytest.mark.parametrize("rows", [[b"row"], [b"a", b"row"], [b"r" * 4000]], ids=["one", "two", "long"])
 @in_simulation
 async def test_the_only_writer_of_a_row_gets_no_conflict_from_its_readers(sim, rows, pessimistic):
-    feed, shop, rt = await sim.connect(strict=True), await sim.connect(strict=True), sim.rt
+    feed, shop, rt = await sim.connect(), await sim.connect(), sim.rt
 
     async def order(txn, number):
         await txn.batch_get(rows)

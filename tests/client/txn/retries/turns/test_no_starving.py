@@ -408,7 +408,7 @@ async def waits_of_buyers(sim, lag_s, in_groups, work, guests):
             waits.append(sim.rt.now() - began)
             await sim.rt.sleep(0.1 * sim.rt.rng.random())
 
-    db, waits = await sim.connect(strict=True, interceptors=(delay,)), []
+    db, waits = await sim.connect(interceptors=(delay,)), []
     run, end = GroupCommit(db).run if in_groups else db.run, sim.rt.now() + 5
     await sim.rt.gather(buy(), buy(), buy())
     return waits
@@ -437,7 +437,7 @@ def test_a_process_that_is_farther_away_gets_its_share_of_a_sale(work, in_groups
 @pytest.mark.long
 @in_simulation
 async def test_groups_that_read_a_changing_row_are_no_slower_than_single_calls(sim):
-    db, other = await sim.connect(strict=True), await sim.connect()
+    db, other = await sim.connect(), await sim.connect()
 
     async def buy(txn, guest):
         await txn.get(b"rate")

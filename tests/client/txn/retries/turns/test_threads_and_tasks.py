@@ -16,13 +16,13 @@ from tests.support.waiting import until_async
 GUESTS = 8
 OPTIONS = {"isolation": "serializable", "timeout": 120}
 CASES = pytest.mark.parametrize(
-    ("kind", "clients", "is_range", "is_loop"),
+    ("kind", "clients", "is_range"),
     [
-        ("served", 1, True, False),
-        ("served", 2, True, True),
-        ("served", 2, False, False),
-        pytest.param("embedded", 1, False, True, marks=EMBEDDED),
-        pytest.param("embedded", 1, True, False, marks=EMBEDDED),
+        ("served", 1, True),
+        ("served", 2, True),
+        ("served", 2, False),
+        pytest.param("embedded", 1, False, marks=EMBEDDED),
+        pytest.param("embedded", 1, True, marks=EMBEDDED),
     ],
 )
 
@@ -39,7 +39,7 @@ def add_blocking(txn, guest, is_range):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @CASES
-def test_threads(new_place, recorder, kind, clients, is_range, is_loop):
+def test_threads(new_place, recorder, kind, clients, is_range):
     all_have_read, has_run = threading.Barrier(GUESTS, timeout=60), set()
 
     def work(txn, guest):
@@ -51,12 +51,7 @@ def test_threads(new_place, recorder, kind, clients, is_range, is_loop):
 
     def visit(guest):
         db = dbs[guest % clients]
-        if not is_loop:
-            return db.run(work, guest)
-        for txn in db.attempts():
-            with txn:
-                count = work(txn, guest)
-        return count
+        return db.run(work, guest)
 
     place = new_place(kind)
     dbs = [place.connect(**OPTIONS) for _ in range(clients)]
@@ -72,7 +67,7 @@ def test_threads(new_place, recorder, kind, clients, is_range, is_loop):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @CASES
-def test_tasks(new_place, recorder, kind, clients, is_range, is_loop):
+def test_tasks(new_place, recorder, kind, clients, is_range):
     all_have_read, has_run = asyncio.Barrier(GUESTS), set()
 
     async def work(txn, guest):
@@ -83,12 +78,7 @@ def test_tasks(new_place, recorder, kind, clients, is_range, is_loop):
         return count
 
     async def visit(db, guest):
-        if not is_loop:
-            return await db.run(work, guest)
-        async for txn in db.attempts():
-            async with txn:
-                count = await work(txn, guest)
-        return count
+        return await db.run(work, guest)
 
     async def main(url):
         dbs = [await pytikv.AsyncTransactionClient.connect(url, **OPTIONS) for _ in range(clients)]

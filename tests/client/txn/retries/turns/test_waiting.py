@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import gc
-
 import pytest
 
 import pytikv
@@ -19,20 +17,6 @@ each_work = pytest.mark.parametrize(**ROW_AND_RANGE)
 AT_ONCE_S = 15 * TRIP_S
 
 
-async def in_a_loop(db, work, guest):
-    async for txn in db.attempts():
-        async with txn:
-            count = await work(txn, guest)
-    return count
-
-
-async def in_a_loop_with_return(db, work, guest):
-    async for txn in db.attempts():
-        async with txn:
-            return await work(txn, guest)
-    raise AssertionError
-
-
 async def without_retry(db, work, guest):
     async with db.begin() as txn:
         return await work(txn, guest)
@@ -42,13 +26,12 @@ async def without_retry(db, work, guest):
 
 
 @each_work
-@pytest.mark.parametrize("retried", [lambda db, *args: db.run(*args), in_a_loop], ids=["run", "attempts"])
 @in_simulation
-async def test_a_newcomer_stops_before_its_prewrite_and_waits_for_the_holder(sim, work, retried):
+async def test_a_newcomer_stops_before_its_prewrite_and_waits_for_the_holder(sim, work):
     db, counted = await sim.connect(watched=True), Counted(work)
     holder = await hold_turn(sim, db, work, 0.3)
     sim.requests()
-    assert await retried(db, counted, 1) == holder.outcome + 1
+    assert await db.run(counted, 1) == holder.outcome + 1
     assert counted.attempts == 2
     assert sim.requests()["KvPrewrite"] == 2
     await sim.assert_nothing_is_left()
@@ -58,8 +41,8 @@ async def test_a_newcomer_stops_before_its_prewrite_and_waits_for_the_holder(sim
 @each_work
 @pytest.mark.parametrize(
     "once",
-    [lambda db, *args: db.run(*args, attempts=1), in_a_loop_with_return, without_retry],
-    ids=["attempts=1", "return in the block", "begin"],
+    [lambda db, *args: db.run(*args, attempts=1), without_retry],
+    ids=["attempts=1", "begin"],
 )
 @in_simulation
 async def test_a_transaction_that_cannot_be_retried_is_not_stopped(sim, work, once):
@@ -174,13 +157,12 @@ async def test_a_waiter_with_a_short_deadline_keeps_time_for_its_own_attempt(sim
 
 
 @each_work
-@pytest.mark.parametrize("retried", [lambda db, *args: db.run(*args), in_a_loop], ids=["run", "attempts"])
 @in_simulation
-async def test_a_cancelled_waiter_leaves_its_queue(sim, work, retried):
+async def test_a_cancelled_waiter_leaves_its_queue(sim, work):
     db = await sim.connect()
     calls = await slow_queue(sim, db, work, 4)
     before = len(tickets_of(db))
-    cancelled = Call(sim.rt, retried(db, work, 50))
+    cancelled = Call(sim.rt, db.run(work, 50))
     await sim.rt.sleep(AT_ONCE_S)
     calls.append(Call(sim.rt, db.run(work, 51)))
     await sim.rt.sleep(AT_ONCE_S)
@@ -271,29 +253,6 @@ async def test_a_stuck_holder_costs_the_others_about_a_second(sim, work):
     await until_async(lambda: holder.ended, rt=sim.rt)
     assert holder.outcome == 17
     await sim.assert_nothing_is_left()
-
-
-@each_work
-@in_simulation
-async def test_an_abandoned_loop_costs_the_others_about_a_second(sim, work):
-    db, rival = await sim.connect(), await sim.connect()
-
-    async def fail_once_and_leave():
-        attempts = 0
-        async for txn in db.attempts():
-            attempts += 1
-            if attempts == 2:
-                await txn.rollback()
-                return
-            async with txn:
-                await work(txn, 50)
-                await sim.rt.sleep(0.05)
-
-    await sim.rt.gather(fail_once_and_leave(), sim.after(0.01, rival.run(work, 51)))
-    assert await sim.seconds_of(*(db.run(work, guest) for guest in range(4))) < 2 * PATIENCE_S
-    await assert_later_crowds_are_quick(sim, db, work)
-    gc.collect()
-    assert not tickets_of(db)
 
 
 # --- limits -----------------------------------------------------------------------------------------------------------
