@@ -71,6 +71,7 @@ def test_a_row_that_only_a_validator_repairs_may_be_rewritten_until_finish(folde
     folder.make([new], "initial")
     folder.apply(db)
     assert new.get(db, 1).nick == ""
+    assert len(new.check(db).problems) == 1
     with pytest.raises(SchemaError, match="the key 1 does not fit"):
         folder.finish(db)
     new.put(db, new.get(db, 1))
