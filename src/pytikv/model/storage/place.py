@@ -65,6 +65,11 @@ class Place(NamedTuple):
         return self.schema_key + (b"/migrations" if self.is_text else encode(("migrations",)))
 
     @property
+    def stopped_run_key(self) -> bytes:
+        """The key of the record of an unfinished `schema apply --stopped`."""
+        return self.jobs_head + b"stopped"
+
+    @property
     def lockout_key(self) -> bytes:
         """A key that earlier versions take for a field group; see `catalog.row`. It sorts after all real ones."""
         return self.head + GROUPS + b"\xfe\xff"
@@ -72,7 +77,7 @@ class Place(NamedTuple):
     @property
     def keys_of_migrations(self) -> list[bytes]:
         """The single keys that only a managed table has."""
-        keys = [self.schema_key, self.migrations_key]
+        keys = [self.schema_key, self.migrations_key, self.stopped_run_key]
         return keys if self.is_text else [*keys, self.lockout_key]
 
     @property

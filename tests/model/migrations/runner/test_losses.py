@@ -56,7 +56,7 @@ def test_nothing_is_deleted_ahead_of_a_function(hotel, db, loss, function):
     sibling = 'AddField("guest", "home.street", str | None), RenameField("guest", "home.city", "town")'
     with pytest.raises(ZeroDivisionError):
         hotel.write(2, "", step).write(3, sibling, function, CODE % "1 / 0").apply(db, stopped=True)
-    hotel.write(3, sibling, function, CODE % read).deploy(db)
+    hotel.write(3, sibling, function, CODE % read).apply(db, stopped=True)
     assert ([row["copy"] for row in rows(db, "guest")], hotel.states(db)) == (["123"], ["finished"] * 3)
 
 

@@ -362,11 +362,11 @@ def test_another_value_than_a_bool_gets_a_warning(shop, db, caplog):
     assert "`stopped` has no effect" in caplog.text
 
 
-def test_apply_warns_of_a_stop_that_was_interrupted(shop, db, caplog):
-    shop.write(2, 'AddField("user", "x", int | None)').deploy(db)
+def test_apply_warns_of_a_finish_that_was_interrupted(shop, db, caplog):
+    shop.write(2, 'AddField("user", "x", int | None, missing=1)').deploy(db)
     shop.write(3, "", 'Backfill("user", fail), AlterField("user", "x", int)', "stopped = True\ndef fail(row): 1 / 0")
     with pytest.raises((SchemaError, ZeroDivisionError)):
-        shop.apply(db, stopped=True)
+        shop.deploy(db)
     caplog.clear()
     shop.apply(db)
     assert "0003_step has stopped = True, and its steps were interrupted" in caplog.text

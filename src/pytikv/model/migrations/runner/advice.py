@@ -99,7 +99,7 @@ def _functions_after_restore(folder: Folder, state: State, planned: Sequence[Tas
 
 
 def _interrupted_stops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
-    """Such a file counts as applied. A refusal would also keep the replicas from starting after a failed `finish`."""
+    """Warn after a failed `finish`. A refusal would keep the replicas of the deployed release from starting."""
     for file in sorted({task.file for task in pending if task.step and task.step.narrowed_field}):
         steps = [task for task in folder.tasks if task.file == file and task.is_after and task.places]
         has_begun = any(state.is_running(one) or state.error_of(one) or not state.is_pending(one) for one in steps)

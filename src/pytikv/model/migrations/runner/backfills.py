@@ -24,6 +24,7 @@ from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import checksum
 from pytikv.model.errors import RowError
 from pytikv.model.migrations.runner import records
+from pytikv.model.migrations.runner.checksums import Checksums
 from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.runner.tasks import Task
 from pytikv.model.queries.language.query import Query
@@ -37,7 +38,7 @@ from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.storage.job_ledgers import directory_of, place_of
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
-from pytikv.model.storage.walk import OnProgress, Pace, Progress, repeatable
+from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, repeatable
 
 Function = Callable[[dict[str, Any]], Any]
 
@@ -126,8 +127,10 @@ async def is_of_migration(db: AsyncTransactionClient, name: str, directory: Dire
 class BackfillJob:
     """The job of one step."""
 
-    def __init__(self, db: AsyncTransactionClient, task: Task) -> None:
+    def __init__(self, db: AsyncTransactionClient, task: Task, checksums: Checksums | None = None) -> None:
         self._db = db
+        self._checksums = checksums
+        self._rows_range = prefix_range(task.place.rows_head)
         self._directory = directory_of(task.place)
         self._name = _job_name(task.job)
 
@@ -146,9 +149,23 @@ class BackfillJob:
         steps = BackfillSteps(
             table.rows, table.queries.planner.plan(everything), everything, _OnDicts(function, schema)
         )
+        steps.checksums = self._checksums
         run = functools.partial(steps.run, pace=pace, on_progress=on_progress, name=self._name, once=True)
         progress: Progress = await on_whole_table(table.schema, "backfill", self._db, run, checks_restores=True)
         return progress
+
+    async def passed_ranges(self) -> Spans:
+        """Return the key ranges of the rows that the job will not visit again."""
+        snapshot = await self._db.snapshot()
+        record = await self._directory.read_record(snapshot, self._name)
+        if record is None:
+            return []
+        if record.is_finished:
+            return [self._rows_range]
+        low, high = self._rows_range
+        parts = await self._directory.read_parts(snapshot, record.run)
+        passed = [(part.start, (part.end or high) if part.is_done else part.rest[0]) for part in parts]
+        return sorted((max(start, low), min(end, high)) for start, end in passed)
 
     async def cancel(self) -> None:
         """End the job, if it is unfinished."""
@@ -189,6 +206,17 @@ _SCALARS: Final = frozenset({type(None), bool, int, str, bytes})
 
 class BackfillSteps(StepwiseChange[Any]):
     """The job on the generated structs of a schema."""
+
+    checksums: Checksums | None = None
+    """Where each step records the rows that it has passed, in its own transaction."""
+
+    async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], position: bytes | None) -> int:
+        count = await super()._step(txn, pairs, position)
+        if self.checksums is not None and pairs:
+            stored = self._rows.stored
+            found = stored.all_at(await txn.batch_get([key for key, _ in pairs]))
+            await self.checksums.write(txn, await stored.whole(txn.batch_get, found))
+        return count
 
     async def _change(self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[Any], Changes]) -> int:
         rows, kept = self._rows, dict[bytes, Collection[str]]()

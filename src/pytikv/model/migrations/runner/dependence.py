@@ -135,11 +135,11 @@ def _renamed_rules(folder: Folder, state: State, due: Sequence[Task]) -> Iterato
         for task in rules:
             old, new = now.get(task.place.name), then.get(task.place.name)
             is_renamed = old and new and step_for(old, task) == task.step != step_for(new, task)
-            if is_renamed and _has_release(folder, state, task):
+            if is_renamed and has_release(folder, state, task):
                 yield task, rename.file
 
 
-def _has_release(folder: Folder, state: State, task: Task) -> bool:
+def has_release(folder: Folder, state: State, task: Task) -> bool:
     """Tell whether the store has applied a whole folder with a step. An interrupted `apply` does not count."""
     counts = range(task.file + 1, state.folder.position.applied + 1)
     return any(Folder(folder.migrations[:count]).version in state.folder.versions for count in counts)

@@ -138,6 +138,9 @@ def completed(folder: Folder, state: State, task: Task) -> State:
             return state.replace(records={at: one.replace(needs_wait=False) for at, one in state.records.items()})
         case Kind.END_CREATION:
             return completed(folder, state, task.with_kind(Kind.WAIT)).with_folder(initial=0)
+        case Kind.END_STOPPED_RUN:
+            runs = {place: run for place, run in state.stopped_runs.items() if place not in task.places}
+            return state.replace(stopped_runs=runs)
         case Kind.ANNOUNCE:
             return announced(folder, state)
 
@@ -219,6 +222,7 @@ def _dropped(state: State, place: Place) -> State:
     record = state.records[place]
     last = TableRecord(record.folder, record.table, done=record.done, skipped=record.skipped)
     state = state.with_folder(dropped={**state.folder.dropped, place.name: last})
+    state = state.replace(stopped_runs=_without(state.stopped_runs, place))
     return state.replace(records=_without(state.records, place), schemas=_without(state.schemas, place))
 
 

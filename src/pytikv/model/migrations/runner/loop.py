@@ -18,14 +18,16 @@ from pytikv.jobs.errors import JobCancelled
 from pytikv.model.catalog import leases
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.managed.binding import program_tables
-from pytikv.model.migrations.runner import effects
+from pytikv.model.migrations.runner import effects, stopped_runs
 from pytikv.model.migrations.runner.adoption import check_adoption, first_repair
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for, within_step
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import parent_of
+from pytikv.model.migrations.runner.checksums import all_checksums, delete_checksums
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.losses import refuse_repeated_drops
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
+from pytikv.model.migrations.runner.stale_rows import checksums_for, record_rows, refuse_stale_conversions
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.status import StepStatus, steps_of
 from pytikv.model.migrations.runner.stops import due_narrowings, refuse_without_stop, stopped_by_finish, warn_of_classes
@@ -81,6 +83,7 @@ class Runner:
         self._lock = FolderLock(for_deleting(db), folder.record_key)
         self._restored: int | None = None
         self._adoptable: set[Task] = set()
+        self._has_checked_conversions = False
         self._repairs = Counter[Task]()
         self.close = self._lock.release
         self.steps: list[StepStatus] = []
@@ -114,6 +117,8 @@ class Runner:
             options.on_plan(steps)
         if options.dry_run:
             await self._check_adoptions(state, tasks)
+            with contextlib.suppress(StateChanged):
+                await self._check_conversions(state)
             self.steps = steps
             return False
         if steps:
@@ -146,8 +151,11 @@ class Runner:
     async def _advance(self, state: State, tasks: Sequence[Task]) -> FunctionCall | None:
         task = tasks[0]
         await self._check_adoptions(state, tasks)
+        await self._check_conversions(state)
         if not self._has_work(state, task):
             await self._complete_first(state, tasks)
+        elif task.kind is Kind.END_STOPPED_RUN:
+            await self._end_stopped_run(state, task)
         elif await self._build_postponed(state):
             return None
         elif task.kind in (Kind.STEP, Kind.END_ADOPTION) and not state.is_running(task):
@@ -192,8 +200,25 @@ class Runner:
                 await check_adoption(self._db, task.step, repair, self._options.pace, is_last=is_last)
                 self._adoptable.add(task)
 
+    async def _check_conversions(self, state: State) -> None:
+        """Compare the rows before this call's first change, since a further data step would give them new checksums."""
+        if self._has_checked_conversions or self._options.command == "apply":
+            return
+        try:
+            await refuse_stale_conversions(self._db, self._folder, state, self._options.pace.batch)
+        except SchemaError:
+            await self._require(state)
+            raise
+        self._has_checked_conversions = True
+
+    async def _end_stopped_run(self, state: State, task: Task) -> None:
+        for place in task.places:
+            await delete_checksums(self._db, all_checksums(place))
+        await self._commit(state, effects.completed(self._folder, state, task))
+
     async def _commit(self, old: State, new: State) -> State:
         new = effects.with_version(self._folder, effects.announced(self._folder, new))
+        new = stopped_runs.recorded(self._folder, old, new, is_stopped=self._options.command == "stopped")
         # A drop must get through when the disks are almost full, and the records are small.
         await commit(for_deleting(self._db), self._folder, old, new)
         return new
@@ -273,7 +298,7 @@ class Runner:
                 rows = await drop_table(self._db, work.rows, self._reporter(state, task), record) or 0
                 progress = Progress(rows, rows, None)
             else:
-                progress = await work.run()
+                progress = await work.run(checksums_for(self._folder, state, task, task.place))
                 await self._commit(state, done)
         except StateChanged:
             raise
@@ -291,10 +316,18 @@ class Runner:
         """Record that the function of a `Run` has returned, or has raised an error. That is raised again."""
         with contextlib.suppress(StateChanged):
             if error is not None:
+                await self._record_failed_call(call)
                 await self._fail(call.state, call.task, error)
                 return
+            await record_rows(self._db, self._folder, call.state, call.task, self._options.pace.batch)
             await self._commit(call.state, effects.completed(self._folder, call.state, call.task))
             self._report(call.state, [call.task], NO_ROWS)
+
+    async def _record_failed_call(self, call: FunctionCall) -> None:
+        """Keep the next run from taking the function's writes for those of another program."""
+        # Without these checksums the next run is refused, which is safe. The function's own error matters more.
+        with contextlib.suppress(TikvError):
+            await record_rows(self._db, self._folder, call.state, call.task, self._options.pace.batch)
 
     async def _fail(self, state: State, task: Task, error: Exception) -> None:
         """Take a failed step back. Then raise its error, unless a later file cancels the step."""

@@ -16,6 +16,7 @@ from pytikv.model.migrations.runner.history import check_history, is_ahead, is_l
 from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, with_losses_last
 from pytikv.model.migrations.runner.records import file_of
 from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.stopped_runs import ended_runs, refuse_plain_apply
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
 from pytikv.model.migrations.steps.tables import CreateTable
 
@@ -34,6 +35,7 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
     pending = pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip))
     finishes = applies
     if command == "apply":
+        refuse_plain_apply(folder, state)
         pending = with_checks_dropped_early(folder, state, pending)
         finishes = _files_to_finish(folder, state, pending)
 
@@ -192,5 +194,8 @@ def upkeep_tasks(folder: Folder, state: State, *, purges: bool) -> Iterator[Task
             yield Task(Kind.PURGE, last, (place,), is_after=True)
         if place in state.incomplete and record.running is None and not is_ahead(folder, record.position):
             yield Task(Kind.REPAIR, last, (place,), key=f"{folder.names[last]}/repair")
+    # The plain `apply` of a starting replica must not wait for a long purge because of this task.
+    if purges and (ended := ended_runs(folder, state)):
+        yield Task(Kind.END_STOPPED_RUN, last, tuple(ended))
     if any(record.needs_wait for record in state.records.values()):
         yield Task(Kind.WAIT, last)

@@ -24,6 +24,9 @@ the records of the tables and the files give a new one. A store that has run fil
 are squashed. After a merge, the positions get the folder's order, and a table that has the later branch is ahead of the
 folder, whose position lists those files as `merged`. A running call keeps `holder` and `until` under `migrations/KEY`
 among the keys of jobs, where `KEY` is that record's key in hex.
+
+During `apply --stopped`, each table also has a `StoppedRun` at `stopped` among its job keys, with `format`, `files` and
+`steps`. It has its own key because pytikv 0.6.0 refuses or drops unknown members of the other records.
 """
 
 from __future__ import annotations
@@ -175,11 +178,35 @@ class FolderRecord:
         return record.replace(merged=dict(held["position"].get("merged", {})))
 
 
+@dataclasses.dataclass(frozen=True)
+class StoppedRun:
+    """What an unfinished `apply --stopped` has done in one table.
+
+    Attributes:
+        files: The migrations that were not applied when it began. An empty tuple says that the data steps of the
+            table's unfinished migrations belong to no stopped run.
+        steps: The data steps that it has begun, each with the timestamp that identifies its checksums, or 0 if pytikv
+            0.6.0 began it.
+    """
+
+    files: tuple[str, ...]
+    steps: Mapping[str, int]
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the members to store."""
+        return {"files": self.files, "steps": self.steps}
+
+    @classmethod
+    def from_json(cls, held: Mapping[str, Any]) -> Self:
+        """The reverse of `to_json`."""
+        return cls(tuple(held["files"]), dict(held["steps"]))
+
+
 def _position(held: Mapping[str, Any]) -> Position:
     return Position(tuple(held["files"]), held["applied"], held["finished"])
 
 
-def encode(record: TableRecord | FolderRecord) -> bytes:
+def encode(record: TableRecord | FolderRecord | StoppedRun) -> bytes:
     """Return the value to store."""
     return json.dumps({"format": FORMAT, **record.to_json()}, separators=(",", ":")).encode()
 

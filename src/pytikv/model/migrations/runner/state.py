@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
-from pytikv.model.migrations.runner.records import FolderRecord, TableRecord, file_of
+from pytikv.model.migrations.runner.records import FolderRecord, StoppedRun, TableRecord, file_of
 from pytikv.model.migrations.runner.tasks import Folder, Task
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.place import Place
@@ -21,6 +21,7 @@ class State:
         schemas: Their schemas.
         restored: The timestamp of the last restore of any table. It may have brought back equal records.
         existing: The tables that programs could write when the state was read, managed or not.
+        stopped_runs: What an unfinished `apply --stopped` has stored for the managed tables.
         incomplete: The managed tables whose catalog does not have exactly the schema's indexes and references ready.
         empty: The tables without rows that a `Run` has opened, while the store `is_being_created`.
         reordered: The tables whose stored record has another order of files; see `positions`.
@@ -32,6 +33,7 @@ class State:
     schemas: Mapping[Place, StoredSchema]
     restored: int = 0
     existing: frozenset[Place] = frozenset()
+    stopped_runs: Mapping[Place, StoppedRun] = dataclasses.field(default_factory=dict)
     incomplete: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
     empty: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
     reordered: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)

@@ -13,7 +13,7 @@ from pytikv.model.migrations.runner.planning import pending_tasks, upkeep_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 
-_BOOKKEEPING: Final = (Kind.ANNOUNCE, Kind.MARK_APPLIED, Kind.MARK_FINISHED, Kind.WAIT)
+_BOOKKEEPING: Final = (Kind.ANNOUNCE, Kind.MARK_APPLIED, Kind.MARK_FINISHED, Kind.WAIT, Kind.END_STOPPED_RUN)
 
 
 @dataclasses.dataclass(frozen=True)

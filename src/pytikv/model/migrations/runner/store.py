@@ -21,7 +21,7 @@ from pytikv.model.migrations.files import unsquashed
 from pytikv.model.migrations.runner import positions, records
 from pytikv.model.migrations.runner.catalog_rows import CatalogEdit, is_complete
 from pytikv.model.migrations.runner.effects import is_being_created
-from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord
+from pytikv.model.migrations.runner.records import FolderRecord, Position, StoppedRun, TableRecord
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
@@ -44,6 +44,7 @@ async def read_state(reader: Reader, folder: Folder) -> State:
     if unfinished:
         raise RestoreUnfinished(f"the tables of these migrations are incomplete, because of {unfinished}: finish that")
     keys = [key for place in folder.places for key in (place.catalog_key, place.schema_key, place.migrations_key)]
+    keys += [place.stopped_run_key for place in folder.places]
     values = await reader.batch_get([folder.record_key, *keys])
 
     rows = {at: CatalogRow.decode(values[at.catalog_key]) for at in folder.places if at.catalog_key in values}
@@ -51,6 +52,11 @@ async def read_state(reader: Reader, folder: Folder) -> State:
     schemas = {place: _decode_schema(values[place.schema_key], place) for place in found}
     existing = [place for place in folder.places if await _exists(reader, place, rows.get(place))]
     incomplete = [place for place in found if not is_complete(schemas[place], found[place], rows)]
+    runs = {
+        place: records.decode(values[place.stopped_run_key], StoppedRun.from_json, place.name)
+        for place in found
+        if place.stopped_run_key in values
+    }
 
     value = values.get(folder.record_key)
     stored = None if value is None else records.decode(value, FolderRecord.from_json, folder.name)
@@ -61,6 +67,7 @@ async def read_state(reader: Reader, folder: Folder) -> State:
         schemas=schemas,
         restored=restored,
         existing=frozenset(existing),
+        stopped_runs=runs,
         incomplete=frozenset(incomplete),
         empty=frozenset(empty),
     )
@@ -187,6 +194,11 @@ async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: St
             )
             await catalogs.update(old, new, place)
     await catalogs.write()
+    for place, run in new.stopped_runs.items():
+        if run != old.stopped_runs.get(place):
+            await txn.put(place.stopped_run_key, records.encode(run))
+    for place in old.stopped_runs.keys() - new.stopped_runs.keys():
+        await txn.delete(place.stopped_run_key)
     for place in set(folder.places) - new.records.keys():
         # A new store may create and drop a table in one transaction.
         has_new_drop = new.folder.dropped.get(place.name) != old.folder.dropped.get(place.name)

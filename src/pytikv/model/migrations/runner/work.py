@@ -22,6 +22,7 @@ from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.adoption import EarlierRows, read_past
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import link_of, parent_of
+from pytikv.model.migrations.runner.checksums import Checksums
 from pytikv.model.migrations.runner.effects import schema_before, step_for
 from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label, shared_rows
 from pytikv.model.migrations.runner.state import State
@@ -66,8 +67,11 @@ class Work:
         self._since = self._record.running.since if self._record.running else 0
         self.rows = shared_rows(self._schema)
 
-    async def run(self) -> Progress:
-        """Do the work. Raises SchemaError, RowError or UniqueViolation if the rows do not allow it."""
+    async def run(self, checksums: Checksums | None = None) -> Progress:
+        """Do the work. Raises SchemaError, RowError or UniqueViolation if the rows do not allow it.
+
+        A backfill records the rows that it has passed in `checksums`.
+        """
         match self._task.kind:
             case Kind.END_ADOPTION:
                 return await self._end_adoption()
@@ -82,15 +86,15 @@ class Work:
             case Kind.CANCEL_JOB:
                 await BackfillJob(self._db, self._task).cancel()
             case _:
-                return await self._step()
+                return await self._step(checksums)
         return NO_ROWS
 
-    async def _step(self) -> Progress:
+    async def _step(self, checksums: Checksums | None) -> Progress:
         step = step_for(self._before, self._task)
         match step.work(self._before):
             case RowWork.BACKFILL:
                 assert isinstance(step, Backfill)
-                job = BackfillJob(self._db, self._task)
+                job = BackfillJob(self._db, self._task, checksums)
                 return await job.run(self._schema, step.function, step.keep_updated, self._pace, self._on_progress)
             case RowWork.SWEEP:
                 return await Sweep(self._db, self.rows, Pace(self._pace.batch), self._on_progress).run(full=True)

@@ -182,7 +182,7 @@ class StepwiseChange(Generic[R]):
         part = dataclasses.replace(self._walked, spans=groups)
         return open_pages(Reads(txn), False, None, part, None, Paging(wanted, wanted=wanted))
 
-    async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], _: bytes | None) -> int:
+    async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], position: bytes | None) -> int:
         # A migration may have run since the last step.
         rows = self._rows = await self._rows.on(txn)
         # The index may have been dropped since the last step.

@@ -1,0 +1,124 @@
+"""Keep a resumed `apply --stopped` from dropping values that were written after their conversion."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import Reader
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.errors import shown
+from pytikv.model.migrations.runner import stopped_runs
+from pytikv.model.migrations.runner.backfills import BackfillJob
+from pytikv.model.migrations.runner.checksums import Checksums, checksum_of, delete_checksums
+from pytikv.model.migrations.runner.records import StoppedRun
+from pytikv.model.migrations.runner.scans import shared_rows
+from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.store import StateChanged, read_state
+from pytikv.model.migrations.runner.tasks import Folder, Task
+from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.stored_rows import StoredRow
+from pytikv.model.storage.tuples import prefix_range
+from pytikv.model.storage.walk import Spans, batches, repeatable
+
+
+def checksums_for(folder: Folder, state: State, task: Task, place: Place) -> Checksums | None:
+    """Return where a running data step must store its checksums, or None if no destructive step needs them."""
+    run = state.stopped_runs.get(place)
+    since = run.steps.get(stopped_runs.name_of(task)) if run else None
+    if since is None or stopped_runs.pending_loss(folder, state, place) is None:
+        return None
+    return Checksums(place, since)
+
+
+async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, task: Task, batch: int) -> None:
+    """Store the checksums of the tables of a `Run` whose function has ended. Raises StateChanged."""
+
+    async def write(txn: AsyncTransaction, checksums: Checksums, rows: Sequence[StoredRow]) -> None:
+        if await read_state(txn, folder) != state:
+            raise StateChanged
+        await txn.lock_keys([folder.record_key])
+        await checksums.write(txn, rows)
+
+    for place in task.places:
+        checksums = checksums_for(folder, state, task, place)
+        if checksums is None:
+            continue
+        # An earlier call of the function may have been interrupted here.
+        await repeatable(db, write, checksums, [])
+        await delete_checksums(db, checksums.head)
+        async for _, rows in _whole_rows(db, state.schemas[place], [prefix_range(place.rows_head)], batch):
+            await repeatable(db, write, checksums, rows)
+
+
+async def refuse_stale_conversions(db: AsyncTransactionClient, folder: Folder, state: State, batch: int) -> None:
+    """Raise SchemaError unless the converted rows are unchanged in each table that awaits a destructive step."""
+    for place in state.records:
+        run, loss = stopped_runs.unfinished_run(folder, state, place), stopped_runs.pending_loss(folder, state, place)
+        # A table that is being dropped is closed to writers.
+        if run is None or loss is None or (loss.is_drop and state.is_running(loss)):
+            continue
+        final = stopped_runs.conversions(folder, state, place, run)
+        if final and (evidence := await _Comparison(db, folder, state, place, run, batch).first_difference(final)):
+            raise stopped_runs.stale_conversion(folder, loss, final, evidence)
+
+
+class _Comparison:
+    """Compares the rows of one table with the checksums of the last data steps that have passed them."""
+
+    def __init__(
+        self, db: AsyncTransactionClient, folder: Folder, state: State, place: Place, run: StoppedRun, batch: int
+    ) -> None:
+        self._db = db
+        self._place = place
+        self._run = run
+        self._batch = batch
+        self._schema = state.schemas[place]
+        self._record = state.records[place]
+        done = {stopped_runs.name_of(task) for task in folder.tasks if task.key in self._record.done}
+        self._last_done = max((since for name, since in run.steps.items() if name in done), default=0)
+
+    async def first_difference(self, final: Sequence[Task]) -> str:
+        """Describe why the results of some steps cannot be trusted, or return an empty string."""
+        unfinished = [task for task in final if task.key not in self._record.done]
+        for task in unfinished:
+            spans = await BackfillJob(self._db, task).passed_ranges()
+            if evidence := await self._compare(spans, self._run.steps[task.job]):
+                return evidence
+        if len(unfinished) == len(final):
+            return ""
+        # A `Run` may have copied a row elsewhere, so its deletion counts too. An expired row may vanish at any time.
+        counts_rows = any(not task.job for task in final) and self._schema.expires is None
+        return await self._compare([prefix_range(self._place.rows_head)], self._last_done, counts_rows=counts_rows)
+
+    async def _compare(self, spans: Spans, first: int, *, counts_rows: bool = False) -> str:
+        """Each row must be as the step with the timestamp `first` has left it, or a later step."""
+        steps = [Checksums(self._place, since) for since in self._run.steps.values() if since >= first]
+        count = 0
+        async for snapshot, rows in _whole_rows(self._db, self._schema, spans, self._batch):
+            known: set[bytes] = set()
+            for checksums in steps:
+                known |= await checksums.read(snapshot, rows)
+            for row in rows:
+                if checksum_of(row) not in known:
+                    return self._describe(row, first)
+            count += len(rows)
+        if counts_rows and count < await Checksums(self._place, first).count(self._db):
+            return "rows were deleted since"
+        return ""
+
+    def _describe(self, row: StoredRow, since: int) -> str:
+        if not since:
+            return "the pytikv version that ran it stored no checksums, so programs may have written the rows since"
+        key = shown(shared_rows(self._schema).stored.key_to_show(row.row_key))
+        return f"the row with the key {key} is not as that run left it"
+
+
+async def _whole_rows(
+    db: AsyncTransactionClient, schema: StoredSchema, spans: Spans, batch: int
+) -> AsyncIterator[tuple[Reader, Sequence[StoredRow]]]:
+    stored = shared_rows(schema).stored
+    async for snapshot, found in batches(db, spans, batch):
+        if found:
+            yield snapshot, await stored.whole(snapshot.batch_get, [stored.at(*pair) for pair in found])

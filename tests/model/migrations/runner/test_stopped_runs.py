@@ -1,0 +1,220 @@
+"""An interrupted `apply --stopped` never drops a value that was written after its conversion."""
+
+import contextlib
+import itertools
+import random
+import re
+
+import pytest
+
+from pytikv.client.txn.for_tables.access import core_of, runtime_of
+from pytikv.model import SchemaError
+from pytikv.model.migrations.runner.checksums import all_checksums, delete_checksums
+from tests.model.migrations.runner.shop import User, column, fill, pairs, rows, users
+from tests.model.migrations.runner.test_kills import at_commits, store_with
+from tests.support.stopped_jobs import interrupt
+
+pytestmark = pytest.mark.long(after=3)
+
+ADD = 'AddField("user", "cents", int, missing=0)'
+DROP = 'DropField("user", "credit")'
+BACKFILL = 'Backfill("user", to_cents)'
+RUN = 'Run(convert, "user")'
+CODE = """
+import dataclasses
+from pytikv.model import Table
+
+Row = dataclasses.make_dataclass("Row", [("id", int), ("credit", int), ("cents", int)])
+
+def to_cents(row):
+    return {"cents": row["credit"] * 100}
+
+def shout(row):
+    return {"email": row["email"] + "!"}
+
+def convert(db):
+    table = Table("user", Row, key="id")
+    for row in table.select().allow_scan().all(db):
+        table.update(db, row.id, cents=row.credit * 100)
+"""
+PLACE = users().schema.place
+
+
+def write(shop, *steps, files=1):
+    """Write a conversion and its drop, into one migration or two."""
+    if files == 1:
+        return shop.write(2, ADD, ", ".join([*steps, DROP]), CODE)
+    return shop.write(2, ADD, ", ".join(steps), CODE).write(3, "", DROP)
+
+
+def follow_advice(shop, error):
+    steps, file = re.search(r"add (.*) to (\w+) directly before that step", str(error)).groups()
+    path = shop.folder / f"{file}.py"
+    text = path.read_text().replace(DROP, f"{steps.replace(' and ', ', ')}, {DROP}")
+    functions = [
+        f"def {name}(x): return {name.partition('_again')[0]}(x)\n" for name in re.findall(r"\w+_again", steps)
+    ]
+    path.write_text("".join([*functions, text if CODE in text else CODE + text]))
+
+
+def leftovers(db):
+    return [key for key in pairs(db) if key.startswith((all_checksums(PLACE), PLACE.stopped_run_key))]
+
+
+def stop_at(report):
+    reports = itertools.count()
+
+    def stop(step, progress):
+        if next(reports) == report:
+            raise KeyboardInterrupt
+
+    return stop
+
+
+def interrupt_stopped(shop, db):
+    """Interrupt the first backfill after the users 0 and 1."""
+    interrupt(lambda db, **options: shop.apply(db, stopped=True, **options), db)
+
+
+def forget_run(db):
+    """Leave what pytikv 0.6.0 would have stored."""
+    runtime_of(db).run(delete_checksums(core_of(db), all_checksums(PLACE)))
+    db.run(lambda txn: txn.delete(PLACE.stopped_run_key))
+
+
+@pytest.mark.parametrize("is_recorded", [True, False], ids=["recorded", "left by 0.6.0"])
+@pytest.mark.parametrize("files", [1, 2])
+def test_a_write_to_a_converted_row_is_kept_by_following_the_advice(shop, db, files, is_recorded):
+    interrupt_stopped(write(shop, BACKFILL, files=files), db)
+    if not is_recorded:
+        forget_run(db)
+    assert shop.release(1).apply(db) == []
+    users().update(db, 0, credit=99)
+    with pytest.raises(SchemaError, match="0002_step belongs to an unfinished apply --stopped"):
+        shop.apply(db)
+    evidence = "the row with the key 0" if is_recorded else "stored no checksums"
+    with pytest.raises(SchemaError, match=evidence):
+        shop.finish(db)
+    with pytest.raises(SchemaError, match=evidence):
+        shop.apply(db, stopped=True, dry_run=True)
+    with pytest.raises(SchemaError, match=evidence) as refusal:
+        shop.apply(db, stopped=True)
+    assert column(db) == [99, 1, 2, 3, 4]
+
+    follow_advice(shop, refusal.value)
+    shop.apply(db, stopped=True)
+    assert (column(db, "cents"), leftovers(db), shop.apply(db)) == ([9900, 100, 200, 300, 400], [], [])
+
+
+def test_a_database_that_has_finished_follows_the_advice_too(shop, db, new_place):
+    with new_place().connect() as staging:
+        write(shop, BACKFILL).apply(staging)
+        interrupt_stopped(shop, db)
+        users().update(db, 0, credit=99)
+        with pytest.raises(SchemaError) as refusal:
+            shop.apply(db, stopped=True)
+        follow_advice(shop, refusal.value)
+        shop.apply(staging, skip=re.findall(r"--skip (\S+)", str(refusal.value)))
+        assert shop.states(staging) == ["finished"] * 2
+
+
+@pytest.mark.parametrize("command", ["apply", "finish"])
+def test_deleted_rows_and_writes_ahead_of_the_backfill_need_no_second_conversion(shop, db, command):
+    interrupt_stopped(write(shop, BACKFILL), db)
+    users().delete(db, 1)
+    users().put_many(db, [User(2, "", 7), User(9, "", 8)])
+    shop.apply(db, stopped=True) if command == "apply" else shop.finish(db)
+    assert (column(db, "cents"), leftovers(db)) == ([0, 700, 300, 400, 800], [])
+
+
+def test_a_drop_that_has_waited_for_a_later_migration_is_refused_too(shop, db):
+    shop.write(2, "", DROP).apply(db)
+    interrupt_stopped(shop.write(3, ADD, BACKFILL, CODE), db)
+    users().update(db, 0, credit=99)
+    with pytest.raises(SchemaError, match="to 0003_step directly after `backfill user with to_cents`"):
+        shop.apply(db, stopped=True)
+    again = CODE + "def to_cents_again(row): return to_cents(row)"
+    shop.write(3, ADD, f'{BACKFILL}, Backfill("user", to_cents_again)', again).apply(db, stopped=True)
+    assert column(db, "cents")[0] == 9900
+
+
+def test_the_deployed_release_still_starts_although_the_run_finishes_its_migration(shop, db):
+    shop.write(2, ADD, BACKFILL, CODE).apply(db)
+    interrupt_stopped(shop.write(3, "", DROP), db)
+    assert shop.release(2).apply(db) == []
+
+
+def test_a_backfill_that_was_added_to_an_applied_migration_is_no_stopped_run(shop, db):
+    write(shop).apply(db)
+    interrupt(write(shop, BACKFILL).finish, db)
+    shop.deploy(db)
+    assert (column(db, "cents"), leftovers(db)) == ([0, 100, 200, 300, 400], [])
+
+
+def test_a_row_that_was_deleted_after_a_function_has_copied_it_counts(shop, db):
+    with pytest.raises(KeyboardInterrupt):
+        write(shop, RUN).apply(db, stopped=True, on_progress=stop_at(1))
+    users().delete(db, 4)
+    with pytest.raises(SchemaError, match="rows were deleted"):
+        shop.apply(db, stopped=True)
+
+
+def test_the_writes_of_a_failed_function_do_not_count(shop, db):
+    steps = f'Backfill("user", shout), Run(both, "user"), {DROP}'
+    with pytest.raises(ZeroDivisionError):
+        shop.write(2, ADD, steps, CODE + "def both(db): convert(db); 1 / 0").apply(db, stopped=True)
+    shop.write(2, ADD, steps, CODE + "def both(db): convert(db)").apply(db, stopped=True)
+    assert rows(db)[1] == {"id": 1, "email": "1@shop!", "cents": 100}
+
+
+@pytest.mark.parametrize("options", [{"keys": "text"}, {"shards": 3}, {"groups": {"money": ["credit"]}}], ids=str)
+@pytest.mark.parametrize("is_written", [False, True])
+def test_each_layout_of_rows_is_compared(folder, db, options, is_written):
+    old = users(**options)
+    folder.make([old], "initial")
+    folder.apply(db)
+    fill(db, **options)
+    interrupt_stopped(write(folder, BACKFILL), db)
+    if is_written:
+        old.put_many(db, [User(at, f"{at}@shop", 9) for at in range(5)])
+    with pytest.raises(SchemaError, match="out of date") if is_written else contextlib.nullcontext():
+        folder.apply(db, stopped=True)
+    assert folder.states(db)[-1] == ("applied" if is_written else "finished")
+
+
+@pytest.mark.parametrize("seed", range(16))
+def test_generated_interruptions_and_writes_lose_nothing(shop, db, seed):
+    rng, credits, is_disturbed = random.Random(seed), dict(enumerate(range(5))), False
+    steps = rng.choice([[BACKFILL], [RUN], [BACKFILL, 'Backfill("user", shout)'], [RUN, 'Backfill("user", shout)']])
+    write(shop, *steps, files=rng.choice([1, 2]))
+    for attempt in range(20):
+        stop = stop_at(rng.randrange(1, 5)) if attempt < 5 else None
+        try:
+            shop.apply(db, stopped=True, batch=rng.randint(1, 3), jobs=rng.choice([1, 3]), on_progress=stop)
+            break
+        except KeyboardInterrupt:
+            if "credit" in rows(db)[0] and rng.random() < 0.5:
+                key, is_disturbed = rng.randrange(-1, 7), True
+                credits[key] = rng.randrange(10, 99)
+                users().put(db, User(key, "", credits[key]))
+        except SchemaError as error:
+            if not is_disturbed:
+                raise
+            is_disturbed = False
+            follow_advice(shop, error)
+    assert {row["id"]: row["cents"] for row in rows(db)} == {key: 100 * one for key, one in credits.items()}
+    assert (set(shop.states(db)), leftovers(db)) == ({"finished"}, [])
+
+
+@pytest.mark.long
+@pytest.mark.own_server("it copies the store after each commit")
+@pytest.mark.parametrize("first", [BACKFILL, RUN])
+def test_an_undisturbed_run_finishes_after_a_kill_at_any_commit(shop, db, monkeypatch, first):
+    moments = []
+    with monkeypatch.context() as patch:
+        at_commits(patch, lambda txn: lambda: moments.append(txn.commit_ts))
+        write(shop, first, 'Backfill("user", shout)').apply(db, stopped=True, batch=3)
+    for number, ts in enumerate(moments):
+        with store_with(dict(db.snapshot(ts).scan())) as survivor:
+            shop.apply(survivor, stopped=True, batch=2)
+            assert (rows(survivor), leftovers(survivor)) == (rows(db), []), number
