@@ -135,6 +135,8 @@ class Leases:
         """The links and children for which writes were prepared."""
         self.bindings: Any = None
         """The rows of a managed table for those who have no class; see `managed.binding`."""
+        self.ending_cascades: list[tuple[str, ...]] = []
+        """The fields of the references whose `on_delete` must not change rows, once for each running `Run` step."""
         self.waits_for_others = True
         """False while a migration works on a new store's table, which it checks after one wait at its end."""
 

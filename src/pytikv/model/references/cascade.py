@@ -32,6 +32,7 @@ from pytikv.client.txn.retries.loop import ask_for_locks
 from pytikv.errors import TransactionAborted, TransactionTooLarge
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.links import CASCADE, RESTRICT, Link
 from pytikv.model.catalog.referrers import Referrer, referrers
 from pytikv.model.catalog.table_catalog import Catalog
@@ -202,6 +203,10 @@ class Cascade:
         staying = [one for one in children if not one.is_expired and link.on_delete != CASCADE]
         if staying and link.on_delete == RESTRICT:
             raise _restricted(referrer, staying[0])
+        if link.fields in Leases.of(backend_of(self._txn), link.child.catalog_key).ending_cascades:
+            for child in children:
+                if not child.is_expired:
+                    raise _ending(referrer, child)
 
         self._rows += len(children)
         self._bytes += sum(len(one.row.values[0]) for one in children)
@@ -231,6 +236,16 @@ def _restricted(referrer: Referrer, child: Child) -> ReferenceViolation:
     text = (
         f"{_cannot_delete(referrer, child.parent)}, because the row {shown(given_key(child.row.key))} of table "
         f"{link.child.name!r} refers to it in {link.name!r}"
+    )
+    return violation(link, child.parent, text)
+
+
+def _ending(referrer: Referrer, child: Child) -> ReferenceViolation:
+    link = referrer.link
+    text = (
+        f"{_cannot_delete(referrer, child.parent)}, because rows of table {link.child.name!r} refer to it in "
+        f"{link.name!r} with on_delete={link.on_delete!r}, which an earlier migration ends: first deploy the release "
+        "with that migration, and run pytikv schema finish"
     )
     return violation(link, child.parent, text)
 

@@ -8,7 +8,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
-from tests.model.migrations.runner.shop import USER, pairs
+from tests.model.migrations.runner.shop import USER, Order, column, orders, rows
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -91,34 +91,83 @@ def test_a_backfill_cannot_store_what_an_enumeration_does_not_allow(folder, db, 
     assert tasks.get(db, 1).state == "new"
 
 
-@pytest.mark.parametrize("parent", ["user", "team"])
-@pytest.mark.parametrize("end", ['DropReference("order", "user")', 'AddReference("order", "user", "user")'])
-def test_a_function_on_a_parent_waits_for_the_end_of_a_cascade(folder, db, parent, end):
-    def child(name, of):
-        fields = f'[Field("id", int), Field("{of}", int)], key="id", index=["{of}"]'
-        return f'CreateTable("{name}", {fields}, refs=[Reference("{of}", "{of}", on_delete="cascade")])'
+ON_PARENT = """
+import dataclasses
+from pytikv.model import Table
 
-    team = 'CreateTable("team", [Field("id", int)], key="id")'
-    folder.write(1, ", ".join([team, child("user", "team"), child("order", "user")])).apply(db)
-    folder.write(2, "", end).write(3, f'Run(purge, "{parent}")', code="def purge(db): pass")
-    with pytest.raises(SchemaError, match="0003_step cannot be applied, because 0002_step has yet to"):
-        folder.apply(db)
-    folder.release(2).deploy(db)
-    assert len(folder.deploy(db)) == 1
+table = Table(%r, dataclasses.make_dataclass("Row", [("id", int)]), key="id")
+
+def purge(db):
+    table.delete(db, 2)
+    table.delete(db, 1)
+
+async def purge_async(db):
+    await table.delete(db, 1)
+
+def spare(db):
+    table.delete(db, 2)
+"""
+CASCADE = 'AddReference("order", "user", "user", on_delete="cascade")'
+RESTRICT = 'AddReference("order", "user", "user")'
+ENDING = r"cannot delete the row 1 of table 'user'.*on_delete='cascade', which an earlier migration ends"
+
+
+@pytest.fixture
+def cascading(shop, db):
+    """A folder with two finished migrations, in which order 1 is deleted together with user 1."""
+    orders().put(db, Order(1, 1))
+    shop.write(2, CASCADE).deploy(db)
+    return shop
+
+
+@pytest.mark.parametrize("function", ["purge", "purge_async"])
+@pytest.mark.parametrize("parent", ["user", "team"])
+def test_a_function_cannot_follow_a_cascade_that_an_earlier_migration_ends(cascading, db, parent, function):
+    team = 'CreateTable("team", [Field("id", int)], key="id"), AddField("user", "team", int | None)'
+    link = 'AddIndex("user", "team"), AddReference("user", "team", "team", on_delete="cascade")'
+    cascading.write(3, f"{team}, {link}").deploy(db)
+    teams = Table("team", dataclasses.make_dataclass("Team", [("id", int)]), key="id")
+    teams.put(db, teams.cls(1))
+    Table("user", dataclasses.make_dataclass("Member", [("id", int), ("team", int | None)]), key="id").update(
+        db, 1, team=1
+    )
+
+    cascading.write(4, "", 'DropReference("order", "user")')
+    with pytest.raises(SchemaError, match=ENDING):
+        cascading.write(5, f'Run({function}, "{parent}")', code=ON_PARENT % parent).apply(db)
+    assert 1 in column(db, "id")
+    cascading.release(4).deploy(db)
+    cascading.deploy(db)
+    assert (1 in column(db, "id"), len(rows(db, "order"))) == (False, 1)
+
+
+@pytest.mark.parametrize("end", ['DropReference("order", "user")', RESTRICT])
+def test_a_function_that_deletes_no_children_runs_before_that_cascade_has_ended(cascading, db, end):
+    cascading.write(3, "", end).write(4, 'Run(spare, "user")', code=ON_PARENT % "user").deploy(db)
+    assert (column(db, "id"), len(rows(db, "order"))) == ([0, 1, 3, 4], 1)
 
 
 @pytest.mark.parametrize("rename_in", [3, 4])
-def test_it_also_waits_if_the_field_of_that_cascade_has_a_new_name(shop, db, rename_in):
+def test_the_cascade_is_also_refused_if_its_field_has_a_new_name(cascading, db, rename_in):
     rename = 'RenameField("order", "user", "buyer")'
-    shop.write(2, 'AddReference("order", "user", "user", on_delete="cascade")').deploy(db)
     if rename_in == 3:
-        shop.write(3, rename, 'AddReference("order", "buyer", "user")').write(4, "", 'AddIndex("user", "email")')
+        cascading.write(3, rename, 'AddReference("order", "buyer", "user")').write(4, "", 'AddIndex("user", "email")')
     else:
-        shop.write(3, "", 'AddReference("order", "user", "user")').write(4, rename).apply(db)
-    stored = pairs(db)
-    with pytest.raises(SchemaError, match="0005_step cannot be applied, because 0003_step has yet to"):
-        shop.write(5, 'Run(purge, "user")', code="def purge(db): pass").apply(db)
-    assert pairs(db) == stored
+        cascading.write(3, "", RESTRICT).write(4, rename).apply(db)
+    with pytest.raises(SchemaError, match=ENDING):
+        cascading.write(5, 'Run(purge, "user")', code=ON_PARENT % "user").apply(db)
+    assert len(rows(db, "order")) == 1
+
+
+@pytest.mark.parametrize("is_undone", [False, True], ids=["ended by its own migration", "ended and restored"])
+def test_a_function_follows_the_cascade_that_it_would_find_in_any_database(cascading, db, is_undone):
+    run, code = 'Run(purge, "user")', ON_PARENT % "user"
+    if is_undone:
+        cascading.write(3, "", RESTRICT).write(4, "", CASCADE).write(5, run, code=code)
+    else:
+        cascading.write(3, run, RESTRICT, code)
+    cascading.apply(db)
+    assert rows(db, "order") == []
 
 
 def test_a_function_on_a_parent_passes_the_end_of_a_rule_that_deletes_nothing(shop, db):

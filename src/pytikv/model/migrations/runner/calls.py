@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-from collections.abc import Callable
+from collections.abc import Awaitable, Iterator
+from typing import cast
 
 from pytikv.client.handover import blocking_client
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.migrations.runner.loop import Options, Runner
+from pytikv.model.catalog.leases import Leases
+from pytikv.model.migrations.runner.loop import FunctionCall, Options, Runner
 from pytikv.model.migrations.runner.status import StepStatus
 from pytikv.model.migrations.runner.tasks import Folder
 
@@ -30,9 +32,9 @@ def run_blocking(db: TransactionClient, folder: Folder, options: Options) -> lis
         while has_work and (call := run(runner.proceed())):
             try:
                 if inspect.iscoroutinefunction(call.function):
-                    run(call.function(core_of(db).with_options(strict=True)))
+                    run(_call_async(core_of(db), call))
                 else:
-                    _call_plain(db, call.function)
+                    _call_plain(db, call)
             except Exception as error:
                 run(runner.end_call(call, error))
             else:
@@ -53,9 +55,9 @@ async def run_async(db: AsyncTransactionClient, folder: Folder, options: Options
         while has_work and (call := await runner.proceed()):
             try:
                 if inspect.iscoroutinefunction(call.function):
-                    await call.function(db.with_options(strict=True))
+                    await _call_async(db, call)
                 else:
-                    await backend_of(db).rt.run_blocking(_call_blocking, db, call.function)
+                    await backend_of(db).rt.run_blocking(_call_blocking, db, call)
             except Exception as error:
                 await runner.end_call(call, error)
             else:
@@ -71,7 +73,25 @@ async def run_async(db: AsyncTransactionClient, folder: Folder, options: Options
     return runner.steps
 
 
-def _call_blocking(db: AsyncTransactionClient, function: Callable[..., object]) -> None:
+@contextlib.contextmanager
+def _refusing_cascades(db: AsyncTransactionClient, call: FunctionCall) -> Iterator[None]:
+    """Mark the connection and not the calling task, because the function may use threads."""
+    with contextlib.ExitStack() as stack:
+        for place, references in call.ending_cascades.items():
+            ending = Leases.of(backend_of(db), place.catalog_key).ending_cascades
+            for fields in references:
+                ending.append(fields)
+                stack.callback(ending.remove, fields)
+        yield
+
+
+async def _call_async(db: AsyncTransactionClient, call: FunctionCall) -> None:
+    with _refusing_cascades(db, call):
+        await cast("Awaitable[object]", call.function(db.with_options(strict=True)))
+
+
+def _call_blocking(db: AsyncTransactionClient, call: FunctionCall) -> None:
+    function = call.function
     with contextlib.ExitStack() as stack:
         try:
             client = stack.enter_context(blocking_client(db))
@@ -81,11 +101,13 @@ def _call_blocking(db: AsyncTransactionClient, function: Callable[..., object]) 
                 "provide: give a store in memory a name, as in embedded://:memory:test, or make the function async"
             ) from error
         assert isinstance(client, TransactionClient)
-        _call_plain(client, function)
+        _call_plain(client, call)
 
 
-def _call_plain(db: TransactionClient, function: Callable[..., object]) -> None:
-    result = function(db.with_options(strict=True))
+def _call_plain(db: TransactionClient, call: FunctionCall) -> None:
+    function = call.function
+    with _refusing_cascades(core_of(db), call):
+        result = function(db.with_options(strict=True))
     if inspect.iscoroutine(result):
         result.close()
     if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):

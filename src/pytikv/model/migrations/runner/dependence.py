@@ -19,14 +19,14 @@ from pytikv.model.migrations.runner.effects import schema_before, step_for
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.base import MigrationStep
-from pytikv.model.migrations.steps.data import Run
 from pytikv.model.migrations.steps.fields import FieldStep
-from pytikv.model.migrations.steps.references import AddReference
+from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropCheck
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schemas.evolution import check_schema
 from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.storage.place import Place
 
 
 def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collection[int]) -> Iterator[tuple[Task, int]]:
@@ -35,7 +35,6 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
     narrowings = _pending_narrowings(folder, state) if waiting else []
     for task in waiting:
         files = [later.file for later in due if later.file > task.file and _needs(later, task)]
-        files += _functions_on_parents(state, due, task)
         # A task checks the rows in place of the narrower types that it replaces.
         replaced = [one for one in narrowings if folder.canceller_of(one) == task]
         for one in (task, *replaced):
@@ -98,21 +97,26 @@ def _needs(later: Task, waiting: Task) -> bool:
     return later.is_data and not later.is_after and waiting.step.prepares(later.step)
 
 
-def _functions_on_parents(state: State, due: Sequence[Task], task: Task) -> list[int]:
-    """Return the later files with a function in `before` whose deletes could follow a rule that a task ends."""
-    if task.step is None or not task.step.cascade_from:
-        return []
-    schemas = {place.name: schema for place, schema in state.schemas.items()}
-    parents = [task.step.cascade_from]
-    # The loop also visits the parents that it adds, since a cascade may come from further up.
-    for parent in parents:
-        if parent in schemas:
-            further = {ref.parent for ref in schemas[parent].refs}
-            parents.extend(further.difference(parents))
-    functions = [
-        later for later in due if later.file > task.file and not later.is_after and isinstance(later.step, Run)
-    ]
-    return [later.file for later in functions if any(place.name in parents for place in later.places)]
+def ending_cascades(folder: Folder, state: State, function: Task) -> dict[Place, set[tuple[str, ...]]]:
+    """Return the `cascade` and `set_null` references that a `Run` must not follow, as their fields in each child table.
+
+    An earlier migration ends them, but its `finish` has yet to run. So only this database would change the children.
+    """
+    found: dict[Place, set[tuple[str, ...]]] = {}
+    for task in folder.tasks:
+        if task.file >= function.file or not isinstance(task.step, (AddReference, DropReference)):
+            continue
+        if task.place not in state.schemas or not state.is_pending(task):
+            continue
+        schema = state.schemas[task.place]
+        step = task.step.in_names_of(schema)
+        ending = found.setdefault(task.place, set())
+        if isinstance(step, AddReference) and step.reference in schema.refs:
+            # This migration goes back to the stored rule.
+            ending.discard(step.fields)
+        elif step.cascade_from:
+            ending.add(step.fields)
+    return found
 
 
 def _pending_narrowings(folder: Folder, state: State) -> list[Task]:

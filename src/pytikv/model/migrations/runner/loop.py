@@ -7,7 +7,7 @@ import dataclasses
 import functools
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -24,6 +24,7 @@ from pytikv.model.migrations.runner.advice import after_failure, refuse_past_exp
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import parent_of
 from pytikv.model.migrations.runner.checksums import all_checksums, delete_checksums
+from pytikv.model.migrations.runner.dependence import ending_cascades
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.losses import refuse_repeated_drops
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
@@ -68,6 +69,8 @@ class FunctionCall(NamedTuple):
     function: Callable[..., object]
     state: State
     task: Task
+    ending_cascades: Mapping[Place, Collection[tuple[str, ...]]]
+    """The references that its deletes must not follow; see `dependence.ending_cascades`."""
 
 
 class Runner:
@@ -165,7 +168,7 @@ class Runner:
         elif any(record.needs_wait for record in state.records.values()) and not self._skips_waits(state, task):
             await self._outwait(state)
         elif isinstance(task.step, Run):
-            return FunctionCall(task.step.function, state, task)
+            return FunctionCall(task.step.function, state, task, ending_cascades(self._folder, state, task))
         else:
             with self._leases_for(state, task):
                 await self._work(state, task)
