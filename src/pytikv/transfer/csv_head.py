@@ -6,6 +6,7 @@ around them. `find_head` tries the usual separators and looks for the first reco
 
 from __future__ import annotations
 
+import collections
 import csv
 import itertools
 import re
@@ -20,6 +21,7 @@ DELIMITERS: Final = (",", ";", "\t", "|")
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?,*\s*', re.IGNORECASE)
 _QUOTED: Final = re.compile(r'"[^"]*"')
 MAX_ABOVE: Final = 20  # records above the header
+MAX_LISTED: Final = 20  # names in a message
 _NAMED: Final = {"\t": "tab", " ": "space"}
 
 
@@ -37,7 +39,8 @@ class Wanted(NamedTuple):
     def columns_of(self, names: Sequence[str]) -> tuple[str, ...]:
         """Return the reader's names for the columns of a file. A column's own name takes precedence over an alias."""
         columns = match_names(names, self.known)
-        aliases = {alias: name for alias, name in self.aliases if name not in columns}
+        given = set(columns)
+        aliases = {alias: name for alias, name in self.aliases if name not in given}
         return tuple(aliases.get(name, name) for name in columns)
 
     def header_of(self, names: Sequence[str]) -> tuple[str, ...]:
@@ -188,11 +191,17 @@ def unexpected_header(line: int, cells: Sequence[str], columns: Sequence[str]) -
 
 def _refuse_twice(head: Head) -> None:
     refuse_rivals(head.names, head.columns, f"line {head.lines} contains")
-    named = [name for name in head.columns if name]
-    for name in named:
-        if named.count(name) > 1:
+    for name, count in collections.Counter(head.columns).items():
+        if name and count > 1:
             separator = f" (separator {_NAMED.get(head.delimiter, head.delimiter)!r})" if head.delimiter else ""
             raise InvalidArgument(f"line {head.lines} contains the column {name!r} twice{separator}")
+
+
+def some_of(names: Sequence[str]) -> str:
+    """Join the first `MAX_LISTED` names for a message, and count the others."""
+    listed = ", ".join(names[:MAX_LISTED])
+    more = len(names) - MAX_LISTED
+    return f"{listed} and {more:,} more" if more > 0 else listed
 
 
 def match_names(names: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
@@ -263,6 +272,9 @@ def _swallowed_lines(piece: Piece | BadRow, delimiter: str) -> Iterator[tuple[in
 
 def _are_rows(lines: Sequence[str], cells: Sequence[str], at: int, delimiter: str) -> bool:
     """Tell whether the lines of the cell number `at` would be rows of the file without its quotes."""
+    # Two rows fit only if the cell has the separators of a whole row. So only a cell that long pays for the copies.
+    if cells[at].count(delimiter) < len(cells) - 1:
+        return False
     rows = [line.split(delimiter) for line in lines]
     rows[0] = [*cells[:at], *rows[0]]
     rows[-1] = [*rows[-1], *cells[at + 1 :]]

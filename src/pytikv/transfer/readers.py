@@ -31,6 +31,7 @@ from pytikv.transfer.csv_head import (
     head_of_columns,
     match_names,
     noting_stray_quotes,
+    some_of,
     unexpected_header,
 )
 from pytikv.transfer.csv_rows import (
@@ -347,7 +348,7 @@ def _member_text(row: dict[str, Any], name: str, nested: bool) -> str:
     if name not in row:
         (name,) = match_names([name], tuple(row))
     if name not in row:
-        raise ValueError(f"no member {name!r}; the members are: {', '.join(row)}")
+        raise ValueError(f"no member {name!r}; the members are: {some_of(list(row))}")
     member = plain_member(row[name])
     if isinstance(member, str):
         return member

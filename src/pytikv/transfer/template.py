@@ -15,6 +15,7 @@ import re
 from collections.abc import Callable, Sequence
 
 from pytikv.errors import InvalidArgument
+from pytikv.transfer.csv_head import some_of
 from pytikv.transfer.escape import escape, unescape
 
 Fields = Sequence[str]
@@ -89,7 +90,7 @@ def _index(name: str, columns: Sequence[str]) -> int:
         return columns.index(name)
     except ValueError:
         raise InvalidArgument(
-            f"no column {name!r}; the columns are: {', '.join(columns)}. Select them with --key and --value"
+            f"no column {name!r}; the columns are: {some_of(columns)}. Select them with --key and --value"
         ) from None
 
 

@@ -140,7 +140,9 @@ def test_new_fields_load_back_and_a_row_without_its_upgrade_is_refused(db, name,
 
     rows, notes = read(old, file)
     assert rows == [older(id=1, kg=1.5), older(id=2, kg=2.5)]
-    assert len(notes) == 3
+    (note,) = notes
+    assert note.count(", ") == 2
+    assert note.endswith(f"are not fields of table {name!r} and are ignored")
 
 
 @each_value(each_format, each_kind)

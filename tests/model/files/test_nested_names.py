@@ -118,7 +118,8 @@ def test_a_message_drops_no_name_in_silence(db, source):
 
 def test_the_number_of_notes_is_limited(db):
     report = load(db, table_of("dataclass", Home), [{"id": 1, "value": dict.fromkeys(map(str, range(500)))}])
-    assert len(report.notes) == 101
+    (note,) = report.notes
+    assert note.endswith("'19' and 480 more within field 'value' of table 'row' match no field and are ignored")
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "struct"])

@@ -101,7 +101,7 @@ def test_the_key_may_be_in_the_names_alone(db, sales, tmp_path):
     write(tmp_path / "id=5/run=1/a", other=[0])
     notes = notes_of(load(db, sales, tmp_path))
     assert rows_of(db, sales) == [Sale(5)]
-    assert [note.split()[1] for note in notes] == ["'other'", "'run'"]
+    assert notes == ["columns 'other', 'run' are not fields of table 'sale' and are ignored"]
 
 
 def test_a_column_of_the_file_wins_and_a_difference_is_reported(db, sales, tmp_path):

@@ -113,7 +113,7 @@ def test_there_is_a_note_exactly_if_a_value_is_dropped(db, tmp_path, cls, kind):
 
 def test_dicts_with_endless_names_get_few_notes(db, shops):
     report = load(db, shops, ({"id": n, "phone": "5", f"visit {n}": 1} for n in range(500)))
-    assert len(report.notes) == 101
+    assert len(report.notes) == 11
 
 
 def test_an_export_that_continues_warns_of_its_old_rows(call, shops, tmp_path, caplog):

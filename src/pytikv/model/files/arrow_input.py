@@ -5,6 +5,7 @@ A value that Python cannot hold, such as a time with nanoseconds, becomes `Unrea
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import datetime
 import decimal
@@ -23,7 +24,7 @@ from pytikv.model.files.typed_cells import typed_reader
 from pytikv.model.records.scalars import DECIMAL_DIGITS
 from pytikv.observe.redaction import with_values
 from pytikv.transfer.cells import Unreadable
-from pytikv.transfer.csv_head import refuse_rivals
+from pytikv.transfer.csv_head import refuse_rivals, some_of
 from pytikv.transfer.csv_rows import FILE_NULLS, BadRow
 
 _PIECE_ROWS: Final = 1024
@@ -371,13 +372,14 @@ def frame_reader(texts: TextRows[Any], names: Sequence[str], constants: Sequence
     wanted = texts.wanted
     columns = wanted.header_of([*names, *constants])
     refuse_rivals([*names, *constants], columns)
-    if twice := [name for name in wanted.known if columns.count(name) > 1]:
+    counts = collections.Counter(columns)
+    if twice := [name for name in wanted.known if counts[name] > 1]:
         raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
     texts.note_respelled([*names, *constants], columns)
     texts.note_ignored(columns)
-    if missing := [name for name in wanted.required if name not in columns and name + AS_JSON not in columns]:
+    if missing := [name for name in wanted.required if name not in counts and name + AS_JSON not in counts]:
         raise InvalidArgument(
-            f"table {texts.records.table!r} needs the column {missing[0]!r}, but the columns are {', '.join(columns)}"
+            f"table {texts.records.table!r} needs the column {missing[0]!r}, but the columns are {some_of(columns)}"
         )
     # Programs write the names of folders, always with a decimal point.
     of_folders = dict.fromkeys(columns[len(names) :], texts.given._replace(decimal="."))

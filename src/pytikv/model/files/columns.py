@@ -157,17 +157,24 @@ class GivenCells:
             yield row
 
     def _given(self, columns: Sequence[Column], cells: Sequence[Any]) -> dict[str, Any]:
-        given = self._all
+        changes: dict[str, Any] = {}
+        defaults: list[str] = []
+        extras: dict[str, Any] = {}
         for at, name, reader in columns:
             cell = cells[at]
             is_empty = self._is_empty(cell)
             if is_empty and name in self._doubtful and reader.one(cell) is DEFAULT:
-                given = {other: value for other, value in given.items() if other != name}
+                defaults.append(name)
             elif name in self._release.nested:
-                given = given | {name: cell}
+                changes[name] = cell
             elif name == EXTRAS and not is_empty:
-                given = json.loads(cell) | given
-        return given
+                extras = json.loads(cell)
+        if not changes and not defaults and not extras:
+            return self._all
+        given = self._all | changes
+        for name in defaults:
+            given.pop(name, None)
+        return extras | given
 
     def _is_empty(self, cell: object) -> bool:
         return cell is None or (isinstance(cell, str) and cell in self._nulls)
@@ -255,7 +262,8 @@ class RowReader(Generic[R]):
         ][: len(names)]
         if set(parameters) != set(names):
             return lambda columns: [cls(**dict(zip(names, row, strict=True))) for row in zip(*columns, strict=True)]
-        order = [names.index(name) for name in parameters]
+        positions = {name: at for at, name in reversed(list(enumerate(names)))}
+        order = [positions[name] for name in parameters]
         return lambda columns: list(map(cls, *[columns[at] for at in order]))
 
 

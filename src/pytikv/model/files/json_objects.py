@@ -12,7 +12,7 @@ import decimal
 import functools
 import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from pytikv._support.dates import datetime
@@ -26,7 +26,7 @@ from pytikv.model.files.text_rows import AS_JSON, TextRows, has_decimals
 from pytikv.model.files.text_values import has_dates, has_numbers
 from pytikv.model.records.hints import aliases_of, input_names
 from pytikv.model.records.pydantic_schemas import code_gets_record
-from pytikv.transfer.csv_head import Wanted, match_names, refuse_rivals
+from pytikv.transfer.csv_head import Wanted, match_names, refuse_rivals, some_of
 from pytikv.transfer.csv_rows import Note, QuotedText
 from pytikv.transfer.readers import json_text, plain_member, read_json
 
@@ -58,7 +58,7 @@ def _spellings_of(texts: TextRows[Any]) -> Spellings | None:
 class ObjectReader(Generic[R]):
     """Reads the objects of one file.
 
-    `note` is called once for each member that matches no field. `forms` returns the formats of the texts in an object,
+    `note` is told once of the members that match no field. `forms` returns the formats of the texts in an object,
     by field. It is called only if a date or a number needs it, since it reads the whole file.
     """
 
@@ -218,29 +218,25 @@ class ObjectReader(Generic[R]):
         records = self._records
         columns = match_names(names, tuple(records.fields))
         self._given.update(self.fields_of(names))
-        has_no_field = self._known.isdisjoint(columns)
-        for name, column in zip(names, columns, strict=True):
-            if column not in self._known and not self._texts.takes_any_member:
-                self._note_ignored(name, may_be_key=has_no_field)
+        if not self._texts.takes_any_member:
+            unknown = [name for name, column in zip(names, columns, strict=True) if column not in self._known]
+            self._note_ignored(unknown, may_be_keys=len(unknown) == len(names))
         if columns != names or self._needs_members:
             return False
         if self._known.isdisjoint(names):
-            raise InvalidArgument(f"no member is a field of table {records.table!r}: {', '.join(names)}")
+            raise InvalidArgument(f"no member is a field of table {records.table!r}: {some_of(names)}")
         if records.kind == "pydantic" and not self._aliases.keys().isdisjoint(records.fields):
             return False  # the name of one field is the alias of another, so the names of an object must decide
         wires = tuple(records.wire_names.get(name, name) for name in self.fields_of(names))
         self._plain[names] = wires if records.kind == "struct" and wires != names else None
         return True
 
-    def _note_ignored(self, name: str, *, may_be_key: bool) -> None:
-        if name in self._ignored:
-            return
-        self._ignored.add(name)
-        note = self._texts.ignored_member(name, may_be_key=may_be_key)
+    def _note_ignored(self, names: Sequence[str], *, may_be_keys: bool) -> None:
         if self._release:
-            self._release.note_dropped(name, note)
-        else:
-            self._note(note)
+            self._texts.note_members(names, may_be_keys=may_be_keys)
+        elif new := [name for name in names if name not in self._ignored]:
+            self._ignored.update(new)
+            self._note(self._texts.ignored_note(new, may_be_values=may_be_keys))
 
     def fields_of(self, names: tuple[str, ...]) -> tuple[str, ...]:
         """Return the fields that the members of an object stand for. Other names are returned as they are."""

@@ -31,6 +31,7 @@ from pytikv.model.records.hints import (
     wire_names_of,
 )
 from pytikv.model.records.pydantic_schemas import code_gets_field, code_gets_record, settings_of
+from pytikv.transfer.csv_head import some_of
 
 
 def unknown_members(hints: Sequence[Any], value: Any) -> Iterator[str]:
@@ -264,8 +265,6 @@ def _pydantic_hints(cls: Any, members: Mapping[str, Any], name: str) -> Sequence
 # --- nested names -----------------------------------------------------------------------------------------------------
 # Report the names that a load drops within its fields. The readers of all sources show their values here.
 
-_MAX_IGNORED: Final = 100
-
 
 class NestedNames:
     """Looks into the fields of one load that may hold records. `TextRows` has `renamers` and `json_of`."""
@@ -279,7 +278,6 @@ class NestedNames:
         self._renamers = renamers
         self._json_of = json_of
         self._decode = msgspec.json.decode
-        self._ignored: set[tuple[str, str]] = set()
         self.known = _known_names(release.records)
         """The fields to look into."""
         names = {**release.renamed, **aliases_of(release.records.cls), **{name: name for name in self.known}}
@@ -325,20 +323,13 @@ class NestedNames:
             names = list(self.known[field].unknown(value))
         except RecursionError:
             return
-        for name in names:
-            # Names that may be dropped do not count, or they would hide the others.
-            is_new = (field, name) not in self._ignored and not self._release.leave_out(f"{field}.{name}")
-            if is_new and len(self._ignored) <= _MAX_IGNORED:
-                self._note(field, name)
+        if names:
+            self._release.note_dropped([f"{field}.{name}" for name in names], functools.partial(self._describe, field))
 
-    def _note(self, field: str, name: str) -> None:
-        self._ignored.add((field, name))
-        if len(self._ignored) <= _MAX_IGNORED:
-            table = self._release.records.table
-            note = f"{name!r} within field {field!r} of table {table!r} matches no field and is ignored"
-        else:
-            note = "further names are ignored too"
-        self._release.note_dropped(f"{field}.{name}", note)
+    def _describe(self, field: str, paths: Sequence[str]) -> str:
+        names = some_of([repr(path.removeprefix(f"{field}.")) for path in paths])
+        verdict = "matches no field and is ignored" if len(paths) == 1 else "match no field and are ignored"
+        return f"{names} within field {field!r} of table {self._release.records.table!r} {verdict}"
 
 
 def _known_names(records: Records[Any]) -> dict[str, KnownNames]:

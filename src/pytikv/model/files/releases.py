@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.model.records.classes import Records
@@ -13,6 +13,8 @@ from pytikv.model.records.hints import aliases_of, input_names, is_model, is_pyd
 
 _MAX_LEFT_OUT: Final = 1000
 """Each object of JSON may have other names, so a load remembers only this many."""
+_MAX_NOTES: Final = 10
+"""The most notes on dropped names. Each note covers a header, or the new names of one row."""
 
 Allowed = bool | Collection[str]
 """All names, none, or some."""
@@ -20,6 +22,11 @@ Allowed = bool | Collection[str]
 
 def _allows(allowed: Allowed, name: str) -> bool:
     return allowed if isinstance(allowed, bool) else name in allowed
+
+
+def _as_set(allowed: Allowed) -> Allowed:
+    """Return names that can be looked up in constant time. They keep their order."""
+    return allowed if isinstance(allowed, bool) else dict.fromkeys(allowed)
 
 
 def other_names(cls: type) -> Mapping[str, str]:
@@ -47,6 +54,10 @@ class Release:
     """Whether the client is strict."""
 
     def __post_init__(self) -> None:
+        self.drop_columns = _as_set(self.drop_columns)
+        self.reset_fields = _as_set(self.reset_fields)
+        self._other_names = {**other_names(self.records.cls), **self.renamed}
+        self._drop_notes = 0
         self.given: Mapping[str, Any] | None = None
         """The members that the source has for the row that was read last. None: it is a whole record.
 
@@ -141,8 +152,7 @@ class Release:
 
     def _is_field(self, path: str) -> bool:
         first, *inner = path.split(".")
-        names = {**other_names(self.records.cls), **self.renamed}
-        field = self.records.fields.get(first) or self.records.fields.get(names.get(first, ""))
+        field = self.records.fields.get(first) or self.records.fields.get(self._other_names.get(first, ""))
         hints = [field.hint] if field is not None and field.is_argument else []
         for name in inner:
             members = [member_hints(arm) for hint in hints for arm in reachable(hint)]
@@ -153,10 +163,24 @@ class Release:
         """Tell whether the class has a place for a name of the source, in any case."""
         return self._is_field(name) or self._is_field(name.lower()) or (self.records.has_extras and "." not in name)
 
-    def note_dropped(self, name: str, note: str) -> None:
-        """Report a name of the source that matches no field, unless the load was told to drop it."""
-        if not self.leave_out(name):
-            self.dropped[name] = None
-            # A strict load stops, and its error names what it would have dropped.
-            if not self.strict:
-                self.note(note)
+    def note_dropped(self, names: Iterable[str], describe: Callable[[Sequence[str]], str]) -> None:
+        """Report names of the source that match no field, in one note that `describe` words.
+
+        Names that were reported before, or that the load was told to drop, are left out of the note.
+        """
+        if new := [name for name in dict.fromkeys(names) if name not in self.dropped and not self.leave_out(name)]:
+            if len(self.dropped) < _MAX_LEFT_OUT:
+                self.dropped.update(dict.fromkeys(new))
+            self._note_drop(describe(new))
+
+    def note_unnamed(self, note: str) -> None:
+        """Report columns without a name, unless the load was told to drop them."""
+        if not self.leave_out(""):
+            self.dropped[""] = None
+            self._note_drop(note)
+
+    def _note_drop(self, note: str) -> None:
+        self._drop_notes += 1
+        # A strict load stops, and its error names what it would have dropped.
+        if not self.strict:
+            self.note(note if self._drop_notes <= _MAX_NOTES else "further names are ignored too")

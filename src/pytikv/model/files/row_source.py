@@ -358,7 +358,6 @@ class MappingReader(Generic[R]):
         self._dataclass_aliases = dataclass_aliases(texts.records.cls)
         self._seen: set[str] = set()
         self._given: set[str] = set()
-        self._ignored = 0
         self._follows_rows = release is not None and release.follows_rows and self._records.kind != "protobuf"
 
     def __call__(self, row: Mapping[str, Any]) -> R:
@@ -391,26 +390,18 @@ class MappingReader(Generic[R]):
             self._texts.note_missing(self._given)
 
     def _look(self, row: Mapping[str, Any]) -> None:
-        for name in row:
-            if name in self._fields:
-                self._seen.add(name)
-                self._given.add(self._fields[name])
-            elif self._texts.release is not None and self._texts.release.leave_out(name):
-                # Such names do not count as ignored, or they would hide the others.
-                if len(self._seen) < len(self._fields) + _MAX_IGNORED:
-                    self._seen.add(name)
-            elif name not in self._seen and self._ignored <= _MAX_IGNORED:
-                self._seen.add(name)
-                self._note_ignored(name, may_be_key=self._fields.keys().isdisjoint(row))
-
-    def _note_ignored(self, name: str, *, may_be_key: bool) -> None:
-        self._ignored += 1
-        if self._texts.takes_any_member:
-            return
-        if self._ignored <= _MAX_IGNORED:
-            self._texts.note_dropped(name, self._texts.ignored_member(name, may_be_key=may_be_key))
-        else:
-            self._texts.note_dropped(name, "further names are ignored too")
+        known = [name for name in row if name in self._fields]
+        self._seen.update(known)
+        self._given.update(self._fields[name] for name in known)
+        unknown = [name for name in row if name not in self._fields]
+        # Each mapping may have new names.
+        if len(self._seen) < len(self._fields) + _MAX_IGNORED:
+            self._seen.update(unknown)
+        if not self._texts.takes_any_member:
+            self._texts.note_members(unknown, may_be_keys=not known)
+        elif self._texts.release is not None:
+            for name in unknown:
+                self._texts.release.leave_out(name)
 
 
 def _outline(value: Any) -> Any:

@@ -60,7 +60,8 @@ class Spellings:
 
     def beside_their_fields(self, columns: Sequence[str]) -> dict[str, str]:
         """Return the columns that spell a field which has its own column too, each with that field."""
-        return {name: field for name in columns if (field := self._field_of(name)) and field in columns}
+        given = set(columns)
+        return {name: field for name in columns if (field := self._field_of(name)) and field in given}
 
     def _is_refused(self, columns: Sequence[str]) -> bool:
         given = {name.removesuffix(AS_JSON) for name in columns if name in self._known}
@@ -84,8 +85,9 @@ def dataclass_aliases(cls: Any) -> dict[str, str]:
 
 def without_aliases(names: Sequence[str], aliases: Mapping[str, str]) -> tuple[str, ...]:
     """Replace the first alias of each field that does not appear under its own name."""
-    found = list(names)
+    found, taken = list(names), set(names)
     for at, name in enumerate(names):
-        if name in aliases and aliases[name] not in found:
+        if name in aliases and aliases[name] not in taken:
             found[at] = aliases[name]
+            taken.add(aliases[name])
     return tuple(found)

@@ -22,7 +22,7 @@ import functools
 import json
 import re
 import typing
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from pytikv._support.properties import cached_property
@@ -52,12 +52,10 @@ from pytikv.model.records.fields import Field
 from pytikv.model.records.framing import VERSION
 from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
 from pytikv.observe.redaction import with_values
-from pytikv.transfer.csv_head import Wanted
+from pytikv.transfer.csv_head import MAX_LISTED, Wanted, some_of
 from pytikv.transfer.csv_rows import BadRow, Note, Piece, QuotedText, null_texts
 
 R = TypeVar("R")
-
-_UNNAMED: Final = "column {} has no name and is ignored"
 
 _NAN: Final = re.compile(r'"(?:NaN|-?Infinity)"')
 _EXTRAS_FIELD: Final = Field(EXTRAS, Any, None, dict)
@@ -204,12 +202,12 @@ class TextRows(Generic[R]):
         found = {column.name for column in taken}
         missing = [name for name, field in self.records.fields.items() if field.is_required and name not in found]
         if missing or not taken:
-            need = f"the column {missing[0]!r}" if missing else f"one of the columns {', '.join(self.fields)}"
+            need = f"the column {missing[0]!r}" if missing else f"one of the columns {some_of(self.fields)}"
             advice = f"rename the column, or {GIVE_ALIAS}"
             # A line with the name of a field is a header, and `columns` would load it as a row.
             if not taken:
                 advice += ". Only if the file has no header, pass columns=... with their names"
-            shown_names = ", ".join(filter(None, names))
+            shown_names = some_of(list(filter(None, names)))
             table = self.records.table
             raise InvalidArgument(f"table {table!r} needs {need}, but the columns are {shown_names}: {advice}")
         return RowReader(self.records, taken, self._make, self.nested, self._follower(taken))
@@ -226,44 +224,60 @@ class TextRows(Generic[R]):
                 self.note(f"{name!r} is read as the field {column.removesuffix(AS_JSON)!r}")
 
     def note_ignored(self, columns: Sequence[str]) -> None:
-        """Tell `note` of each column that is no field."""
-        known, table = self.wanted.known, self.records.table
+        """Tell the load of the columns that are no fields."""
+        if self.release is None:
+            return
+        known, given = set(self.wanted.known), set(columns)
         # In a file without a header, the names are the cells of its first row.
-        may_be_cells = not any(name in known for name in columns) or not set(self.wanted.required) <= set(columns)
-        for at, name in enumerate(columns, 1):
-            if not name:
-                self.note_dropped("", _UNNAMED.format(at))
-            elif name not in known:
-                note = f"column {name!r} is not a field of table {table!r} and is ignored"
-                self.note_dropped(name, with_values(note, repr(name)) if may_be_cells else note)
+        may_be_cells = known.isdisjoint(given) or not given.issuperset(self.wanted.required)
+        self._note_unnamed([at for at, name in enumerate(columns) if not name])
+        describe = functools.partial(self.ignored_note, may_be_values=may_be_cells, are_columns=True)
+        self.release.note_dropped([name for name in columns if name and name not in known], describe)
 
     def noting_ignored(self, columns: Sequence[str], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
         """Like `note_ignored`, for a file or sheet. A column without a name is only dropped if it has a value."""
         unnamed = [at for at, name in enumerate(columns) if not name]
-        for at in unnamed:
+        if self.release and not self.release.strict:
             # A gap in the header may be a mistake, but many programs end each line with a separator.
-            if any(columns[at:]) and self.release and not self.release.strict:
-                self.note_dropped("", _UNNAMED.format(at + 1))
+            last_named = max((at for at, name in enumerate(columns) if name), default=-1)
+            self._note_unnamed([at for at in unnamed if at < last_named])
+            unnamed = [at for at in unnamed if at > last_named]
         self.note_ignored(list(filter(None, columns)))
         return self._noting_values(unnamed, pieces) if unnamed else pieces
 
     def _noting_values(self, unnamed: Sequence[int], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
+        empty = set(unnamed)
         for piece in pieces:
             rows = () if isinstance(piece, BadRow) else piece[1]
-            for at in unnamed:
-                if any(_has_value(cells[at]) for cells in rows):
-                    self.note_dropped("", _UNNAMED.format(at + 1))
+            filled = sorted(at for at in empty if any(_has_value(cells[at]) for cells in rows))
+            self._note_unnamed(filled)
+            empty.difference_update(filled)
             yield piece
 
-    def ignored_member(self, name: str, *, may_be_key: bool) -> str:
-        """Return the note on a member that is no field. An object without any field may hold rows by their keys."""
-        note = f"{name!r} is not a field of table {self.records.table!r} and is ignored"
-        return with_values(note, repr(name)) if may_be_key else note
+    def _note_unnamed(self, positions: Sequence[int]) -> None:
+        if not positions or self.release is None:
+            return
+        numbers = some_of([str(at + 1) for at in positions])
+        if len(positions) == 1:
+            self.release.note_unnamed(f"column {numbers} has no name and is ignored")
+        else:
+            self.release.note_unnamed(f"columns {numbers} have no name and are ignored")
 
-    def note_dropped(self, name: str, note: str) -> None:
-        """Tell the load of a name that is no field."""
+    def ignored_note(self, names: Sequence[str], *, may_be_values: bool = False, are_columns: bool = False) -> str:
+        """Return the note on columns or members that are no fields. `may_be_values`: logs must not show the names."""
+        quoted, table = list(map(repr, names)), self.records.table
+        if len(names) == 1:
+            noun, note = "column", f"{quoted[0]} is not a field of table {table!r} and is ignored"
+        else:
+            noun, note = "columns", f"{some_of(quoted)} are not fields of table {table!r} and are ignored"
+        if are_columns:
+            note = f"{noun} {note}"
+        return with_values(note, *quoted[:MAX_LISTED]) if may_be_values else note
+
+    def note_members(self, names: Iterable[str], *, may_be_keys: bool = False) -> None:
+        """Tell the load of members that are no fields. An object without any field may hold rows by their keys."""
         if self.release:
-            self.release.note_dropped(name, note)
+            self.release.note_dropped(names, functools.partial(self.ignored_note, may_be_values=may_be_keys))
 
     def note_missing(self, columns: Collection[str]) -> None:
         """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
@@ -323,10 +337,11 @@ class TextRows(Generic[R]):
         config: Any = getattr(records.cls, "model_config", {})
         # A validator may read a member that is no field.
         takes_any = self._model is not None and config.get("extra") != "forbid"
-        for stored, raw in (self.release.members(members) if self.release else members).items():
+        members = self.release.members(members) if self.release else members
+        if not records.has_extras:
+            self.note_members(name for name in members if by_stored_name.get(name, name) not in records.fields)
+        for stored, raw in members.items():
             name, text = by_stored_name.get(stored, stored), bytes(raw).decode()
-            if name not in records.fields and not records.has_extras:
-                self.note_dropped(name, self.ignored_member(name, may_be_key=False))
             if self.nested:
                 self.nested.in_object({name: raw})
             try:

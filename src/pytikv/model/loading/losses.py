@@ -10,7 +10,7 @@ from __future__ import annotations
 import collections
 import functools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -24,9 +24,13 @@ from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.stamps import Updated
 from pytikv.settings.strictness import Hazard, report
+from pytikv.transfer.csv_head import some_of
 from pytikv.transfer.csv_rows import BadRow
 
 SourceRows = Iterator[Numbered | BadRow]
+
+_MAX_ADVISED: Final = 100
+"""The most names that an error lists for `drop_columns`, so that the user can copy them."""
 
 
 class Reset(TikvError):
@@ -111,8 +115,9 @@ class Losses:
     def _dropping(self) -> InvalidArgument:
         names = list(self._release.dropped)
         shown_names = [repr(name) if name else "values in a column without a name" for name in names]
-        text = f"the source has {', '.join(shown_names)}, which the class would drop"
-        advice = f"{GIVE_ALIAS}, rename what is misspelt, or pass drop_columns={names!r}"
+        text = f"the source has {some_of(shown_names)}, which the class would drop"
+        allowed = names if len(names) <= _MAX_ADVISED else True
+        advice = f"{GIVE_ALIAS}, rename what is misspelt, or pass drop_columns={allowed!r}"
         return InvalidArgument(f"{text}: {advice}")
 
     def _check_old(self, key: object, new: object, given: Mapping[str, Any], old: object) -> None:

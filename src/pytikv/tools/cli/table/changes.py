@@ -56,7 +56,7 @@ def _record(table: Table[Any], row: str) -> tuple[Any, list[str]]:
     from pytikv.model.files.json_objects import ObjectReader
 
     def refuse_unknown(note: str) -> None:
-        raise _not_written(note.removesuffix(" and is ignored"))
+        raise _not_written(note.removesuffix(" and is ignored").removesuffix(" and are ignored"))
 
     reader = ObjectReader(texts_of(table), refuse_unknown)
     try:

@@ -1,0 +1,68 @@
+"""A source with very many columns gets one short message. At this width, a quadratic step would take minutes."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+
+import pytest
+
+from pytikv.errors import IncompleteWrite, InvalidArgument
+from pytikv.model import Table
+from pytikv.model.bulk import load
+from pytikv.model.files.row_source import Reading, row_source
+from pytikv.model.loading.load_options import release_of
+
+WIDTH = 60_000
+NAMES = [f"c{at}" for at in range(WIDTH)]
+Row = dataclasses.make_dataclass("Row", [("id", int)])
+TABLE = Table("row", Row, key="id")
+
+
+def source_of(kind, folder, names=NAMES):
+    row = {"id": 1, **dict.fromkeys(names, 2)}
+    if kind == "mapping":
+        return [row]
+    if kind == "arrow":
+        pa = pytest.importorskip("pyarrow")
+        return pa.table([pa.array([1])] * len(row), names=list(row))
+    cell = ',"2\n3"' if kind == "lines.csv" else ",2"
+    text = json.dumps(row) if kind == "jsonl" else ",".join(["id", *names]) + "\n1" + cell * len(names)
+    (path := folder / f"wide.{kind}").write_text(text + "\n")
+    return path
+
+
+def notes_of(source):
+    """Return the notes of a load that goes on without unknown columns."""
+    notes = []
+    with row_source(release_of(TABLE, notes.append), source, Reading()).open() as opened:
+        assert [record for _, record in opened.rows] == [Row(1)]
+    return notes
+
+
+@pytest.mark.parametrize("kind", ["csv", "lines.csv", "jsonl", "mapping", "arrow"])
+def test_ignored_columns_get_one_note(tmp_path, kind):
+    (note,) = notes_of(source_of(kind, tmp_path))
+    assert note.endswith("'c18', 'c19' and 59,980 more are not fields of table 'row' and are ignored")
+
+
+def test_columns_without_a_name_get_one_note(tmp_path):
+    (note,) = notes_of(source_of("csv", tmp_path, [""] * WIDTH))
+    assert note.endswith("20, 21 and 59,980 more have no name and are ignored")
+
+
+def test_a_strict_load_refuses_briefly_and_drops_what_it_is_told_to(strict_db, tmp_path):
+    path = source_of("csv", tmp_path)
+    with pytest.raises(IncompleteWrite, match=r"'c19' and 59,980 more, which .* drop_columns=True") as refused:
+        load(strict_db, TABLE, path)
+    assert len(str(refused.value)) < 500
+    report = load(strict_db, TABLE, path, drop_columns=NAMES)
+    assert (report.rows, report.notes) == (1, [])
+
+
+def test_errors_in_a_wide_header_are_brief(strict_db, tmp_path):
+    with pytest.raises(InvalidArgument, match="contains the column 'c59999' twice"):
+        load(strict_db, TABLE, source_of("csv", tmp_path, [*NAMES, NAMES[-1]]))
+    (path := tmp_path / "other.csv").write_text(",".join(NAMES) + "\n")
+    with pytest.raises(InvalidArgument, match=r"needs the column 'id', but the columns are c0, .* c19 and 59,980 more"):
+        load(strict_db, TABLE, path, drop_columns=True)
