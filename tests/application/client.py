@@ -1,4 +1,4 @@
-"""One strict client of an application. A new way to run calls is a method with a weight in `Client.work`."""
+"""One client of an application. A new way to run calls is a method with a weight in `Client.work`."""
 
 from __future__ import annotations
 

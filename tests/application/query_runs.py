@@ -53,7 +53,7 @@ _LIMITED = (
 )
 _IMPORTS = """
 from uuid import UUID
-from tests.application.query_runs import arrow_rows, as_list, changed_by, every_page
+from tests.application.query_runs import arrow_rows, changed_by, every_page
 from tests.application.workload.close_values import Color
 """
 
@@ -70,11 +70,6 @@ async def every_page(page: Callable[[Any, str | None], Awaitable[Any]], txn: Any
         if cursor is None:
             return results
     raise Disagreement("the pages have no end")
-
-
-async def as_list(first: Awaitable[Any]) -> list[Any]:
-    row = await first
-    return [] if row is None else [row]
 
 
 async def arrow_rows(stream: Any) -> list[Any]:
@@ -124,7 +119,6 @@ class _Run:
         self._tables = list(draw_query_schema(draw).tables.values())
         self._record_class = draw_class(draw)
         self._is_managed = is_managed(draw) and draw.chance(0.6)
-        self._is_strict = draw.chance(0.8)
 
     def play(self, world: World) -> BaseException | None:
         if not self.draw.has("slow paths", 0.75):
@@ -137,7 +131,7 @@ class _Run:
     async def _main(self, world: World) -> None:
         rt = world.process("main")
         rt.blocking_max_s = 0
-        async with await AsyncTransactionClient._open(rt, "embedded://:memory:", {"strict": self._is_strict}) as db:
+        async with await AsyncTransactionClient._open(rt, "embedded://:memory:", {}) as db:
             session = self.session = Session(self.draw, self._program(with_new_indexes=False), db, rt)
             if self._is_managed:
                 await self._migrate(session.program, db)
@@ -167,7 +161,7 @@ class _Run:
         yield from (declaration(table, with_new_indexes=with_new_indexes) for table in self._tables)
 
     def describe(self, error: BaseException) -> Iterator[str]:
-        yield f"seed {self._seed}, managed: {self._is_managed}, strict: {self._is_strict}, limits: {self.draw.limits}"
+        yield f"seed {self._seed}, managed: {self._is_managed}, limits: {self.draw.limits}"
         yield from self._declarations(with_new_indexes=True)
         yield from self.session.last_piece() if self.session else ()
         if isinstance(error, Disagreement):

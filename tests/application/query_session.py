@@ -18,17 +18,15 @@ from tests.application.truth.database import Database, empty, time_at
 from tests.application.truth.query import Query
 from tests.application.truth.replay import Disagreement, difference, true_answer
 from tests.application.truth.schema import Index, Table
-from tests.application.workload import earlier, lone_calls, probes, reads, writes
+from tests.application.workload import lone_calls, probes, reads, writes
 from tests.application.workload.aiming import fruitful_read
 from tests.application.workload.close_values import EXPIRY_STEP_S, CloseDraw
 
 _READS = {
     reads.draw_read: 16,
     lone_calls.every_page: 2.5,
-    lone_calls.in_order_of_index: 0.7,
-    earlier.by_named_index: 1.2,
-    earlier.count: 0.7,
-    earlier.in_given_order: 1.2,
+    lone_calls.in_order_of_index: 1.9,
+    lone_calls.every_page_from_the_end: 1.5,
 }
 _LAST_WAIT_S = 5 * EXPIRY_STEP_S
 _SHOWN_CHARS = 100
@@ -142,7 +140,7 @@ class Session:
         # In a list, NaN equals itself.
         if isinstance(expected, Refused) or [answer] != [expected]:
             raise Disagreement("\n".join(["the last answer is wrong:", *difference(answer, expected)]))
-        is_query = ".select(" in call.source or "scan=True" in call.source
+        is_query = ".select(" in call.source
         self.counts["compared" if is_query else "calls by key"] += 1
 
     async def _compare_stored(self, table: Table, indexes: tuple[Index, ...]) -> None:
@@ -266,7 +264,7 @@ class Session:
     @contextlib.asynccontextmanager
     async def _transaction(self, **options: Any) -> AsyncIterator[AsyncTransaction]:
         self._note(f"txn = db.begin(**{options})")
-        # Inside a transaction's own `with` block, a strict client would refuse the rival's write.
+        # Inside a transaction's own `with` block, the client would refuse the rival's write.
         txn = await self._db.begin(**options)
         try:
             yield txn

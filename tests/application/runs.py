@@ -147,7 +147,7 @@ class _AppRun(TxnRun):
         options = super().client_options()
         if not self._has_faults:
             options = {"api_version": options["api_version"], "timeout": PATIENT_S}
-        return options | {"strict": True}
+        return options
 
     async def connect(self, rt: SimRuntime, **options: Any) -> AsyncTransactionClient:
         db = await super().connect(rt, **options)
@@ -240,7 +240,7 @@ class _DirectRun(_AppRun):
         pass
 
     async def connect(self, rt: SimRuntime, **_: Any) -> AsyncTransactionClient:
-        return await AsyncTransactionClient._open(rt, direct.URL, {"strict": True, "timeout": PATIENT_S})
+        return await AsyncTransactionClient._open(rt, direct.URL, {"timeout": PATIENT_S})
 
 
 class WithoutPauses:
@@ -257,7 +257,7 @@ async def run_at(url: str, seed: int, **options: Any) -> Application:
     app = Application(seed, f"app-{uuid.uuid4().hex}/".encode(), CONFLICTS, focus)
 
     async def as_client(name: str, work: Any) -> None:
-        async with await AsyncTransactionClient.connect(url, strict=True, timeout=PATIENT_S, **options) as db:
+        async with await AsyncTransactionClient.connect(url, timeout=PATIENT_S, **options) as db:
             await work(app.client(name, db, WithoutPauses()))
 
     try:

@@ -187,7 +187,7 @@ def test_pydantic_types_in_keys(txn: Any) -> None:
     stay = Stay(arrives=moment, born=datetime.date(2000, 1, 1))
     stays.put(txn, stay)
     assert stays.get(txn, moment) == stay
-    assert list(stays.query(txn, born=(datetime.date(1999, 1, 1), None))) == [stay]
+    assert stays.select(stays.c.born >= datetime.date(1999, 1, 1)).all(txn) == [stay]
     with pytest.raises(RowError, match="field 'arrives' of table 'stay' is datetime, so it cannot be date"):
         stays.get(txn, moment.date())
     with pytest.raises(SchemaError, match="keys cannot hold values of type HttpUrl"):
@@ -302,7 +302,7 @@ def test_a_refused_record_leaves_the_transaction_as_it_was(new_place, pessimisti
                 table.insert_many(txn, [DataUser(7, "g"), DataUser(2, "h")])
             assert dict(txn.scan()) == before
         with db.begin() as txn:
-            assert [row.id for row in table.query(txn)] == [1, 2]
+            assert [row.id for row in table.select().iter(txn)] == [1, 2]
 
 
 def test_a_too_large_row_leaves_nothing_written(new_place) -> None:
@@ -508,8 +508,8 @@ def test_a_field_that_was_moved_to_a_group(txn: Any, monkeypatch: pytest.MonkeyP
     for fields in (["note"], ["note", "id"], ["city", "note"]):
         expected = {name: getattr(user, name) for name in fields}
         assert grouped.get(txn, 1, fields=fields) == expected
-        assert list(grouped.query(txn, fields=fields)) == [expected]
-        assert list(grouped.query(txn, email="a", fields=fields)) == [expected]
+        assert grouped.select().only(*fields).all(txn) == [expected]
+        assert grouped.select(email="a").only(*fields).all(txn) == [expected]
         assert grouped.get(txn, 2, fields=fields) is None
     grouped.update(txn, 1, note="new")
     assert grouped.get(txn, 1, fields=["note"]) == {"note": "new"}

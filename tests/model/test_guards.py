@@ -19,8 +19,6 @@ import pytikv
 from pytikv.errors import DeadlineExceeded, InvalidArgument, KeyLocked, WriteConflict, WrongType
 from pytikv.model import (
     Index,
-    Not,
-    Prefix,
     QueryWarning,
     RowError,
     RowExists,
@@ -77,7 +75,7 @@ def test_a_record_with_an_unset_key_replaces_no_row(db, key):
         for order in (Order(1, 40), Order(2, 50), Order(2, 60)):
             batch.put(orders, order)
     assert ["still has its default None" in str(error) for error in batch.result.errors.values()] == [True, True]
-    assert list(orders.query(db)) == [Order(1, 30), Order(2, 50)]
+    assert orders.select().all(db) == [Order(1, 30), Order(2, 50)]
     assert orders.update(db, layout_of(orders).key_of(Order(1, 0)), total=50) == Order(1, 50)
 
 
@@ -95,7 +93,7 @@ def test_ids_fill_any_constant_default(db, default):
     with db.batch() as batch:
         batch.put(notes, note("d"))
     notes.put_many(db, stored)
-    assert [row.text for row in notes.query(db)] == list("abcd")
+    assert [row.text for row in notes.select().iter(db)] == list("abcd")
     assert notes.get(db, default) is None
 
 
@@ -211,7 +209,7 @@ def test_gathered_calls_run_one_after_another(place, is_pessimistic):
                 users.insert(txn, User(2, "ada")),
                 users.update(txn, 1, deleted=True),
                 txn.get(b"a"),
-                users.count(txn),
+                users.select().count(txn),
                 users.insert(txn, User(3, "eve")),
                 txn.commit(),
                 return_exceptions=True,
@@ -219,7 +217,7 @@ def test_gathered_calls_run_one_after_another(place, is_pessimistic):
             assert isinstance(results.pop(3), UniqueViolation)
             assert results == [None, User(1, "ada"), None, User(1, "ada", True), b"1", 1, User(3, "eve"), None]
             async with db.begin(pessimistic=is_pessimistic) as txn:
-                loops = listed(users.query(txn)), listed(users.query(txn, index="email"))
+                loops = listed(users.select().iter(txn)), listed(users.select().using("email").iter(txn))
                 assert await asyncio.gather(*loops, users.exists(txn, 2)) == [[1, 3], [1, 3], False]
             assert (await users.check(db)).problems == []
 
@@ -296,7 +294,7 @@ def test_none_is_about_the_field_with_and_without_an_index_over_its_elements(db,
     for name, index in (("bare", []), ("indexed", [Index("tags", each="tags")])):
         table = Table(name, User, key="id", index=index)
         table.put_many(db, [User(id, "", tags=tags) for id, tags in enumerate([None, [], ["a"]])])
-        found.append([user.id for user in table.query(db, tags=given, scan=True)])
+        found.append([user.id for user in table.select(tags=given).allow_scan().iter(db)])
     assert found[0] == found[1] != []
 
 
@@ -317,7 +315,7 @@ def test_a_keyword_warns_exactly_where_an_index_over_elements_would_change_its_r
             caught.clear()
             table = Table(name, cls, key="id", index=index)
             table.put_many(db, [cls(id, tags) for id, tags in enumerate([None, [], ["a", "b"], ["b"]])])
-            found.append({post.id for post in table.query(db, tags=given, scan=True)})
+            found.append({post.id for post in table.select(tags=given).allow_scan().iter(db)})
     assert bool(caught) == (found[0] != found[1])
     assert all("c.tags.contains" in str(one.message) for one in caught)
 
@@ -326,8 +324,8 @@ def test_a_keyword_on_a_repeated_field_of_a_message_warns(db):
     files = Table("file", descriptor_pb2.FileDescriptorProto, key="name")
     files.put(db, files.cls(name="a", dependency=["b"]))
     with pytest.warns(QueryWarning, match="compares the whole value"):
-        assert files.count(db, dependency="b", scan=True) == 0
-    assert files.count(db, files.c.dependency.contains("b"), scan=True) == 1
+        assert files.select(dependency="b").allow_scan().count(db) == 0
+    assert files.select(files.c.dependency.contains("b")).allow_scan().count(db) == 1
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -339,7 +337,7 @@ def test_contains_finds_an_enum_in_an_untyped_property(db, index, wanted):
         "flag", dataclasses.make_dataclass("Flag", [("id", int)], namespace={"colours": colours}), key="id", index=index
     )
     table.put(db, table.cls(1))
-    assert table.count(db, table.c.colours.contains(wanted), scan=True) == 1
+    assert table.select(table.c.colours.contains(wanted)).allow_scan().count(db) == 1
 
 
 @pytest.mark.long(after=2, on_tikv=True)
@@ -355,7 +353,7 @@ def test_a_loop_gets_the_rows_of_its_beginning(db, index, is_pessimistic, fields
     with db.begin(pessimistic=is_pessimistic) as txn:
         rows[-3] = table.update(txn, 37, token=uuid.UUID(int=1))
         met = []
-        for row in table.query(txn, index=index, fields=fields):
+        for row in table.select().using(index).only(*fields).iter(txn):
             if not met:
                 table.delete_many(txn, [1, 37, 39])
                 table.update(txn, 38, deleted=True, email="", tags=[], token=uuid.UUID(int=2))
@@ -371,14 +369,14 @@ def test_a_partial_index_has_no_row_that_another_transaction_took_out(db):
         table.update(db, 1, deleted=True)
         table.update(txn, 1, tags=[])
         assert table.by(txn, email="ada") is table.by_for_update(txn, email="ada") is None
-        assert table.count(txn, index="live") == 0
-        assert list(table.query(txn, index="live")) == list(table.query(txn, index="live", fields=["id"])) == []
+        assert table.select().using("live").count(txn) == 0
+        assert table.select().using("live").all(txn) == table.select().using("live").only("id").all(txn) == []
 
 
 @pytest.mark.parametrize("count", [256, 257, 1025])
 def test_an_order_over_shards_takes_any_number_of_values(count):
     table = Table("order", Order, key="customer", index=["total"], shards=16)
-    text = str(table.explain(table.c.total.in_(range(count)), order_by="customer", scan=True))
+    text = str(table.select(table.c.total.in_(range(count))).order_by("customer").allow_scan().explain())
     assert ("index 'total'" in text) == (count == 256)
 
 
@@ -397,12 +395,12 @@ def test_a_pair_of_names_is_a_range_with_a_warning(db, pair):
 def test_an_empty_list_for_a_list_field_is_unclear(db, given):
     users.put(db, User(1, "ada", tags=[]))
     with pytest.warns(QueryWarning, match=r"a choice of no values.*c\.tags == \[\]") as caught:
-        assert users.count(db, tags=given, scan=True) == isinstance(given, Not)
+        assert users.select(tags=given).allow_scan().count(db) == isinstance(given, Not)
     assert caught[0].filename == __file__
     with pytest.raises(RowError, match="nothing was changed"):
-        users.delete_where(db, id=(0, 9), tags=given)
-    assert users.count(db, users.c.tags == [], scan=True) == 1
-    assert users.count(db, email=[]) == 0
+        users.select(users.c.id >= 0, users.c.id < 9, tags=given).delete_in_steps(db)
+    assert users.select(users.c.tags == []).allow_scan().count(db) == 1
+    assert users.select(users.c.email.in_([])).count(db) == 0
 
 
 @pytest.mark.parametrize(
@@ -487,7 +485,7 @@ def test_ten_times_the_terms_take_about_ten_times_the_work(db, name):
 
     def work(count):
         condition = functools.reduce(join, [term(documents.c, n) for n in range(count)])
-        assert documents.count(db, condition, scan=True) == 1
+        assert documents.select(condition).allow_scan().count(db) == 1
 
     calls = []
     for count in (20, 20, 200):
@@ -510,7 +508,11 @@ def test_nesting_works_up_to_its_limit_and_is_refused_beyond(db, negates):
             condition = ~condition
         else:
             condition = condition | (c.id < 0) if depth % 2 else condition & (c.id > 0)
-    assert users.count(db, condition) == len(users.page(db, condition, limit=5).rows) == repr(condition).count("== 1")
+    assert (
+        users.select(condition).count(db)
+        == len(users.select(condition).limit(5).page(db).rows)
+        == repr(condition).count("== 1")
+    )
     with pytest.raises(InvalidArgument, match="at most 200 deep"):
         condition & (c.id > 0)
     with pytest.raises(InvalidArgument, match="at most 200 deep"):

@@ -137,7 +137,7 @@ def test_the_first_of_a_queue_does_not_conflict_with_an_append(db, kind):
         job = jobs.select(queue=0).order_by("due").first(txn)
         jobs.put_many(db, [Job(id, 0, due=id // 2) for id in range(2, 9)])
         jobs.delete(txn, job.id)
-    assert jobs.count(db) == 7
+    assert jobs.select().count(db) == 7
 
 
 def test_a_long_run_of_ties_counts_up_to_the_row_that_was_taken(db):
@@ -177,9 +177,9 @@ READS = {
     "get_many": lambda jobs, txn: jobs.get_many(txn, [1, 2]),
     "exists": lambda jobs, txn: jobs.exists(txn, 1),
     "by": lambda jobs, txn: jobs.by(txn, name="one"),
-    "query": lambda jobs, txn: list(jobs.query(txn, due=1)),
-    "first": lambda jobs, txn: jobs.first(txn, due=1),
-    "count": lambda jobs, txn: jobs.count(txn, due=1),
+    "query": lambda jobs, txn: jobs.select(due=1).all(txn),
+    "first": lambda jobs, txn: jobs.select(due=1).first(txn),
+    "count": lambda jobs, txn: jobs.select(due=1).count(txn),
     "page": lambda jobs, txn: jobs.select(due=1).limit(5).page(txn),
     "count_by": lambda jobs, txn: jobs.select().count_by(txn, "due"),
     "subquery": lambda jobs, txn: jobs.select(jobs.c.queue.in_(jobs.select(due=1).values("queue"))).count(txn),
@@ -206,7 +206,7 @@ def test_the_error_names_table_and_index(db, keys):
     jobs = Table(f"{keys}job", Job, key="id", index=["due"], keys=keys)
     jobs.put(db, Job(9, 9, 9))
     txn = db.begin(isolation="serializable")
-    assert jobs.count(txn, due=1) == 0
+    assert jobs.select(due=1).count(txn) == 0
     jobs.put(db, Job(1, 1, 1))
     error = conflict_of(txn)
     assert (error.table, error.index) == (f"{keys}job", "due")
@@ -265,10 +265,10 @@ def test_the_catalog_and_the_ids_add_no_conflict(db):
     wider.build_index(db, "size")
     with db.begin(isolation="serializable") as txn:
         jobs.insert(txn, Job(None, 0, due=1))
-        assert jobs.count(txn, due=1) == 1
+        assert jobs.select(due=1).count(txn) == 1
         wider.insert(db, Job(None, 0, due=2))
         jobs.drop_index(db, "size")
-    assert jobs.count(db) == 3
+    assert jobs.select().count(db) == 3
 
 
 def test_a_unique_value_that_was_read_as_free_is_not_guarded_by_an_undone_write(db):

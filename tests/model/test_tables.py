@@ -91,7 +91,7 @@ def test_elements_that_cannot_be_indexed(driver: Any) -> None:
         with pytest.raises(RowError, match="field 'parts' of table 'loose' is indexed by its elements"):
             driver.do(table.put(txn, Loose(1, parts=parts)))
     driver.do(table.put(txn, Loose(1, parts=[1, "1", None, 1])))
-    assert [row.id for row in driver.rows(table.query(txn, parts="1"))] == [1]
+    assert [row.id for row in driver.rows(table.select(parts="1").iter(txn))] == [1]
     driver.do(txn.rollback())
 
 
@@ -115,7 +115,7 @@ def test_every_kind_of_transaction(driver: Any, options: dict[str, Any]) -> None
     driver.do(txn.commit())
     txn = driver.begin()
     assert driver.do(table.by(txn, email="new")).note == "changed"
-    assert [row.id for row in driver.rows(table.query(txn))] == [0, 1, 3, 4]
+    assert [row.id for row in driver.rows(table.select().iter(txn))] == [0, 1, 3, 4]
     driver.do(txn.rollback())
     assert driver.do(table.check(driver.db)).is_sound
 
@@ -131,7 +131,7 @@ def test_tables_are_separate(driver: Any) -> None:
     for number, table in enumerate(tables):
         driver.do(table.insert(txn, DataUser(1, "same", number)))
     for number, table in enumerate(tables):
-        assert [row.age for row in driver.rows(table.query(txn))] == [number]
+        assert [row.age for row in driver.rows(table.select().iter(txn))] == [number]
         assert driver.do(table.by(txn, email="same")).age == number
     driver.do(txn.rollback())
 
@@ -177,11 +177,11 @@ def test_indexes_over_properties(driver: Any, kind: str, groups: bool) -> None:
     with pytest.raises(UniqueViolation, match="'ada@x' in unique index 'login'"):
         driver.do(table.insert(txn, cls(id=4, email="ADA@X")))
     assert driver.do(table.by(txn, login="ada@x")) == rows[0]
-    assert driver.rows(table.query(txn, decade=3)) == [rows[1], rows[0]]
-    assert driver.rows(table.query(txn, decade=(0, 3.5), login="b")) == [rows[2]]
-    assert driver.rows(table.query(txn, city="Rome", decade=3, fields=["id"])) == [{"id": 1}]
-    assert driver.rows(table.query(txn, id=(1, 3), login=None, fields=["id"])) == [{"id": 2}]
-    assert driver.do(table.count(txn, decade=3, login="ada@x")) == 1
+    assert driver.rows(table.select(decade=3).iter(txn)) == [rows[1], rows[0]]
+    assert driver.rows(table.select(table.c.decade >= 0, table.c.decade < 3.5, login="b").iter(txn)) == [rows[2]]
+    assert driver.rows(table.select(city="Rome", decade=3).only("id").iter(txn)) == [{"id": 1}]
+    assert driver.rows(table.select(table.c.id >= 1, table.c.id < 3, login=None).only("id").iter(txn)) == [{"id": 2}]
+    assert driver.do(table.select(decade=3, login="ada@x").count(txn)) == 1
     driver.do(table.update(txn, 1, email="New"))
     assert driver.do(table.by(txn, login="ada@x")) is None
     assert driver.do(table.by(txn, login="new")).id == 1
@@ -247,7 +247,7 @@ def test_threads_share_a_table(new_place) -> None:
             thread.join()
         assert len(won) == 1
         with db.begin() as txn:
-            assert [row.id for row in table.query(txn)] == won
+            assert [row.id for row in table.select().iter(txn)] == won
 
 
 def test_tasks_share_a_table(new_place) -> None:

@@ -49,6 +49,8 @@ class Query:
     """The `PERMISSIONS` that it does not have."""
     is_chained: bool = False
     """Whether each condition has its own `where`, and is a keyword if it can be."""
+    reverse: bool = False
+    """Only without an order. With `using`, only `answer_by_index` knows the answer."""
 
     def __str__(self) -> str:
         source = f"{self.table.name}.select({', '.join(one.source for one in self.conditions)})"
@@ -59,6 +61,8 @@ class Query:
             source += f".using({self.using.name!r})"
         if self.order:
             source += f".order_by({order_source(self.order)})"
+        if self.reverse:
+            source += ".reverse()"
         if self.offset:
             source += f".offset({self.offset})"
         if self.limit is not None:
@@ -71,7 +75,7 @@ class Query:
 
     @property
     def is_ordered(self) -> bool:
-        return bool(self.order or self.offset or self.limit is not None)
+        return bool(self.order or self.reverse or self.offset or self.limit is not None)
 
     def matching(self, db: Database) -> list[Row]:
         """Return the rows in order, before the offset and the limit."""
@@ -83,7 +87,7 @@ class Query:
         # NaN cannot be sorted, but some endings need no order.
         if "score" in names_in(self.order) and any(row["score"] != row["score"] for row in rows):
             db.tolerated.add("RowError")
-        return in_order(rows, self.order)
+        return rows[::-1] if self.reverse else in_order(rows, self.order)
 
     def _is_stored(self, entry: Key) -> bool:
         return None not in entry or self.table.options.get("keys") != "text"
@@ -102,11 +106,12 @@ class Query:
         results = self.formed(db, rows)
         return results[:most] if self.is_ordered else AnyOrder(results, most)
 
-    def answer_by_index(self, db: Database, most: int | None = None, *, reverse: bool = False) -> list[Any] | AnyOrder:
+    def answer_by_index(self, db: Database, most: int | None = None) -> list[Any] | AnyOrder:
         """Like `answer`, in the order of the named index. A row with several entries stands at its first one."""
-        rows = self.rows(db)
+        forward = self.but(reverse=False)
+        rows = forward.rows(db)
         if not self._has_order_of_index():
-            return self.answer(db, rows, most)
+            return forward.answer(db, rows, most)
         fields = self.using.fields
         entries = [
             dict(zip(fields, entry, strict=True), at=at)
@@ -114,7 +119,7 @@ class Query:
             for entry in self.using.entries(row)
         ]
         places = [entry["at"] for entry in in_order(entries, self.using.parts)]
-        return self.formed(db, [rows[at] for at in dict.fromkeys(places[::-1] if reverse else places)])[:most]
+        return self.formed(db, [rows[at] for at in dict.fromkeys(places[::-1] if self.reverse else places)])[:most]
 
     def _has_order_of_index(self) -> bool:
         """The truth knows neither the order of text keys or of mixed classes, nor which elements a path searches."""

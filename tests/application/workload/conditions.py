@@ -67,7 +67,7 @@ class Conditions:
 
     def on(self, field: str) -> RowFunction:
         if field == "tags":
-            return self.equal(field)
+            return self.draw.kind({self.equal: 3, self.element_prefix: 1, self.element_range: 1})(field)
         kinds = {self.equal: 4, self.unequal: 1, self.in_list: 2, self.comparison: 3, self.between: 1}
         if field in TEXTS:
             kinds |= {self.prefix: 2, self.text_search: 1}
@@ -106,6 +106,19 @@ class Conditions:
 
     def prefix(self, field: str) -> RowFunction:
         return self.text_search(field, "startswith")
+
+    def element_prefix(self, field: str) -> RowFunction:
+        text = self.draw.value(self.table, "tag")[: self.draw.randint(0, 3)]
+        return self._test(field, f".contains_prefix({text!r})", lambda tags: any(tag.startswith(text) for tag in tags))
+
+    def element_range(self, field: str) -> RowFunction:
+        low, high = sorted(self.draw.value(self.table, "tag") for _ in range(2))
+        low, high = self.draw.choice([(low, high), (low, high), (low, None), (None, high)])
+
+        def is_within(tag):
+            return (low is None or low <= tag) and (high is None or tag < high)
+
+        return self._test(field, f".contains_range{low, high}", lambda tags: any(map(is_within, tags)))
 
     def text_search(self, field: str, method: str = "") -> RowFunction:
         whole = self.draw.present(self.table, field)

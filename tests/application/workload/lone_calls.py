@@ -15,7 +15,6 @@ from tests.application.truth.schema import Index, Row, Table
 from tests.application.workload import queries, reads, writes
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw, fields_of
-from tests.application.workload.earlier import earlier_query
 
 # --- reads ------------------------------------------------------------------------------------------------------------
 
@@ -38,9 +37,18 @@ def every_page_of(query: Query, size: int) -> Call:
 
 
 def in_order_of_index(draw: Draw, table: Table) -> Call:
-    """Without `order_by`, a named index gives the order."""
-    query = queries.named_index(draw, Conditions(draw, table)).but(order=(), form=queries.draw_projection(draw, table))
-    return Call(every_page_of(query, draw.choice([1, 2, 5])).source, query.answer_by_index)
+    """Without `order_by`, a named index gives the order, from either end."""
+    query = queries.named_index(draw, Conditions(draw, table))
+    query = query.but(order=(), form=queries.draw_projection(draw, table), reverse=draw.chance(0.4))
+    limit = draw.choice([1, 2, 5])
+    if draw.chance(0.5):
+        return Call(every_page_of(query, limit).source, query.answer_by_index)
+    return Call(f"{query}.limit({limit}).all(txn)", lambda db: query.answer_by_index(db, limit))
+
+
+def every_page_from_the_end(draw: Draw, table: Table) -> Call:
+    query = queries.reversed_query(draw, table).but(limit=None, form=queries.draw_projection(draw, table))
+    return every_page_of(query, draw.choice([1, 2, 3, 5]))
 
 
 def as_arrow(draw: Draw, table: Table) -> Call:
@@ -84,7 +92,8 @@ def _formulas(draw: Draw, table: Table) -> tuple[str, Callable[[Row], Row]]:
 
 
 def update_by_formulas(draw: Draw, table: Table) -> Call:
-    query, (source, changes) = queries.draw_query(draw, table).but(lacks=()), _formulas(draw, table)
+    kind = draw.kind({queries.draw_query: 4, queries.reversed_query: 1})
+    query, (source, changes) = kind(draw, table).but(lacks=()), _formulas(draw, table)
     return Call(f"{query}.update(txn, **{source})", lambda db: len(db.update(table, query.rows(db), changes)))
 
 
@@ -107,20 +116,15 @@ def job(draw: Draw, table: Table, db: Database) -> Call:
     for _ in range(5):
         query, source, change = draw.choice([_update_in_steps, _update_in_steps, _delete_in_steps])(draw, table)
         if _succeeds_in_any_order(db, query, change):
-            return Call(f"changed_by({source})", functools.partial(_changed_rows, query, source, change))
+            return Call(f"changed_by({source})", functools.partial(_changed_rows, query, change))
     return writes.put(draw, table)
 
 
 _Change = Callable[[Database, list[Row]], list[Row]]
 
 
-def _changed_rows(query: Query, source: str, change: _Change, db: Database) -> int:
-    rows = query.rows(db)
-    # `update_where` and `delete_where` refuse conditions that are true by their form.
-    matches_all = len(rows) == len(db.rows(query.table))
-    if "_where(" in source and matches_all and "could exclude a row" in repr(db.answer):
-        db.tolerated.add("RowError")
-    return len(change(db, rows))
+def _changed_rows(query: Query, change: _Change, db: Database) -> int:
+    return len(change(db, query.rows(db)))
 
 
 def _succeeds_in_any_order(db: Database, query: Query, change: _Change) -> bool:
@@ -146,14 +150,12 @@ def _query_of_job(draw: Draw, table: Table) -> tuple[Query, str]:
 
 def _update_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
     """The rows move within the indexes, so the job may meet them again."""
+    query, options = _query_of_job(draw, table)
     if draw.chance(0.3):
-        query, arguments = earlier_query(draw, table, is_write=True)
         changes = repr({field: draw.value(table, field) for field in ("size", "status")})
-        source = f"{table.name}.update_where(txn, {changes}, {arguments}, batch=2)"
     else:
-        query, options = _query_of_job(draw, table)
         changes = "{" + ", ".join(draw.some(_BACKFILLS, 1, 2)) + "}"
-        source = f"{query}.backfill(txn, lambda c: {changes}, {options})"
+    source = f"{query}.backfill(txn, lambda c: {changes}, {options})"
     return (
         query,
         source,
@@ -162,12 +164,8 @@ def _update_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
 
 
 def _delete_in_steps(draw: Draw, table: Table) -> tuple[Query, str, _Change]:
-    if draw.chance(0.3):
-        query, arguments = earlier_query(draw, table, is_write=True)
-        source = f"{table.name}.delete_where(txn, {arguments}, batch=2)"
-    else:
-        query, options = _query_of_job(draw, table)
-        source = f"{query}.delete_in_steps(txn, {options})"
+    query, options = _query_of_job(draw, table)
+    source = f"{query}.delete_in_steps(txn, {options})"
     return query, source, lambda db, rows: db.delete(table, rows)
 
 

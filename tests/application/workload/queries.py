@@ -28,6 +28,12 @@ def draw_query(draw: Draw, table: Table) -> Query:
     return query.but(is_chained=True) if draw.chance(0.2) else query
 
 
+def reversed_query(draw: Draw, table: Table) -> Query:
+    """Draw a query for rows in the reverse order of their keys."""
+    query = draw_query(draw, table)
+    return query.but(order=(), using=None, reverse=True)
+
+
 def overlapping_queries(draw: Draw, table: Table) -> list[Query]:
     """Draw a query with several paths, and wider ones that read the same ranges, as a search with facets does."""
     narrow = _several_paths(draw, Conditions(draw, table))

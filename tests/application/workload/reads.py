@@ -18,6 +18,7 @@ from tests.application.workload.queries import (
     draw_query,
     ordered_union,
     overlapping_queries,
+    reversed_query,
     search_of_tail,
     with_relatives,
 )
@@ -176,15 +177,13 @@ def limited_sort(draw: Draw, table: Table) -> Call:
     return Call(f"{query}.allow_sort({most}).all(txn)", expect)
 
 
-def earlier_query(draw: Draw, table: Table) -> Call:
-    """Draw a call of the interface before `select`, which has no trials and promises no order of ties."""
-    query = Query(table, Conditions(draw, table, with_subqueries=False).some(0, 2))
-    arguments = ", ".join(["txn", *(one.source for one in query.conditions), "scan=True"])
-    if draw.chance(0.3):
-        return Call(f"{table.name}.count({arguments})", lambda db: len(query.rows(db)))
-    most = draw.choice([None, 1, 4])
-    source = f"take({table.name}.query({arguments}, limit={most}, reverse={draw.chance(0.3)}), None)"
-    return Call(source, lambda db: query.answer(db, query.rows(db), most))
+def from_the_end(draw: Draw, table: Table) -> Call:
+    query = reversed_query(draw, table)
+    if draw.chance(0.4):
+        return page(query.but(limit=draw.randint(1, 3)), draw.randint(1, 5))
+    if draw.chance(0.2):
+        return Call(f"{query}.count(txn)", lambda db: len(query.rows(db)), lacks=query.lacks)
+    return all_of(query.but(form=draw_form(draw, table)))
 
 
 def without_class(draw: Draw, table: Table) -> Call:
@@ -238,6 +237,9 @@ def page(
 def _behind(query: Query, rows: list[Row], last: Row) -> list[Row]:
     """Return the rows behind the place that the last row had. That row may have moved or gone since."""
     merged = in_order([*rows, last], query.order + query.table.key)
+    if query.reverse:
+        # The row that has the key of the last one must not come again.
+        merged = in_order([last, *rows], query.table.key)[::-1]
     place = next(at for at, row in enumerate(merged) if row is last)
     return merged[place + 1 :]
 
@@ -252,7 +254,7 @@ READS = {
     pages: 3,
     failing_property: 1,
     limited_sort: 0.7,
-    earlier_query: 0.7,
+    from_the_end: 1.5,
     get: 1.5,
     get_many: 1,
     multi_get: 1.5,

@@ -208,7 +208,7 @@ class Configured(pydantic.BaseModel, str_to_upper=True):
 
 
 def values_of(table, snapshot):
-    return [{name: getattr(row, name) for name in field_names_of(table)} for row in table.query(snapshot)]
+    return [{name: getattr(row, name) for name in field_names_of(table)} for row in table.select().iter(snapshot)]
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -234,9 +234,11 @@ def test_old_rows_have_the_values_of_a_query(db, cls, both, options):
     names = list(field_names_of(table))
     db.run(table.put_many, [cls(id=at, **{names[1]: "NEW"}) for at in range(60, 68)])
     snapshot = db.snapshot()
-    assert table.arrow(snapshot).read_all().to_pylist() == values_of(table, snapshot)
+    assert table.select().arrow(snapshot).read_all().to_pylist() == values_of(table, snapshot)
     for fields in ([names[1]], names[::-1]):
-        assert table.arrow(snapshot, fields=fields).read_all().to_pylist() == list(table.query(snapshot, fields=fields))
+        assert table.select().only(*fields).arrow(snapshot).read_all().to_pylist() == table.select().only(*fields).all(
+            snapshot
+        )
 
 
 def test_with_groups_a_missing_member_is_left_to_the_codec():
@@ -248,7 +250,7 @@ def test_with_groups_a_missing_member_is_left_to_the_codec():
 def test_a_stored_row_that_does_not_fit_is_the_error_of_a_query(db):
     db.run(Table("row", Old, key="id").put, Old(7, "a"))
     with pytest.raises(RowError, match="the row with the key 7"):
-        Table("row", Renamed, key="id").arrow(db.snapshot()).read_all()
+        Table("row", Renamed, key="id").select().arrow(db.snapshot()).read_all()
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -257,8 +259,8 @@ def test_expired_rows_are_hidden_in_streams_and_exports(db, tmp_path, codec):
     table = Table("row", New, key="id", expires="until", codec=codec)
     times = [datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2001, 3001)]
     db.run(table.put_many, [*(New(at, until=times[0]) for at in range(100)), New(100), New(101, until=times[1])])
-    assert table.arrow(db.snapshot(), fields=["id"]).read_all().to_pydict() == {"id": [100, 101]}
-    assert table.arrow(db.snapshot(), fields=["id"], limit=1).read_all().to_pydict() == {"id": [100]}
+    assert table.select().only("id").arrow(db.snapshot()).read_all().to_pydict() == {"id": [100, 101]}
+    assert table.select().only("id").limit(1).arrow(db.snapshot()).read_all().to_pydict() == {"id": [100]}
     for name in ("a.parquet", "a.csv"):
         assert export(db, table, tmp_path / name).rows == 2
         assert load(db, Table("copy", New, key="id"), tmp_path / name).rows == 2
@@ -270,7 +272,7 @@ def test_current_rows_are_decoded_without_records(db, monkeypatch):
     monkeypatch.setattr(Columns, "batch", None)
     rows = values_of(table, db.snapshot())
     for limit in (None, 0, 1, 33, 101):
-        assert table.arrow(db.snapshot(), limit=limit).read_all().to_pylist() == rows[:limit]
+        assert table.select().limit(limit).arrow(db.snapshot()).read_all().to_pylist() == rows[:limit]
 
 
 def test_the_reader_takes_the_usual_forms_up_to_their_limits():

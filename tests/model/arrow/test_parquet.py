@@ -76,7 +76,7 @@ def test_parts_are_joined_in_row_groups_of_limited_size(driver, tmp_path, monkey
     assert pq.read_metadata(tmp_path / "a.parquet").num_row_groups > 3
     assert driver.do(load(driver.db, flights, tmp_path / "a.parquet")).rows == 300
     snapshot = driver.db.snapshot()
-    assert driver.rows(flights.query(snapshot)) == driver.rows(sharded.query(snapshot))
+    assert driver.rows(flights.select().iter(snapshot)) == driver.rows(sharded.select().iter(snapshot))
 
 
 def test_a_directory_gets_one_file_for_each_part(db, tmp_path):
@@ -107,7 +107,7 @@ def test_an_interrupted_export_leaves_the_old_file_and_resumes(db, tmp_path):
 
 def test_an_empty_table_has_its_schema(db, tmp_path):
     export(db, flights, tmp_path / "a.parquet")
-    assert pq.read_schema(tmp_path / "a.parquet") == flights.arrow(db.snapshot()).schema
+    assert pq.read_schema(tmp_path / "a.parquet") == flights.select().arrow(db.snapshot()).schema
     assert load(db, flights, tmp_path / "a.parquet").is_complete
 
 

@@ -49,12 +49,12 @@ def test_an_unpickled_table_has_every_option(db):
     assert {"name", "cls", *options} == set(inspect.signature(Table).parameters)
     table = Table("row", New, **options)
     stored = db.run(table.put_many, [New(1, "a"), New(2, "b")])
-    first = table.page(db.snapshot(), limit=1)
+    first = table.select().limit(1).page(db.snapshot())
 
     copy = pickle.loads(pickle.dumps(table))
     assert copy.schema.fingerprint == table.schema.fingerprint
     assert len(copy.schema.indexes) == 3
-    assert copy.page(db.snapshot(), limit=1, cursor=first.cursor).rows == [
+    assert copy.select().limit(1).page(db.snapshot(), first.cursor).rows == [
         New(1, "a", rev=1, changed=stored[0].changed)
     ]
     third = copy.insert(db, New(None, "c"))

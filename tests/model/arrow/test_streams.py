@@ -19,7 +19,7 @@ import pytest
 import pytikv
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
-from pytikv.model import Desc, Not, RowError, Table
+from pytikv.model import Desc, RowError, Table
 from pytikv.model.arrow import rows
 from pytikv.model.bulk import load
 from pytikv.model.regions import arrow_part, regions
@@ -57,7 +57,7 @@ def test_the_rows_are_those_of_the_query(driver):
 def test_the_small_pages_of_shards_are_joined_up_to_a_size(db, monkeypatch, limit):
     table = Table("row", dataclasses.make_dataclass("Row", [("id", int)]), key="id", shards=2)
     load(db, table, map(table.cls, range(4000)))
-    source = table.arrow(db.snapshot(), limit=limit)
+    source = table.select().limit(limit).arrow(db.snapshot())
     found = [batch["id"].to_pylist() for batch in source.batches()]
     assert [number for batch in found for number in batch] == list(range(4000))[:limit]
     assert len(found[0]) <= 512 < max(map(len, found))
@@ -68,7 +68,7 @@ def test_the_small_pages_of_shards_are_joined_up_to_a_size(db, monkeypatch, limi
 @pytest.mark.long(on_tikv=True)
 def test_pandas_polars_and_duckdb_read_the_same_timestamp(db):
     load(db, flights, made(100))
-    source = flights.arrow(db.snapshot())
+    source = flights.select().arrow(db.snapshot())
     load(db, flights, made(100, start=100))
     assert pa.table(source).num_rows == len(pd.DataFrame.from_arrow(source)) == len(pl.DataFrame(source)) == 100
     with duckdb.connect() as sql:
@@ -80,7 +80,7 @@ def test_nothing_is_read_before_the_first_batch(db, monkeypatch):
     load(db, flights, made(3))
     scans, scan = [], AsyncSnapshot._pages
     monkeypatch.setattr(AsyncSnapshot, "_pages", lambda *arguments: scans.append(1) or scan(*arguments))
-    source = flights.arrow(db.snapshot(), fields=["number"])
+    source = flights.select().only("number").arrow(db.snapshot())
     reader = pa.RecordBatchReader.from_stream(source)
     assert pa.schema(source) == reader.schema == pa.schema([pa.field("number", pa.int64(), nullable=False)])
     assert not scans
@@ -89,7 +89,7 @@ def test_nothing_is_read_before_the_first_batch(db, monkeypatch):
 
 
 def test_a_requested_schema_must_have_the_same_columns(db):
-    source = flights.arrow(db.snapshot(), fields=["number"])
+    source = flights.select().only("number").arrow(db.snapshot())
     assert pa.RecordBatchReader.from_stream(source, schema=pa.schema({"number": pa.int8()})).schema == source.schema
     with pytest.raises(InvalidArgument, match="the stream has the columns"):
         pa.RecordBatchReader.from_stream(source, schema=pa.schema({"other": pa.int64()}))
@@ -99,7 +99,7 @@ def test_a_requested_schema_must_have_the_same_columns(db):
 def test_threads_may_take_turns_and_drop_a_stream(server_url):
     with pytikv.TransactionClient.connect(server_url) as db:
         load(db, flights, made(450), split=3)
-        source = flights.arrow(db.snapshot())
+        source = flights.select().arrow(db.snapshot())
         wanted = pa.table(source)
 
         def in_new_thread(function):
@@ -126,7 +126,7 @@ def test_threads_may_take_turns_and_drop_a_stream(server_url):
 
 def test_a_stream_that_has_failed_does_not_look_complete(db):
     load(db, flights, made(3))
-    reader = pa.RecordBatchReader.from_stream(flights.arrow(db.snapshot(), where=lambda _: 1 / 0))
+    reader = pa.RecordBatchReader.from_stream(flights.select(lambda _: 1 / 0).allow_scan().arrow(db.snapshot()))
     for _ in range(2):
         with pytest.raises(pa.ArrowException, match="division by zero"):
             reader.read_all()
@@ -198,24 +198,24 @@ def test_a_part_takes_fields_and_a_function(driver):
 
 def test_a_stream_can_be_loaded_with_the_same_client(db):
     load(db, flights, made(100))
-    assert load(db, sharded, flights.arrow(db.snapshot())).rows == 100
-    assert list(sharded.query(db.snapshot())) == list(flights.query(db.snapshot()))
+    assert load(db, sharded, flights.select().arrow(db.snapshot())).rows == 100
+    assert sharded.select().all(db.snapshot()) == flights.select().all(db.snapshot())
 
 
 def test_only_a_snapshot_with_one_timestamp_is_accepted(driver):
     txn = driver.begin()
     with pytest.raises(WrongType, match=r"db.snapshot\(txn.start_ts\)"):
-        flights.arrow(txn)
+        flights.select().arrow(txn)
     driver.do(txn.rollback())
     for snapshot in (driver.db.snapshot(isolation="RC"), driver.db.snapshot(2**64 - 1)):
         with pytest.raises(InvalidArgument, match="one timestamp"):
-            flights.arrow(snapshot)
+            flights.select().arrow(snapshot)
 
 
 @pytest.mark.parametrize("driver", ["asyncio"], indirect=True)
 def test_an_asyncio_snapshot_says_how_to_read_it(driver):
     with pytest.raises(WrongType, match="read_all"):
-        pa.table(flights.arrow(driver.db.snapshot()))
+        pa.table(flights.select().arrow(driver.db.snapshot()))
 
 
 def test_bad_arguments_are_refused_at_once(db, monkeypatch):
@@ -233,7 +233,7 @@ def test_bad_arguments_are_refused_at_once(db, monkeypatch):
             flights.arrow(db.snapshot(), **query)
     monkeypatch.setitem(sys.modules, "pyarrow", None)
     with pytest.raises(ConfigError, match=r"pytikv\[arrow\]"):
-        flights.arrow(db.snapshot())
+        flights.select().arrow(db.snapshot())
 
 
 @pytest.mark.long
@@ -250,7 +250,7 @@ def test_a_list_within_fields_is_refused(db):
     (part,) = regions(db, flights)
     for read in (
         lambda fields: arrow_part(db, flights, part, fields=fields),
-        lambda fields: flights.query(db, fields=fields),
+        lambda fields: flights.select().only(*fields).iter(db),
         lambda fields: flights.get(db, ("AX", 0), fields=fields),
     ):
         with pytest.raises(RowError, match=r"has no field \['number'\]; it has carrier"):
@@ -279,7 +279,7 @@ def test_the_exit_stops_unfinished_streams_also_within_a_batch(monkeypatch):
 
 
 def test_a_stream_shows_its_columns(db):
-    assert repr(flights.arrow(db, fields=["number", "origin"])) == "<ArrowRows number: int64, origin: string>"
+    assert repr(flights.select().only("number", "origin").arrow(db)) == "<ArrowRows number: int64, origin: string>"
 
 
 def test_a_limit_counts_across_batches_and_leaves_none_empty(db):
@@ -287,4 +287,4 @@ def test_a_limit_counts_across_batches_and_leaves_none_empty(db):
         table = Table(codec, dataclasses.make_dataclass("Row", [("id", int)]), key="id", codec=codec)
         table.put_many(db, map(table.cls, range(40)))
         for limit, sizes in [(0, []), (1, [1]), (32, [32]), (33, [32, 1]), (41, [32, 8])]:
-            assert list(map(len, table.arrow(db, limit=limit).batches())) == sizes
+            assert list(map(len, table.select().limit(limit).arrow(db).batches())) == sizes

@@ -78,14 +78,14 @@ COLUMNS = [
 @pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"])
 def test_each_type_has_its_column(db, kind):
     for hint, value, name, held in COLUMNS:
-        found = table_with(db, hint, value, kind=kind).arrow(db.snapshot()).read_all()
+        found = table_with(db, hint, value, kind=kind).select().arrow(db.snapshot()).read_all()
         assert (str(found["value"].type), found["value"].to_pylist()) == (name, [value if held is SAME else held])
         assert found.schema.field("value").nullable == (value is None or hint in (pathlib.Path, tuple[int, str], Tree))
 
 
 @pytest.mark.parametrize("hint", [int | str | None, Any])
 def test_a_union_is_json_and_its_name_says_so(db, hint):
-    found = table_with(db, hint, 5, "5", None).arrow(db.snapshot(), fields=["value"]).read_all()
+    found = table_with(db, hint, 5, "5", None).select().only("value").arrow(db.snapshot()).read_all()
     assert found.to_pydict() == {"value:json": ["5", '"5"', None]}
 
 
@@ -98,7 +98,7 @@ def test_a_union_is_json_and_its_name_says_so(db, hint):
     ],
 )
 def test_constraints_of_the_class_choose_the_type(db, kind, hint, value, name):
-    column = table_with(db, hint, value, kind=kind).arrow(db.snapshot()).read_all()["value"]
+    column = table_with(db, hint, value, kind=kind).select().arrow(db.snapshot()).read_all()["value"]
     assert (str(column.type), column.to_pylist()) == (name, [value])
 
 
@@ -120,7 +120,7 @@ def test_constraints_of_the_class_choose_the_type(db, kind, hint, value, name):
 )
 def test_a_value_that_does_not_fit_names_row_and_field(db, tmp_path, hint, fitting, value, other):
     table = table_with(db, hint, fitting, value)
-    source = table.arrow(db.snapshot(), fields=["value"])
+    source = table.select().only("value").arrow(db.snapshot())
     with pytest.raises(RowError, match="in the row with the key 2, which does not fit") as caught:
         source.read_all()
     assert (caught.value.field, caught.value.key) == ("value", 2)
@@ -133,7 +133,7 @@ def test_a_value_that_does_not_fit_names_row_and_field(db, tmp_path, hint, fitti
     export(db, table, tmp_path / "a.parquet", types={"value": other})
     copy = Table(f"t{next(numbers)}", table.cls, key="id")
     assert load(db, copy, tmp_path / "a.parquet").errors == []
-    assert [row.value for row in copy.query(db.snapshot())] == [fitting, value]
+    assert [row.value for row in copy.select().iter(db.snapshot())] == [fitting, value]
 
 
 @dataclasses.dataclass
@@ -157,21 +157,24 @@ def test_one_type_serves_all_values_of_a_class(db, tmp_path):
     db.run(table.put, guest)
     for field in ("born", "visits"):
         with pytest.raises(RowError, match=r"types=\{'datetime': 'timestamp\[us\]'\}"):
-            table.arrow(db.snapshot(), fields=[field]).read_all()
+            table.select().only(field).arrow(db.snapshot()).read_all()
     types = {"datetime": "timestamp[us]", "Decimal": "decimal(20, 12)", "until": "timestamp[us, tz=UTC]"}
-    assert table.arrow(db.snapshot(), types=types).read_all().to_pylist() == [dataclasses.asdict(guest)]
+    assert table.select().arrow(db.snapshot(), types=types).read_all().to_pylist() == [dataclasses.asdict(guest)]
     export(db, table, tmp_path / "a.parquet", types=types)
     copy = Table("copy", Guest, key="id")
     load(db, copy, tmp_path / "a.parquet")
     assert copy.get(db.snapshot(), 1) == guest
     with pytest.raises(RowError, match=r"cannot have the Arrow type date32.* for datetime"):
-        table.arrow(db.snapshot(), types={"datetime": "date32"})
+        table.select().arrow(db.snapshot(), types={"datetime": "date32"})
 
 
 def test_pandas_does_not_round_integers_that_allow_none(db, tmp_path):
     table = table_with(db, int | None, 2**53 + 1, None)
     export(db, table, tmp_path / "a.parquet")
-    for frame in (pd.DataFrame.from_arrow(table.arrow(db.snapshot())), pd.read_parquet(tmp_path / "a.parquet")):
+    for frame in (
+        pd.DataFrame.from_arrow(table.select().arrow(db.snapshot())),
+        pd.read_parquet(tmp_path / "a.parquet"),
+    ):
         assert frame.to_dict("list") == {"id": [1, 2], "value": [2**53 + 1, None]}
 
 
@@ -204,7 +207,7 @@ def test_protobuf_messages(db, tmp_path):
     parts = [{"data": b"\xff"}, {"ratio": 0.5}]
     full = cls(id=2**64 - 1, kind=3, at={"seconds": 1, "nanos": 1000}, parts=parts, stock={1: "a"}, parent={"kind": 3})
     db.run(table.put_many, [cls(id=1), full])
-    found = table.arrow(db.snapshot()).read_all()
+    found = table.select().arrow(db.snapshot()).read_all()
     assert found.to_pydict() == {
         "id": [1, 2**64 - 1],
         "kind": [None, 3],
@@ -213,13 +216,13 @@ def test_protobuf_messages(db, tmp_path):
         "stock": [[], [(1, "a")]],
         "parent": [None, '{"kind":"LARGE"}'],
     }
-    assert table.arrow(db.snapshot(), fields=["at", "parts"]).read_all() == found.select(["at", "parts"])
+    assert table.select().only("at", "parts").arrow(db.snapshot()).read_all() == found.select(["at", "parts"])
     export(db, table, tmp_path / "a.parquet")
     assert load(db, copy, tmp_path / "a.parquet").errors == []
-    assert list(copy.query(db.snapshot())) == [cls(id=1), full]
+    assert copy.select().all(db.snapshot()) == [cls(id=1), full]
     db.run(table.put, cls(id=2, at={"nanos": 1}))
     with pytest.raises(RowError, match=r"(?s)field 'at'.*the key 2.*nanoseconds"):
-        table.arrow(db.snapshot()).read_all()
+        table.select().arrow(db.snapshot()).read_all()
 
 
 def columns_of(hint, types=None):

@@ -56,7 +56,7 @@ c = Table("shop", Shop, key="id", prefix=b"columns/").c
 
 
 def ids(table, db, condition):
-    return sorted(row["id"] for row in table.query(db, condition, scan=True, fields=["id"]))
+    return sorted(row["id"] for row in table.select(condition).allow_scan().only("id").iter(db))
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -89,7 +89,7 @@ def shops(db, new_prefix):
 
 
 def test_between_is_one_range_of_the_key(shops):
-    assert shops.explain(c.id.between(1, 2)) == "1 range of the key"
+    assert shops.select(c.id.between(1, 2)).explain() == "1 range of the key"
 
 
 @pytest.mark.parametrize(
@@ -116,9 +116,9 @@ def test_a_condition_finds_its_rows_also_after_pickling_and_from_its_repr(db, sh
 
 
 def test_a_cursor_belongs_to_one_nested_value(db, shops):
-    page = shops.page(db, c.address.city > "A", scan=True, limit=1)
+    page = shops.select(c.address.city > "A").allow_scan().limit(1).page(db)
     with pytest.raises(CursorError):
-        shops.page(db, c.address.initial > "A", scan=True, limit=1, cursor=page.cursor)
+        shops.select(c.address.initial > "A").allow_scan().limit(1).page(db, page.cursor)
 
 
 def test_an_index_on_a_field_is_not_searched_for_its_members(db, new_prefix):
@@ -140,7 +140,7 @@ def test_pydantic_models_and_protobuf_messages_have_nested_fields(db, new_prefix
     files.put_many(
         db, [message(name="a", options={"go_package": ""}), message(name="b", options={}), message(name="c")]
     )
-    assert [one.name for one in files.query(db, files.c.options.go_package == "", scan=True)] == ["a"]
+    assert [one.name for one in files.select(files.c.options.go_package == "").allow_scan().iter(db)] == ["a"]
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,6 @@ import copy
 import dataclasses
 import datetime
 import enum
-import functools
 import math
 import operator
 import re
@@ -14,8 +13,7 @@ from typing import Any
 import pytest
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model import Index, Not, QueryWarning, RowError, Table
-from pytikv.model.earlier_queries.keywords import keyword_condition
+from pytikv.model import Index, RowError, SchemaError, Table, columns
 from pytikv.model.queries.language.conditions import MAX_DEPTH, RowValues
 from pytikv.model.queries.language.values import equal_numbers, wider_bounds
 
@@ -33,11 +31,11 @@ class Thing:
     number: int | Decimal
     size: Size
     fit: Size | None
+    items: list[Any]
 
 
 things = Table("thing", Thing, key="id", index=[Index("tags", each="tags")], prefix=b"conditions/")
 c, types = things.c, things.queries.types
-keyword = functools.partial(keyword_condition, types)
 
 
 @pytest.mark.parametrize(
@@ -53,9 +51,11 @@ keyword = functools.partial(keyword_condition, types)
         (c.tags.contains("a"), [["b", "a"], [[], "a"]], [["b"], [[]], [], None]),
         ((c.id > 1) & (c.id <= 3), [2, 3], [1, 4]),
         (~~((c.id > 1) & (c.id < 5)) & (c.id != 3), [2, 4], [1, 3, 5]),
-        (keyword("any", (1, 2.5)), [1, 2], [0, 2.5, ["a"]]),
-        (keyword("any", (1, Decimal("NaN"))), [], [1]),
-        (keyword("any", (None, None)), [None, 1], []),
+        (c.any.between(1, 2.5), [1, 2], [0, 3, ["a"]]),
+        (c.items.contains_range(1, 2.5), [[1], [0, 2]], [[], [0, 2.5], ["a"], [None], None]),
+        (c.items.contains_range(1, Decimal("NaN")), [], [[1]]),
+        (c.tags.contains_range(None, "b"), [["a", "c"]], [["b"], [None]]),
+        (c.tags.contains_prefix("a"), [["b", "ab"]], [["ba"], [None], [], None]),
     ],
     ids=repr,
 )
@@ -90,18 +90,13 @@ def test_a_condition_prints_as_its_expression():
         "c.name.contains('a')",
         "c.tags.contains('a') | c.tags.contains('b')",
         "c.any == {'a', 'b'}",
+        "c.tags.contains_prefix('a')",
+        "c.tags.contains_range('a', None)",
     ]:
         assert repr(eval(text)) == text
-    assert repr(keyword("tags", ("a", "c"))) == "any((c.tags >= 'a') & (c.tags < 'c'))"
-    assert repr(keyword("tags", [])) == "any(c.tags.in_([]))"
     assert repr((c.id == 2) | (c.id == 1)) == "c.id.in_([1, 2])"
     both = (c.id > 1) & (c.id < 5)
     assert repr(both & both) == repr(both)
-
-
-def test_a_cursor_takes_a_keyword_and_its_expression_for_the_same():
-    assert (c.id == 1).identity() == keyword("id", 1).identity()
-    assert c.id.in_([2, 1]).identity() == keyword("id", [1, 2]).identity()
 
 
 def test_conditions_that_are_the_same_for_all_rows_are_recognized():
@@ -109,12 +104,6 @@ def test_conditions_that_are_the_same_for_all_rows_are_recognized():
     pairs = [(never, always), (never, depends), (always, depends), (always, ~never), (never, ~always)]
     assert [(one & other).constant() for one, other in pairs] == [False, False, None, True, False]
     assert [(one | other).constant() for one, other in pairs] == [True, None, True, True, False]
-
-
-def test_not_can_be_nested_exactly_to_the_limit():
-    deepest = functools.reduce(lambda inner, _: Not(inner), range(MAX_DEPTH), 1)
-    with pytest.raises(InvalidArgument, match="nested at most"):
-        Not(deepest)
 
 
 def test_each_change_of_the_operator_is_one_level():
@@ -141,36 +130,23 @@ def test_wrong_operands_and_options_are_named():
         (lambda: c.id.in_(1), WrongType, "takes a list of values"),
         (lambda: c.name.startswith(b"a"), RowError, "contains str, so it cannot be b'a'"),
         (lambda: c.data.startswith("a"), RowError, "contains bytes, so it cannot be 'a'"),
-        (lambda: keyword("any", (1, "a")), RowError, "bounds of different types"),
-        (lambda: things.explain(index=1), WrongType, "the name of an index, not int"),
-        (lambda: things.explain(limit=True), WrongType, "an int or None, not bool"),
-        (lambda: things.explain(fields=1), WrongType, "a list of names"),
-        (lambda: things.explain(order_by="tags"), RowError, "is indexed by its elements"),
+        (lambda: c.items.contains_range(1, "a"), RowError, "bounds of different types"),
+        (lambda: c.tags.contains_range(None, None), RowError, "needs a bound"),
+        (lambda: c.tags.contains_range(1, None), RowError, "cannot be 1"),
+        (lambda: c.name.contains_prefix("a"), RowError, "not declared as a collection.*use startswith"),
+        (
+            lambda: Table("rule", Thing, key="id", checks={"a": columns(Thing).tags.contains_prefix("a")}),
+            SchemaError,
+            "cannot be stored",
+        ),
+        (lambda: things.select().using(1).explain(), WrongType, "the name of an index, not int"),
+        (lambda: things.select().limit(True).explain(), WrongType, "an int.*not bool"),
+        (lambda: things.select().only(1).explain(), RowError, "has no field"),
+        (lambda: things.select().order_by("tags").explain(), RowError, "is indexed by its elements"),
         (lambda: things.delete(None, 1), WrongType, "a transaction or a snapshot, not NoneType"),
     ]:
         with pytest.raises(error, match=text):
             mistake()
-
-
-@pytest.mark.parametrize(
-    ("keywords", "text"),
-    [
-        ({"tags": None}, "stands for the field itself"),
-        ({"tags": Not(Not(["a", None]))}, "stands for the field itself"),
-        ({"size": Not((Size.S, Size.L))}, "a range and not two values"),
-        ({"fit": (Size.S, None)}, "a range and not two values"),
-    ],
-)
-def test_an_unclear_keyword_warns_at_the_call_and_changes_no_rows(db, keywords, text):
-    with pytest.warns(QueryWarning, match=text) as caught:
-        things.explain(scan=True, **keywords)
-    assert [one.filename for one in caught] == [__file__]
-    with pytest.raises(RowError, match="does not guess"):
-        things.delete_where(db, scan=True, **keywords)
-
-
-def test_similar_keywords_are_clear():
-    things.explain(scan=True, tags=["a"], size=(Size.S, None), fit=(None, None), name=("a", None), any=[], id=[])
 
 
 def test_a_number_is_searched_in_each_class_that_can_equal_it():
@@ -194,14 +170,13 @@ def test_bounds_are_rounded_outward_for_ints():
 
 def test_a_condition_can_be_shared_because_nothing_changes_it():
     leaves = [c.id == 1, c.id > 1, c.name.startswith("a"), c.name.contains("a"), c.tags.contains("a")]
-    others = [c.id != 1, (leaves[0] & leaves[1]).resolved(), keyword("id", 1), keyword("any", 1)]
+    others = [c.id != 1, (leaves[0] & leaves[1]).resolved()]
     for condition in leaves + others:
         with pytest.raises(dataclasses.FrozenInstanceError):
             setattr(condition, dataclasses.fields(condition)[-1].name, None)
         # A chain may have thousands of terms, so they are small and are told apart without a comparison.
         assert not hasattr(condition, "__dict__")
         assert copy.copy(condition) != condition
-    assert list(map(repr, others[2:])) == ["c.id == 1", "c.any == 1"]
 
 
 def test_only_alternatives_of_one_form_on_one_field_become_a_list():
@@ -209,15 +184,9 @@ def test_only_alternatives_of_one_form_on_one_field_become_a_list():
         assert repr(eval(text)) == text
 
 
-def test_a_keyword_warns_only_where_an_element_fits_and_the_whole_value_does_not():
-    for given, value, matches in [("a", "ab", False), (97, b"a", False), (1, [2], False), ([1, [1]], [1], True)]:
-        assert keyword("any", given).matches({"any": value}.get) is matches
-    with pytest.warns(QueryWarning, match="compares the whole value"):
-        assert keyword("any", Not(1)).matches({"any": [1]}.get)
-
-
 def test_a_cursor_takes_equal_times_and_lists_in_any_order_for_the_same():
     here, there = map(datetime.datetime.fromisoformat, ["2026-01-01T12:00Z", "2026-01-01T13:00+01:00"])
-    for one, other in [(here, there), ((here, None), (there, None)), (Not([here, 1]), Not([1, there]))]:
-        assert keyword("any", one).identity() == keyword("any", other).identity()
-    assert keyword("id", 1).identity() != keyword("id", Not(1)).identity()
+    assert (c.any == here).identity() == (c.any == there).identity()
+    assert (c.any >= here).identity() == (c.any >= there).identity()
+    assert (~c.any.in_([here, 1])).identity() == (~c.any.in_([1, there])).identity()
+    assert (c.id == 1).identity() != (c.id != 1).identity()

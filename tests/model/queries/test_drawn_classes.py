@@ -96,16 +96,18 @@ class Scene:
             fields = ["id", self.rng.choice(list(self.drawn.values))]
             for table in self.tables:
                 condition = make(table.c)
-                assert sorted(table.query(txn, condition, scan=True), key=lambda row: row.id) == wanted, condition
-                assert table.count(txn, condition, scan=True) == len(wanted), condition
-                dicts = sorted(table.query(txn, condition, scan=True, fields=fields), key=lambda row: row["id"])
+                assert sorted(table.select(condition).allow_scan().iter(txn), key=lambda row: row.id) == wanted, (
+                    condition
+                )
+                assert table.select(condition).allow_scan().count(txn) == len(wanted), condition
+                dicts = sorted(table.select(condition).allow_scan().only(*fields).iter(txn), key=lambda row: row["id"])
                 assert dicts == [{field: value_of(record, field) for field in fields} for record in wanted], condition
-        assert list(self.indexed.query(txn, index="partial")) == list(filter(is_even, records))
-        assert self.indexed.count(txn, index="partial") == sum(map(is_even, records))
+        assert self.indexed.select().using("partial").all(txn) == list(filter(is_even, records))
+        assert self.indexed.select().using("partial").count(txn) == sum(map(is_even, records))
         for name in set(self.drawn.lists):
             empty = [record.id for record in records if value_of(record, name) is None]
             for table in self.tables:
-                assert [record.id for record in table.query(txn, scan=True, **{name: None})] == empty
+                assert [record.id for record in table.select(**{name: None}).allow_scan().iter(txn)] == empty
 
     def select(self, records):
         """Return a function that makes a query of a table, its rows, and an order."""
@@ -149,7 +151,7 @@ class Scene:
         records = self.records(self.db)
         make, test = self.condition(records, self.rng.choice(self.drawn.indexable + self.drawn.lists))
         for table in self.tables:
-            table.delete_where(self.db, make(table.c), scan=True, batch=3)
+            table.select(make(table.c)).allow_scan().delete_in_steps(self.db, batch=3)
         assert self.records(self.db) == [record for record in records if not test(record)]
 
     def play(self, is_pessimistic):

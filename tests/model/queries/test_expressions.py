@@ -7,14 +7,13 @@ import enum
 import pickle
 import re
 import typing
-import warnings
 
 import pydantic
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, timestamp_pb2
 
 from pytikv.errors import WrongType
-from pytikv.model import CursorError, Desc, Index, Not, Prefix, QueryWarning, RowError, Table
+from pytikv.model import CursorError, Desc, Index, RowError, Table
 
 
 class Status(enum.Enum):
@@ -82,23 +81,23 @@ def ids(rows):
     ids=repr,
 )
 def test_conditions_on_one_field_become_ranges(filled, conditions, found, plan):
-    assert users.explain(*conditions).startswith(plan)
-    assert ids(users.query(filled, *conditions)) == found
-    assert ids(users.query(filled, *pickle.loads(pickle.dumps(conditions)))) == found
+    assert users.select(*conditions).explain().startswith(plan)
+    assert ids(users.select(*conditions).iter(filled)) == found
+    assert ids(users.select(*pickle.loads(pickle.dumps(conditions))).iter(filled)) == found
 
 
 def test_every_method_takes_a_client_of_either_kind(driver):
     db, call = driver.db, driver.do
     call(users.put_many(db, USERS))
-    assert ids(driver.rows(users.query(db, c.age >= 18, city="Oslo"))) == [3]
-    assert call(users.first(db, c.age >= 18, order_by=Desc(c.age))) == USERS[2]
-    assert call(users.count(db, where=c.age >= 18)) == 2
-    assert call(users.page(db, c.age >= 18, limit=5, cursor="")) == (USERS[1:3], None)
-    assert call(users.explain(db, c.age >= 18)).rows_returned == 2
+    assert ids(driver.rows(users.select(c.age >= 18, city="Oslo").iter(db))) == [3]
+    assert call(users.select(c.age >= 18).order_by(Desc(c.age)).first(db)) == USERS[2]
+    assert call(users.select(c.age >= 18).allow_scan().count(db)) == 2
+    assert call(users.select(c.age >= 18).order_by("age").limit(5).page(db, "")) == (USERS[1:3], None)
+    assert call(users.select(c.age >= 18).explain(db)).rows_returned == 2
     assert call(users.by(db, id=1)) == USERS[0]
-    assert call(users.arrow(db, c.age >= 18, fields=["id"]).read_all()).to_pydict() == {"id": [2, 3]}
-    assert call(users.update_where(db, {"city": "Roma"}, c.city.startswith("Rom"))).changed == 2
-    assert call(users.delete_where(db, c.city == "Roma")).changed == 2
+    assert call(users.select(c.age >= 18).only("id").arrow(db).read_all()).to_pydict() == {"id": [2, 3]}
+    assert call(users.select(c.city.startswith("Rom")).backfill(db, lambda _: {"city": "Roma"})).changed == 2
+    assert call(users.select(c.city == "Roma").delete_in_steps(db)).changed == 2
 
 
 others = Table("other", User, key="id", prefix=b"expressions/")
@@ -127,10 +126,14 @@ others = Table("other", User, key="id", prefix=b"expressions/")
         (lambda: c.status == "payed", RowError, "the values are 'cancelled', 'paid', 'refunded'"),
         (lambda: c.size.in_(["xl"]), RowError, "the values are 's', 'm', 'l'"),
         (lambda: c.seen > datetime.datetime(2026, 1, 1), RowError, "has no time zone: add one"),
-        (lambda: users.count(None, c.age is None), WrongType, "but this is False"),
-        (lambda: users.explain(others.c.id == 1), RowError, "condition on field 'id' of table 'other'"),
-        (lambda: users.explain((c.age == 1) | (c.city == "a")), RowError, "pass scan=True"),
-        (lambda: users.explain(order_by="price"), RowError, "declare Index('price'). To sort a small result in"),
+        (lambda: users.select(c.age is None), WrongType, "but this is False"),
+        (lambda: users.select(others.c.id == 1).explain(), RowError, "condition on field 'id' of table 'other'"),
+        (lambda: users.select((c.age == 1) | (c.size == "s")).explain(), RowError, "call allow_scan()"),
+        (
+            lambda: users.select().order_by("price").explain(),
+            RowError,
+            "declare Index('price'). To sort the matching rows in",
+        ),
     ],
 )
 def test_mistakes_are_refused_at_once(make, error, text):
@@ -140,23 +143,23 @@ def test_mistakes_are_refused_at_once(make, error, text):
 
 def test_an_error_names_the_partial_index_that_would_serve():
     table = Table("partial", User, key="id", index=[Index("city", where=lambda user: user.age, name="adults")])
-    for query in ({"city": "Oslo"}, {"order_by": "city"}):
-        with pytest.raises(RowError, match="pass index='adults'"):
-            table.explain(**query)
+    for query in (table.select(city="Oslo"), table.select().order_by("city")):
+        with pytest.raises(RowError, match=re.escape("call using('adults')")):
+            query.explain()
 
 
 def test_too_many_values_for_an_index_become_a_filter_if_the_query_allows_that(filled):
     many = c.age.in_(range(18, 5000))
-    assert ids(users.query(filled, many, c.city == "Rome")) == [2]
-    assert ids(users.query(filled, many, scan=True)) == [2, 3]
-    assert users.explain(many).startswith("4982 ranges")
+    assert ids(users.select(many, c.city == "Rome").iter(filled)) == [2]
+    assert ids(users.select(many).allow_scan().iter(filled)) == [2, 3]
+    assert users.select(many).explain().startswith("4982 ranges")
 
 
 @pytest.mark.parametrize(("shards", "count"), [(0, 1025), (32, 129)])
 def test_many_values_in_an_order_are_merged_only_if_they_cannot_be_a_filter(shards, count):
     def explain(index):
         table = Table(f"feed{shards}", User, key="id", index=index, shards=shards)
-        return table.explain(table.c.age.in_(range(count)), order_by=Desc("seen"), scan=True)
+        return table.select(table.c.age.in_(range(count))).order_by(Desc("seen")).allow_scan().explain()
 
     assert "index 'age_seen', merged" in explain([("age", "seen")])
     assert "index 'seen'" in str(explain([("age", "seen"), "seen"]))
@@ -182,15 +185,15 @@ def test_a_comparison_that_python_refuses_raises_for_a_property_without_a_type(d
     for number, value in enumerate(UNLIKE):
         if value is not bound:
             with pytest.raises(RowError, match="not comparable"):
-                table.count(db, ~(table.c.value >= bound), id=number)
-    assert table.count(db, table.c.value >= 0, id=[0, 1]) == 1
+                table.select(~(table.c.value >= bound), id=number).count(db)
+    assert table.select(table.c.value >= 0, table.c.id.in_([0, 1])).count(db) == 1
 
 
-def test_a_range_of_an_index_on_a_property_without_a_type_gives_a_warning():
+def test_a_range_of_an_index_on_a_property_without_a_type_is_refused():
     table = Table("untyped", Untyped, key="id", index=["value"], prefix=b"indexed/")
-    table.explain(table.c.value == 1)
-    with pytest.warns(QueryWarning, match="'value' of table 'untyped' is a property without a return type"):
-        table.explain(table.c.value >= User.seen)
+    table.select(table.c.value == 1).explain()
+    with pytest.raises(RowError, match="'value' of table 'untyped' is a property without a return type"):
+        table.select(table.c.value >= User.seen).explain()
 
 
 def test_a_message_field_cannot_be_compared_with_a_time(db):
@@ -205,18 +208,18 @@ def test_a_message_field_cannot_be_compared_with_a_time(db):
     table = Table("visit", visit, key="id")
     table.put(db, visit(id=1, at={"seconds": 2_000_000_000}))
     with pytest.raises(RowError, match="not comparable"):
-        table.delete_where(db, ~(table.c.at >= User.seen), scan=True)
-    assert table.count(db) == 1
+        table.select(~(table.c.at >= User.seen)).allow_scan().delete_in_steps(db)
+    assert table.select().count(db) == 1
 
 
 def test_a_cursor_belongs_to_its_expression(filled):
     either = (c.age == 17) | (c.city != "Oslo")
-    cursor = users.page(filled, either, scan=True, limit=1).cursor
-    assert ids(users.page(filled, either, scan=True, limit=5, cursor=cursor).rows) == [2, 4]
+    cursor = users.select(either).allow_scan().limit(1).page(filled).cursor
+    assert ids(users.select(either).allow_scan().limit(5).page(filled, cursor).rows) == [2, 4]
     with pytest.raises(CursorError, match="another query"):
-        users.page(filled, (c.age == 18) | (c.city != "Oslo"), scan=True, limit=1, cursor=cursor)
-    cursor = users.page(filled, city="Oslo", size="m", limit=1).cursor
-    assert ids(users.page(filled, c.city == "Oslo", c.size == "m", limit=1, cursor=cursor).rows) == [3]
+        users.select((c.age == 18) | (c.city != "Oslo")).allow_scan().limit(1).page(filled, cursor)
+    cursor = users.select(city="Oslo", size="m").limit(1).page(filled).cursor
+    assert ids(users.select(c.city == "Oslo", c.size == "m").limit(1).page(filled, cursor).rows) == [3]
 
 
 # --- keywords ---
@@ -237,57 +240,31 @@ class Item:
 items = Table("item", Item, key="id", prefix=b"expressions/")
 
 
-@pytest.mark.parametrize("keyword", [{"limit": 2}, {"limit": None}, {"scan": False}, {"reverse": False}], ids=str)
-def test_a_keyword_that_is_also_a_field_stays_an_option_and_warns(db, keyword):
+def test_a_keyword_with_the_name_of_an_option_is_a_condition(db):
     items.put_many(db, [Item(at, limit=at) for at in range(3)])
-    ((name, value),) = keyword.items()
-    for read in (items.query, items.count, items.explain, items.arrow):
-        with pytest.warns(QueryWarning, match=f"write c.{name} == {value}") as caught:
-            read(db, **keyword)
-        assert [one.filename for one in caught] == [__file__]
-    with warnings.catch_warnings(action="ignore"):
-        assert items.count(db, **keyword) == (keyword.get("limit") or 3)
-
-
-def test_clear_keywords_do_not_warn(db):
-    items.put_many(db, [Item(at, limit=at) for at in range(3)])
-    assert items.count(db, items.c.limit >= 1, items.c.id >= 0, limit=1) == 1
-    assert items.count(db, id=1, batch=2, index=None) == 1
-    assert items.first(db, id=(0, 9), limit=2).id == 2
-    assert items.first(db, order_by=Desc(items.c.id)).id == 2
-    assert len(items.page(db, limit=2).rows) == 2
-    assert users.count(db, status=(Status.REFUNDED, None)) == 0
-
-
-def test_a_pair_on_an_enum_stays_a_range_and_warns(filled):
-    for pair in ({"status": ("cancelled", Status.REFUNDED)}, {"size": Not(("s", "t"))}):
-        with pytest.warns(QueryWarning, match=r"a range and not two values: write c\.\w+\.in_"):
-            assert users.count(filled, scan=True, **pair) == (3 if "status" in pair else 4)
+    assert items.select(items.c.limit >= 1, items.c.id >= 0).limit(1).count(db) == 1
+    assert items.select(id=1, batch=2, scan=True, reverse=False, index=0, cursor="", order_by="id").count(db) == 1
+    assert items.select(items.c.id >= 0, limit=2).first(db).id == 2
 
 
 @pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize(
-    ("table", "conditions", "keywords", "text"),
+    ("query_of", "text"),
     [
-        (items, [], {"id": 1, "batch": 2}, "write c.batch == 2"),
-        (items, [items.c.id == 1], {"batch": 256}, "write c.batch == 256"),
-        (items, [], {"id": 1, "order_by": "id"}, "write c.order_by == 'id'"),
-        (users, [], {"status": (Status.CANCELLED, Status.REFUNDED)}, "write c.status.in_"),
-        (users, [], {"size": ("l", "s"), "scan": True}, "write c.size.in_"),
-        (users, [], {}, "needs conditions"),
-        (users, [], {"where": {}}, "needs conditions"),
-        (users, [], {"where": None, "scan": True, "reverse": True, "index": "age", "batch": 5}, "needs conditions"),
-        (users, [], {"age": (None, None)}, "needs conditions"),
-        (users, [~c.age.in_([])], {"city": Not([])}, "needs conditions"),
+        (lambda: users.select(status=(Status.CANCELLED, Status.REFUNDED)), "write c.status.in_"),
+        (lambda: users.select(size=("l", "s")).allow_scan(), "write c.size.in_"),
+        (users.select, "needs a condition"),
+        (lambda: users.select().using("age").reverse(), "needs a condition"),
+        (lambda: users.select(~c.age.in_([]), ~c.city.in_([])), "needs a condition"),
     ],
 )
-def test_calls_that_change_rows_do_not_guess(filled, table, conditions, keywords, text):
+def test_calls_that_change_rows_do_not_guess(filled, query_of, text):
     items.put(filled, Item(1))
     with pytest.raises(RowError, match=re.escape(text)):
-        table.delete_where(filled, *conditions, **keywords)
+        query_of().delete_in_steps(filled)
     with pytest.raises(RowError, match=re.escape(text)):
-        table.update_where(filled, {"index": 1} if table is items else {"age": 1}, *conditions, **keywords)
-    assert (list(users.query(filled)), list(items.query(filled))) == (USERS, [Item(1)])
+        query_of().update(filled, age=1)
+    assert (users.select().all(filled), items.select().all(filled)) == (USERS, [Item(1)])
 
 
 # --- what an index or a shortcut must not change ---
@@ -298,38 +275,46 @@ def test_enum_values_in_place_of_members(db):
     table = Table("values", model, key="id")
     table.put_many(db, [model(id=1, status=Status.PAID), model(id=2, status=Status.REFUNDED)])
     for paid in (Status.PAID, "paid"):
-        assert ids(table.query(db, status=paid, scan=True)) == [1]
-        assert table.count(db, table.c.status != paid, scan=True) == 1
+        assert ids(table.select(status=paid).allow_scan().iter(db)) == [1]
+        assert table.select(table.c.status != paid).allow_scan().count(db) == 1
 
 
 def test_ints_in_a_tuple_of_floats_and_large_ints(db):
     row = dataclasses.make_dataclass("Row", [("id", int), ("at", tuple[float, float]), ("big", int | float)])
     table = Table("numbers", row, key="id", index=["at", "big"])
     table.put_many(db, [row(1, (1.0, 2.0), 2**53), row(2, (1.0, 3.0), 2**53 + 1)])
-    assert ids(table.query(db, table.c.at == (1, 2))) == [1]
-    assert list(table.query(db, table.c.big == 2**53 + 1, fields=["big"])) == [{"big": 2**53 + 1}]
-    assert ids(table.query(db, table.c.big > 2**53)) == [2]
+    assert ids(table.select(table.c.at == (1, 2)).iter(db)) == [1]
+    assert table.select(table.c.big == 2**53 + 1).only("big").all(db) == [{"big": 2**53 + 1}]
+    assert ids(table.select(table.c.big > 2**53).iter(db)) == [2]
 
 
 def test_with_text_keys_an_index_hides_no_row_that_has_none(db):
     visit = dataclasses.make_dataclass("Visit", [("id", str), ("city", str), ("note", str | None)])
     table = Table("visit", visit, key="id", index=[("city", "note")], keys="text")
     table.put_many(db, [visit("a", "Rome", None), visit("b", "Rome", "x")])
-    assert ids(table.query(db, city="Rome")) == ["a", "b"]
-    assert ids(table.query(db, city="Rome", note=None)) == ["a"]
-    assert table.explain(city="Rome", note=Prefix("")).index_name == "city_note"
-    assert ids(table.query(db, city="Rome", index="city_note")) == ["b"]
+    assert ids(table.select(city="Rome").allow_scan().iter(db)) == ["a", "b"]
+    assert ids(table.select(city="Rome", note=None).allow_scan().iter(db)) == ["a"]
+    assert table.select(table.c.note.startswith(""), city="Rome").explain().index_name == "city_note"
+    assert ids(table.select(city="Rome").using("city_note").iter(db)) == ["b"]
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("wanted", [{"year": [1, 2, 3]}, {"year": (1, 4)}, {"tags": ["a", "b"]}], ids=str)
+@pytest.mark.parametrize(
+    "wanted",
+    [
+        lambda t: t.select(t.c.year.in_([1, 2, 3])),
+        lambda t: t.select(t.c.year >= 1, t.c.year < 4),
+        lambda t: t.select(t.c.tags.contains("a") | t.c.tags.contains("b")),
+    ],
+    ids=["list", "range", "elements"],
+)
 def test_a_loop_that_updates_its_rows_gets_each_once(db, wanted):
     pupil = dataclasses.make_dataclass("Pupil", [("id", int), ("year", int), ("tags", list[str])])
     table = Table("pupil", pupil, key="id", index=["year", Index("tags", each="tags")])
     table.put_many(db, [pupil(at, at % 3 + 1, ["a", "b"]) for at in range(1, 100)])
     with db.begin() as txn:
         table.put(txn, pupil(0, 3, ["b"]))
-        met = [table.update(txn, one.id, year=one.year + 1, tags=["b"]) for one in table.query(txn, **wanted)]
+        met = [table.update(txn, one.id, year=one.year + 1, tags=["b"]) for one in wanted(table).iter(txn)]
     assert ids(met) == list(range(100))
 
 
@@ -342,8 +327,8 @@ def with_and_without_index(db, hint, values, **options):
 
 
 def found(db, table, condition):
-    rows = ids(table.query(db, condition, scan=True))
-    assert list(table.query(db, condition, scan=True, fields=["id"])) == [{"id": id} for id in rows]
+    rows = ids(table.select(condition).allow_scan().iter(db))
+    assert table.select(condition).allow_scan().only("id").all(db) == [{"id": id} for id in rows]
     return sorted(rows)
 
 
@@ -380,7 +365,7 @@ def test_any_number_of_single_keys_can_be_merged_into_an_order(db):
     table = Table("merged", User, key=("city", "id"))
     table.put_many(db, [User(2, 20, "7"), User(1, 20, "2999")])
     cities = table.c.city.in_(map(str, range(3000)))
-    assert [row.id for row in table.query(db, cities, table.c.id.in_([1, 2]), order_by="id")] == [1, 2]
+    assert [row.id for row in table.select(cities, table.c.id.in_([1, 2])).order_by("id").iter(db)] == [1, 2]
 
 
 def test_a_condition_of_any_form_equals_only_itself():

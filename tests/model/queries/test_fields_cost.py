@@ -62,8 +62,8 @@ def test_one_step_per_value_and_entries_by_the_page(new_place, monkeypatch: pyte
         monkeypatch.setattr(bodies._MapBody, "_fields_one_by_one", refuse)
         expected = [{"name": f"n{number}", "city": "Rome", "age": 7} for number in range(5)]
         with db.begin() as txn:
-            assert list(people.query(txn, city="Rome", fields=FIELDS)) == expected
-            assert [one.number for one in people.query(txn, city="Rome")] == list(range(5))
+            assert people.select(city="Rome").only(*FIELDS).all(txn) == expected
+            assert [one.number for one in people.select(city="Rome").iter(txn)] == list(range(5))
             assert not decoded
             assert people.get(txn, 3, fields=FIELDS) == expected[3]
 
@@ -98,7 +98,7 @@ def test_fields_of_a_model_are_decoded_by_the_page(monkeypatch, db, new_prefix, 
     stays = [Stay(No=at, day=datetime.date(2030, 1, 2), token=b"\xff", scores={at: 1}, note=None) for at in range(3)]
     db.run(table.put_many, stays)
     monkeypatch.setattr(bodies._MapBody, "_fields_one_by_one", refuse)
-    assert repr(list(table.query(db.snapshot(), fields=list(Stay.model_fields)))) == repr(list(map(dict, stays)))
+    assert repr(table.select().only(*list(Stay.model_fields)).all(db.snapshot())) == repr(list(map(dict, stays)))
 
 
 def test_a_page_of_models_has_defaults_and_names_a_bad_row(db, new_prefix):
@@ -106,6 +106,6 @@ def test_a_page_of_models_has_defaults_and_names_a_bad_row(db, new_prefix):
     db.run(Table("stay", Narrow, key="number", prefix=prefix).put, Narrow(1, "Ada", "London"))
     model = pydantic.create_model("Later", number=int, name=int, city=str, note=(str, "none"))
     table = Table("stay", model, key="number", prefix=prefix)
-    assert list(table.query(db.snapshot(), fields=["city", "note"])) == [{"city": "London", "note": "none"}]
+    assert table.select().only("city", "note").all(db.snapshot()) == [{"city": "London", "note": "none"}]
     with pytest.raises(RowError, match=r"field 'name' .* stored row: Input should be .* the key 1"):
-        list(table.query(db.snapshot(), fields=["city", "name"]))
+        table.select().only("city", "name").all(db.snapshot())

@@ -9,9 +9,8 @@ import pytest
 
 from pytikv.errors import InvalidArgument
 from pytikv.model import Desc, Index, Table
-from pytikv.model.queries.planning.planner import Planner
 from pytikv.model.queries.running import ranges
-from tests.support.table_parts import layout_of
+from tests.model.select.chains import all_pages
 
 
 @dataclasses.dataclass
@@ -44,32 +43,31 @@ def by_key(item):
     return item.shop, item.id
 
 
-def drawn_queries(c, rng):
-    """Return a query of each form: its conditions and options, the test for its rows, and their sort key."""
+def drawn_queries(items, rng):
+    """Return a query of each form in both directions, with the test for its rows and their sort key."""
     ids, codes = rng.sample(range(60), rng.randint(0, 30)), rng.sample(range(100, 240), 40)
-    kinds = rng.sample(range(8), 4)
-    keys = (c.shop.in_([1, 2, 3]), c.id.in_(ids))
-    return [
-        (keys, {}, lambda item: item.id in ids, by_key),
-        (keys, {"order_by": "id"}, lambda item: item.id in ids, lambda item: (item.id, item.shop)),
-        ((c.code.in_(codes),), {}, lambda item: item.code in codes, lambda item: item.code),
+    kinds, c = rng.sample(range(8), 4), items.c
+    by_keys, by_kinds = items.select(c.shop.in_([1, 2, 3]), c.id.in_(ids)), items.select(c.kind.in_(kinds))
+    in_stored_order = [
+        (by_keys, lambda item: item.id in ids, by_key),
+        (items.select(c.code.in_(codes)).using("code"), lambda item: item.code in codes, lambda item: item.code),
         (
-            (c.code.in_([None, *codes]),),
-            {},
+            items.select(c.code.in_([None, *codes])).using("code"),
             lambda item: item.code in [None, *codes],
             lambda item: (item.code or 0, by_key(item)),
         ),
-        ((c.kind.in_(kinds),), {}, lambda item: item.kind in kinds, lambda item: (item.kind, by_key(item))),
-        ((c.kind.in_(kinds),), {"order_by": ("shop", "id")}, lambda item: item.kind in kinds, by_key),
+        (by_kinds.using("kind"), lambda item: item.kind in kinds, lambda item: (item.kind, by_key(item))),
+        (by_kinds, lambda item: item.kind in kinds, by_key),
     ]
-
-
-def all_pages(table, reader, conditions, options, limit):
-    rows, cursor = table.page(reader, *conditions, limit=limit, **options)
-    while cursor:
-        more, cursor = table.page(reader, *conditions, limit=limit, cursor=cursor, **options)
-        rows += more
-    return rows
+    return [
+        *((query.limit(999), query.reverse(), *rest) for query, *rest in in_stored_order),
+        (
+            by_keys.order_by("id"),
+            by_keys.order_by(Desc("id"), Desc("shop")).allow_sort(),
+            lambda item: item.id in ids,
+            lambda item: (item.id, item.shop),
+        ),
+    ]
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -84,16 +82,16 @@ def test_every_way_to_read_gives_the_same_rows(db, items, monkeypatch, is_small)
     items.insert(txn, added)
     items.delete(txn, (1, 3))
     in_txn = [added, *(item for item in ITEMS if by_key(item) != (1, 3))]
-    for conditions, options, is_wanted, order in drawn_queries(items.c, rng):
+    for forward, backward, is_wanted, order in drawn_queries(items, rng):
         reader, stored = rng.choice([(db, ITEMS), (txn, in_txn)])
-        options["reverse"] = rng.random() < 0.5
-        wanted = sorted(filter(is_wanted, stored), key=order, reverse=options["reverse"])
+        query = rng.choice([forward, backward])
+        wanted = sorted(filter(is_wanted, stored), key=order, reverse=query is backward)
         limit = rng.randint(3, 20)
-        assert list(items.query(reader, *conditions, **options)) == wanted
-        assert list(items.query(reader, *conditions, limit=limit, **options)) == wanted[:limit]
-        assert list(items.query(reader, *conditions, fields=["note"], **options)) == [{"note": i.note} for i in wanted]
-        assert items.count(reader, *conditions, **options) == len(wanted)
-        assert all_pages(items, reader, conditions, options, limit) == wanted
+        assert list(query.iter(reader)) == wanted
+        assert query.limit(limit).all(reader) == wanted[:limit]
+        assert query.values("note").all(reader) == [item.note for item in wanted]
+        assert query.count(reader) == len(wanted)
+        assert all_pages(query.limit(limit), reader) == wanted
     txn.rollback()
 
 
@@ -102,7 +100,7 @@ def test_a_loop_over_keys_does_not_see_its_own_writes(db, items, monkeypatch):
     txn = db.begin()
     items.update(txn, (1, 4), note="before")
     seen = []
-    for item in items.query(txn, shop=1, id=[1, 2, 3, 4, 50]):
+    for item in items.select(items.c.id.in_([1, 2, 3, 4, 50]), shop=1).iter(txn):
         seen.append((item.id, item.note))
         items.put_many(txn, [Item(1, id, None, 0, "during") for id in (3, 4, 50)])
         items.delete(txn, (1, 2))
@@ -113,42 +111,38 @@ def test_a_loop_over_keys_does_not_see_its_own_writes(db, items, monkeypatch):
 @pytest.mark.long(after=1, on_tikv=True)
 def test_a_list_on_the_key_or_a_unique_index_may_have_any_length(db, items):
     c = items.c
-    found = items.explain(db, c.shop == 2, c.id.in_(range(30, 1100)))
+    found = items.select(c.shop == 2, c.id.in_(range(30, 1100))).explain(db)
     assert (found.rows_read, found.rows_returned) == (10, 10)
-    assert items.count(db, c.code.in_([None, *range(200, 1300)])) == 40 + 6
-    first = items.first(db, c.shop.in_([1, 2]), c.id.in_(range(1100)), order_by=Desc("id"))
+    assert items.select(c.code.in_([None, *range(200, 1300)])).count(db) == 40 + 6
+    first = items.select(c.shop.in_([1, 2]), c.id.in_(range(1100))).order_by(Desc("id")).first(db)
     assert by_key(first) == (2, 39)
 
 
 def test_rows_of_a_long_list_are_changed_in_steps(db, new_prefix):
     table = new_table(db, new_prefix(), shards=2)
     wanted = (table.c.shop == 1, table.c.id.in_(range(0, 2200, 2)))
-    assert table.update_where(db, {"note": "even"}, *wanted, batch=7).changed == 20
-    assert table.count(db, note="even", scan=True) == 20
-    assert table.delete_where(db, *wanted, batch=7).changed == 20
-    assert table.count(db) == 60
+    assert table.select(*wanted).backfill(db, lambda _: {"note": "even"}, batch=7).changed == 20
+    assert table.select(note="even").allow_scan().count(db) == 20
+    assert table.select(*wanted).delete_in_steps(db, batch=7).changed == 20
+    assert table.select().count(db) == 60
 
 
 def test_too_many_combinations_of_lists_become_a_filter(items):
-    assert items.explain(shop=list(range(300)), id=list(range(300))).endswith("of the key, filtered by id")
-    assert items.explain(shop=list(range(2000)), id=list(range(2000))).endswith("of the key, filtered by id")
-
-
-def test_cursors_pass_between_this_version_and_those_that_scanned_single_keys(db, items, monkeypatch):
-    def page(ids, **options):
-        return items.page(db, shop=1, id=ids, limit=2, **options)
-
-    short, long = [1, 2, 3, 4], list(range(1100))
-    with monkeypatch.context() as patch:
-        patch.setattr(items.queries, "planner", Planner(layout_of(items), items.queries.types, has_points=False))
-        of_short, of_long = page(short).cursor, page(long).cursor
-    assert page(short).cursor == of_short
-    assert [item.id for item in page(long, cursor=of_long).rows] == [2, 3]
+    assert (
+        items.select(items.c.shop.in_(list(range(300))), items.c.id.in_(list(range(300))))
+        .explain()
+        .endswith("of the key, filtered by id")
+    )
+    assert (
+        items.select(items.c.shop.in_(list(range(2000))), items.c.id.in_(list(range(2000))))
+        .explain()
+        .endswith("of the key, filtered by id")
+    )
 
 
 def test_readers_that_cannot_scan_cannot_query_keys_either(db, items):
     with pytest.raises(InvalidArgument, match="reads single keys only"):
-        items.first(db.snapshot(2**64 - 1), shop=1, id=1)
+        items.select(shop=1, id=1).first(db.snapshot(2**64 - 1))
 
 
 @dataclasses.dataclass
@@ -171,29 +165,21 @@ def test_large_rows_of_a_list_are_read_in_small_waves(db, new_prefix, monkeypatc
     monkeypatch.setattr(ranges.ParallelReads, "get", measuring)
     monkeypatch.setattr(ranges, "_FIRST_KEYS", 4)
     monkeypatch.setattr(ranges, "LARGE_PAGE_BYTES", 8000)
-    assert len(list(documents.query(db, documents.c.id.in_(range(60))))) == 60
+    assert len(documents.select(documents.c.id.in_(range(60))).all(db)) == 60
     assert 4000 < max(sizes) <= 8100
 
 
 @pytest.mark.parametrize(
     ("key", "unique", "wanted", "ids"),
     [
-        ("id", [], {"id": 10}, [10]),
-        ("id", [], {"id": [30, 10, 11]}, [10, 30]),
-        (("shop", "id"), ["code"], {"code": 110}, [10]),
-        (("shop", "id"), ["code"], {"code": [130, 110], "order_by": "code"}, [10, 30]),
+        ("id", [], lambda t: t.select(id=10), [10]),
+        ("id", [], lambda t: t.select(t.c.id.in_([30, 10, 11])), [10, 30]),
+        (("shop", "id"), ["code"], lambda t: t.select(code=110), [10]),
+        (("shop", "id"), ["code"], lambda t: t.select(t.c.code.in_([130, 110])).order_by("code"), [10, 30]),
     ],
 )
 def test_a_whole_key_is_read_directly_although_an_index_has_more_conditions(db, new_prefix, key, unique, wanted, ids):
     table = Table("item", Item, key=key, unique=unique, index=[Index("shop", "kind")], prefix=new_prefix())
     table.put_many(db, ITEMS[:40])
-    assert [item.id for item in table.query(db, shop=1, kind=0, **wanted)] == ids
-    assert table.explain(db, shop=1, kind=0, **wanted).rows_read <= 3
-
-
-def test_a_cursor_of_an_index_continues_now_that_the_keys_are_read_directly(db, new_prefix):
-    table = Table("item", Item, key="id", index=[Index("shop", "kind")], prefix=new_prefix())
-    table.put_many(db, ITEMS[:40])
-    query = {"id": [5, 10, 20], "shop": 1, "kind": 0, "limit": 2}
-    cursor = table.page(db, index="shop_kind", **query).cursor
-    assert table.page(db, cursor=cursor, **query).rows == [ITEMS[20]]
+    assert [item.id for item in wanted(table).where(shop=1, kind=0).all(db)] == ids
+    assert wanted(table).where(shop=1, kind=0).explain(db).rows_read <= 3

@@ -24,7 +24,7 @@ class Reading:
 readings = Table("long_reading", Reading, key="id")
 EVERY = readings.select().allow_scan()
 CALLS = {
-    "count of a table": lambda db: readings.count(db.snapshot()),
+    "count of a table": lambda db: readings.select().count(db.snapshot()),
     "count": EVERY.count,
     "count_by": lambda db: EVERY.count_by(db, "kind")["a"],
     "aggregate": lambda db: EVERY.aggregate(db, n=Count("kind"))["n"],

@@ -1,12 +1,11 @@
 """The choice between the key and the indexes, the limits of a plan, and the advice if there is none."""
 
 import dataclasses
-import inspect
 import re
 
 import pytest
 
-from pytikv.model import Desc, Index, Not, Prefix, RowError, SchemaError, Table
+from pytikv.model import Desc, Index, RowError, SchemaError, Table
 from pytikv.model.queries.planning import key_ranges
 from tests.support.table_parts import encoded_row, layout_of
 
@@ -28,92 +27,125 @@ def table_of(**options):
     return Table("row", Row, key="id", **options)
 
 
+def fixed_plan(query):
+    return query._queries.planner.plan(query._query)
+
+
 TAGS = Index("tags", each="tags")
 PARTIAL = Index("a", "b", where=lambda row: row.b > 0)
 
 
 def test_the_best_path_is_chosen():
     for declared, query, wanted in [
-        ({"index": ["a", ("a", "b")]}, {"a": 1, "b": (1, 2)}, "a_b"),
-        ({"index": [("a", "b"), "a"]}, {"a": 1}, "a"),
-        ({"index": ["a", "b"]}, {"a": (1, 2), "b": 1}, "b"),
-        ({"index": ["a"]}, {"id": (1, 2), "a": 1}, "a"),
-        ({"unique": ["a"]}, {"id": (1, 2), "a": (1, 2)}, None),
-        ({"index": ["a"], "unique": [("b", "name")]}, {"a": 1, "b": 1}, "b_name"),
-        ({"index": ["a", "b"]}, {"a": [1, 2], "b": 1, "order_by": "id"}, "b"),
-        ({"index": [("a", "b")], "unique": ["a"]}, {"a": 1, "b": 1}, "a"),
-        ({"index": [("a", "b")], "unique": ["a"]}, {"a": None, "b": 1}, "a_b"),
-        ({"index": [("a", "b")], "unique": ["a"]}, {"a": [1, 2], "b": 1}, "a"),
-        ({"index": [("b", "a")], "unique": ["a"]}, {"a": [1, 2], "b": [1, 2]}, "b_a"),
-        ({"index": [("a", "b")]}, {"b": 1, "scan": True}, None),
-        ({"index": [(Desc("name"), "b")]}, {"name": Prefix("x"), "b": 1, "scan": True}, None),
-        ({"index": [PARTIAL]}, {"a": 1, "scan": True}, None),
-        ({"index": [Index("a", "tags", each="tags")]}, {"a": 1, "scan": True}, None),
+        ({"index": ["a", ("a", "b")]}, lambda t: t.select(t.c.b >= 1, t.c.b < 2, a=1), "a_b"),
+        ({"index": [("a", "b"), "a"]}, lambda t: t.select(a=1), "a"),
+        ({"index": ["a", "b"]}, lambda t: t.select(t.c.a >= 1, t.c.a < 2, b=1), "b"),
+        ({"index": ["a"]}, lambda t: t.select(t.c.id >= 1, t.c.id < 2, a=1), "a"),
+        ({"unique": ["a"]}, lambda t: t.select(t.c.id >= 1, t.c.id < 2, t.c.a >= 1, t.c.a < 2), None),
+        ({"index": ["a"], "unique": [("b", "name")]}, lambda t: t.select(a=1, b=1), "b_name"),
+        ({"index": ["a", "b"]}, lambda t: t.select(t.c.a.in_([1, 2]), b=1).order_by("id"), "b"),
+        ({"index": [("a", "b")], "unique": ["a"]}, lambda t: t.select(a=1, b=1), "a"),
+        ({"index": [("a", "b")], "unique": ["a"]}, lambda t: t.select(a=None, b=1), "a_b"),
+        ({"index": [("a", "b")], "unique": ["a"]}, lambda t: t.select(t.c.a.in_([1, 2]), b=1), "a"),
+        ({"index": [("b", "a")], "unique": ["a"]}, lambda t: t.select(t.c.a.in_([1, 2]), t.c.b.in_([1, 2])), "b_a"),
+        ({"index": [("a", "b")]}, lambda t: t.select(b=1).allow_scan(), None),
+        ({"index": [(Desc("name"), "b")]}, lambda t: t.select(t.c.name.startswith("x"), b=1).allow_scan(), None),
+        ({"index": [PARTIAL]}, lambda t: t.select(a=1).allow_scan(), None),
+        ({"index": [Index("a", "tags", each="tags")]}, lambda t: t.select(a=1).allow_scan(), None),
     ]:
-        assert table_of(**declared).explain(**query).index_name == wanted, (declared, query)
+        assert fixed_plan(query(table_of(**declared))).index_name == wanted, declared
 
 
 def test_a_negation_counts_half():
     table = table_of(index=["a", "b", ("name", "a")])
     c = table.c
-    assert table.explain(c.a != 1, c.b > 1).index_name == "b"
-    assert table.explain(c.a != 1, c.a > 0, c.b > 1).index_name == "a"
-    assert table.explain(c.a != 1, c.name == "x", c.b == 1).index_name == "name_a"
+    assert table.select(c.a != 1, c.b > 1).explain().index_name == "b"
+    assert table.select(c.a != 1, c.a > 0, c.b > 1).explain().index_name == "a"
+    assert table.select(c.a != 1, c.name == "x", c.b == 1).explain().index_name == "name_a"
 
 
 @pytest.mark.long
 def test_an_error_has_the_advice_that_helps():
     for declared, query, text in [
-        ({}, {"a": 1, "b": Not(1)}, "begins with a: add an index, or pass scan=True to read the whole table$"),
-        ({"index": [PARTIAL]}, {"b": 1}, "has no key or index that begins with b"),
-        ({"index": [Desc("name")]}, {"name": Prefix("x")}, "has no key or index that begins with name"),
-        ({}, {"twice": 1}, "must depend on the record alone"),
-        ({}, {"index": "a"}, "has no index 'a'; it has none"),
-        ({}, {"a": 1, "order_by": "a"}, "has no key or index that begins with a"),
-        ({}, {"a": 1, "order_by": "id"}, re.escape("declare Index('a', 'id'), or pass scan=True")),
-        ({}, {"a": 1, "order_by": "b"}, re.escape("declare Index('a', 'b'). To sort a small")),
-        ({}, {"a": [1, 2], "order_by": "a"}, re.escape("declare Index('a'). To sort a small")),
-        ({}, {"a": (1, 2), "order_by": "b"}, re.escape("in this order, and declare Index('b').")),
-        ({}, {"a": (1, 2), "order_by": "id"}, re.escape("in this order. To sort a small")),
-        ({"index": [TAGS]}, {"tags": "x", "order_by": "b"}, re.escape("Index('tags', 'b', each='tags')")),
-        ({"index": [PARTIAL]}, {"order_by": "a"}, "only a partial index with the order 'a'"),
-        ({"index": [PARTIAL]}, {"a": 1, "order_by": "b"}, "only a partial index with the order 'b'"),
-        ({"index": [PARTIAL]}, {"name": "x", "order_by": "a"}, re.escape("declare Index('name', 'a')")),
+        (
+            {},
+            lambda t: t.select(t.c.b != 1, a=1),
+            "begins with a: add an index, or call allow_scan.. to read the whole table$",
+        ),
+        ({"index": [PARTIAL]}, lambda t: t.select(b=1), "has no key or index that begins with b"),
+        (
+            {"index": [Desc("name")]},
+            lambda t: t.select(t.c.name.startswith("x")),
+            "has no key or index that begins with name",
+        ),
+        ({}, lambda t: t.select(twice=1), "must depend on the record alone"),
+        ({}, lambda t: t.select().using("a"), "has no index 'a'; it has none"),
+        ({}, lambda t: t.select(a=1).order_by("a"), "has no key or index that begins with a"),
+        ({}, lambda t: t.select(a=1).order_by("id"), re.escape("declare Index('a', 'id'), or call allow_scan()")),
+        ({}, lambda t: t.select(a=1).order_by("b"), re.escape("declare Index('a', 'b'). To sort the matching")),
+        (
+            {},
+            lambda t: t.select(t.c.a.in_([1, 2])).order_by("a"),
+            re.escape("declare Index('a'). To sort the matching"),
+        ),
+        (
+            {},
+            lambda t: t.select(t.c.a >= 1, t.c.a < 2).order_by("b"),
+            re.escape("in this order, and declare Index('b')."),
+        ),
+        (
+            {},
+            lambda t: t.select(t.c.a >= 1, t.c.a < 2).order_by("id"),
+            re.escape("in this order. To sort the matching"),
+        ),
+        (
+            {"index": [TAGS]},
+            lambda t: t.select(t.c.tags.contains("x")).order_by("b"),
+            re.escape("Index('tags', 'b', each='tags')"),
+        ),
+        ({"index": [PARTIAL]}, lambda t: t.select().order_by("a"), "only a partial index with the order 'a'"),
+        ({"index": [PARTIAL]}, lambda t: t.select(a=1).order_by("b"), "only a partial index with the order 'b'"),
+        ({"index": [PARTIAL]}, lambda t: t.select(name="x").order_by("a"), re.escape("declare Index('name', 'a')")),
     ]:
         with pytest.raises(RowError, match=text):
-            table_of(**declared).explain(**query)
+            query(table_of(**declared)).explain()
 
 
 def test_the_limits_of_a_plan_are_inclusive(monkeypatch):
-    for name, limit in {"MAX_RANGES": 4, "MAX_COMBINATIONS": 6, "MAX_SHARDS": 6}.items():
+    for name, limit in {"MAX_RANGES": 4, "MAX_COMBINATIONS": 6}.items():
         monkeypatch.setattr(key_ranges, name, limit)
     table = table_of(index=["name"], unique=[("a", "b")], shards=2)
-    assert table.explain(name=list("abcd"), scan=True).startswith("8 ranges")
-    assert table.explain(name=list("abcde"), scan=True).endswith("filtered by name")
-    assert table.explain(name=list("abcdefg")).startswith("14 ranges")
-    assert table.explain(name=list("abc"), order_by="id", scan=True).startswith("6 ranges")
-    assert table.explain(name=list("abcd"), order_by="id", scan=True).endswith("filtered by name")
-    assert table.explain(~table.c.name.in_(list("abcde"))).startswith("12 ranges")
-    with pytest.raises(RowError, match=r"more than 6 ranges.*pass fewer values.*scan=True"):
-        table.explain(~table.c.name.in_(list("abcdef")))
-    assert table.explain(a=[1, 2], b=[1, 2, 3]).startswith("6 ranges of index 'a_b';")
-    assert table.explain(a=[1, 2], b=[1, 2, 3, 4]).startswith("4 ranges of index 'a_b', filtered by b")
+    assert table.select(table.c.name.in_(list("abcd"))).allow_scan().explain().startswith("8 ranges")
+    # One list may have any length.
+    assert table.select(table.c.name.in_(list("abcdefg"))).explain().startswith("14 ranges")
+    assert table.select(table.c.name.in_(list("abcde"))).order_by("id").explain().startswith("10 ranges")
+    assert table.select(~table.c.name.in_(list("abcde"))).explain().startswith("12 ranges")
+    with pytest.raises(RowError, match=r"more than 6 ranges.*pass fewer values.*allow_scan"):
+        table.select(~table.c.name.in_(list("abcdef"))).explain()
+    assert (
+        table.select(table.c.a.in_([1, 2]), table.c.b.in_([1, 2, 3])).explain().startswith("6 ranges of index 'a_b';")
+    )
+    assert (
+        table.select(table.c.a.in_([1, 2]), table.c.b.in_([1, 2, 3, 4]))
+        .explain()
+        .startswith("4 ranges of index 'a_b', filtered by b")
+    )
     # Single keys do not count as ranges, but None does.
-    assert table.explain(a=[*range(7), None], b=1).startswith("9 ranges")
+    assert table.select(table.c.a.in_([*range(7), None]), b=1).explain().startswith("9 ranges")
 
 
 def test_ranges_that_touch_are_joined_and_empty_ones_left_out():
     table = table_of()
     id = table.c.id
     for condition, count in [((id < 5) | (id >= 5), 1), ((id < 5) & (id >= 5), 0), (~(id < 5) & ~(id >= 5), 1)]:
-        assert table.explain(condition).startswith(f"{count} range")
-    assert table.explain(id=(5, 5)).startswith("0 ranges")
+        assert table.select(condition).explain().startswith(f"{count} range")
+    assert table.select(table.c.id >= 5, table.c.id < 5).explain().startswith("0 ranges")
 
 
 def test_a_plan_holds_the_keys_of_its_half_open_ranges():
     table = table_of()
-    id, queries, layout = table.c.id, table.queries, layout_of(table)
-    plan = queries.planner.plan(table._parser.parse("query", [((id >= 2) & (id < 4)) | (id > 6)], {}))
+    id, layout = table.c.id, layout_of(table)
+    plan = fixed_plan(table.select(((id >= 2) & (id < 4)) | (id > 6)))
     assert [at for at in range(9) if plan.holds(layout.row_key(layout.encoded(at)))] == [2, 3, 7, 8]
     assert not plan.holds(b"x" + layout.row_key(layout.encoded(2))[1:])
 
@@ -123,10 +155,10 @@ def test_a_query_passes_over_all_indexes_that_are_not_built(db, new_prefix):
     table_of(prefix=prefix).put_many(db, rows)
     table = table_of(prefix=prefix, index=["a", ("a", "b")])
     with pytest.raises(SchemaError, match="'a_b'"):
-        table.page(db, a=1, b=0, limit=2)
-    first = table.page(db, a=1, b=0, scan=True, limit=2)
+        table.select(a=1, b=0).limit(2).page(db)
+    first = table.select(a=1, b=0).allow_scan().limit(2).page(db)
     assert first.rows == [rows[1], rows[3]]
-    assert table.page(db, a=1, b=0, scan=True, limit=2, cursor=first.cursor) == ([rows[5]], None)
+    assert table.select(a=1, b=0).allow_scan().limit(2).page(db, first.cursor) == ([rows[5]], None)
 
 
 def test_by_takes_the_unique_index_that_is_built(db, new_prefix):
@@ -143,7 +175,7 @@ def test_the_entries_of_a_lost_row_hide_no_other_row(db, new_prefix):
     lost, kept = table.put_many(db, [Row(1, 1, tags=["x"]), Row(2, 2, tags=["x"])])
     with db.begin() as txn:
         txn.delete(encoded_row(table, lost).row_key)
-    assert list(table.query(db, tags="x")) == list(table.query(db, a=[1, 2])) == [kept]
+    assert table.select(table.c.tags.contains("x")).all(db) == table.select(table.c.a.in_([1, 2])).all(db) == [kept]
     assert table.by(db, a=1) is None
     assert db.run(lambda txn: table.by_for_update(txn, a=1)) is None
 
@@ -152,86 +184,92 @@ def test_a_query_reads_no_more_rows_than_its_limit_needs(db, new_prefix):
     table = table_of(prefix=new_prefix(), index=["a"])
     table.put_many(db, [Row(at, b=at % 2) for at in range(20)])
     for limit in (0, 1, 3):
-        ran = table.explain(db, a=0, limit=limit)
-        assert (ran.rows_read, ran.rows_returned, table.count(db, limit=limit)) == (limit, limit, limit)
+        ran = table.select(a=0).limit(limit).explain(db)
+        assert (ran.rows_read, ran.rows_returned, table.select().limit(limit).count(db)) == (limit, limit, limit)
     # With a filter, the first page has the size of the limit, and each further page twice that of the last.
-    assert table.explain(db, a=0, b=0, limit=1).rows_read == 1
-    assert table.explain(db, a=0, b=1, limit=1).rows_read == 1 + 2
-    assert table.explain(db, a=0, b=1, limit=3).rows_read == 3 + 6
+    assert table.select(a=0, b=0).limit(1).explain(db).rows_read == 1
+    assert table.select(a=0, b=1).limit(1).explain(db).rows_read == 1 + 2
+    assert table.select(a=0, b=1).limit(3).explain(db).rows_read == 3 + 6
 
 
 def test_the_direction_and_the_merge_that_give_an_order():
     table = table_of(index=[("a", Desc("b"))], unique=[("name", "b")])
     for query, text in [
-        ({"order_by": (Desc("id"), "name")}, "1 range of the key, from the end"),
-        ({"id": 1, "order_by": "name"}, "1 range of the key"),
-        ({"order_by": ("a", Desc("b"), "id")}, "1 range of index 'a_b'"),
-        ({"order_by": (Desc("a"), "b")}, "1 range of index 'a_b', from the end"),
-        ({"a": 1, "order_by": ("b", "a"), "reverse": True}, "1 range of index 'a_b'"),
-        ({"a": [1, 2], "order_by": "a"}, "2 ranges of index 'a_b'"),
-        ({"a": [1, 2], "order_by": "b"}, "2 ranges of index 'a_b', merged, from the end"),
-        ({"a": [1, 2], "b": [1, 2], "order_by": "id"}, "4 ranges of index 'a_b', merged"),
-        ({"a": [], "order_by": Desc("b")}, "0 ranges of index 'a_b'"),
-        ({"name": "x", "b": 1, "order_by": "a"}, "1 range of index 'name_b'"),
-        ({"name": "x", "order_by": ("b", "id")}, "1 range of index 'name_b'"),
+        (table.select().order_by(Desc("id"), "name"), "1 range of the key, from the end"),
+        (table.select(id=1).order_by("name"), "1 range of the key"),
+        (table.select().order_by("a", Desc("b"), "id"), "1 range of index 'a_b'"),
+        (table.select().order_by(Desc("a"), "b"), "1 range of index 'a_b', from the end"),
+        (table.select(a=1).order_by(Desc("b"), "a"), "1 range of index 'a_b'"),
+        (table.select(table.c.a.in_([1, 2])).order_by("a"), "2 ranges of index 'a_b'"),
+        (table.select(table.c.a.in_([1, 2])).order_by("b"), "2 ranges of index 'a_b', merged, from the end"),
+        (table.select(table.c.a.in_([1, 2]), table.c.b.in_([1, 2])).order_by("id"), "4 ranges of index 'a_b', merged"),
+        (table.select(table.c.a.in_([])).order_by(Desc("b")), "0 ranges of index 'a_b'"),
+        (table.select(name="x", b=1).order_by("a"), "1 range of index 'name_b'"),
+        (table.select(name="x").order_by("b", "id"), "1 range of index 'name_b'"),
     ]:
-        assert table.explain(**query).partition(";")[0] == text, query
+        assert query.explain().partition(";")[0] == text, query
     for query in [
-        {"order_by": ("a", "b")},
-        {"a": (1, 2), "order_by": "b"},
-        {"a": [1, 2], "order_by": "id"},
-        {"name": ["x", "y"], "order_by": ("b", "id")},
+        table.select().order_by("a", "b"),
+        table.select(table.c.a >= 1, table.c.a < 2).order_by("b"),
+        table.select(table.c.a.in_([1, 2])).order_by("id"),
+        table.select(table.c.name.in_(["x", "y"])).order_by("b", "id"),
     ]:
         with pytest.raises(RowError, match="in the order"):
-            table.explain(**query)
+            query.explain()
 
 
 def test_a_path_ends_at_the_first_part_that_it_cannot_search():
     table = table_of(index=[("a", "b", "name")], keys="text")
-    assert table.explain(a=1, b=(1, 2), name="x").startswith("1 range of index 'a_b_name', filtered by b and name;")
+    assert (
+        table.select(table.c.b >= 1, table.c.b < 2, a=1, name="x")
+        .explain()
+        .startswith("1 range of index 'a_b_name', filtered by b and name;")
+    )
     table = table_of(index=[("a", "b", "name")], prefix=b"tuples/")
-    assert table.explain(a=1, b=(1, 2), name="x").startswith("1 range of index 'a_b_name', filtered by name;")
-    assert table.explain(a=1, name="x").startswith("1 range of index 'a_b_name', filtered by name;")
+    assert (
+        table.select(table.c.b >= 1, table.c.b < 2, a=1, name="x")
+        .explain()
+        .startswith("1 range of index 'a_b_name', filtered by name;")
+    )
+    assert table.select(a=1, name="x").explain().startswith("1 range of index 'a_b_name', filtered by name;")
 
 
 def test_the_advised_index_can_be_declared():
     for declared, query, text in [
-        ({}, {"order_by": (Desc("a"), Desc("b"))}, "declare Index('a', 'b')."),
-        ({}, {"order_by": ("a", Desc("b"))}, "declare Index('a', Desc('b'))."),
-        ({}, {"tags": [["x"]], "a": 1, "order_by": "b"}, "declare Index('a', 'b')."),
-        ({"index": [Index("a", name="b"), Index("a", name="b2")]}, {"order_by": "b"}, "Index('b', name='b22')."),
+        ({}, lambda t: t.select().order_by(Desc("a"), Desc("b")), "declare Index('a', 'b')."),
+        ({}, lambda t: t.select().order_by("a", Desc("b")), "declare Index('a', Desc('b'))."),
+        ({}, lambda t: t.select(t.c.tags.in_([["x"]]), a=1).order_by("b"), "declare Index('a', 'b')."),
+        (
+            {"index": [Index("a", name="b"), Index("a", name="b2")]},
+            lambda t: t.select().order_by("b"),
+            "Index('b', name='b22').",
+        ),
     ]:
         with pytest.raises(RowError, match=re.escape(text)):
-            table_of(**declared).explain(**query)
+            query(table_of(**declared)).explain()
 
 
 def test_no_range_is_left_after_the_last_position():
     table = table_of()
-    queries, position = table.queries, layout_of(table).encoded
-    for keywords, after, left in [
-        ({"id": [1, 2, 3]}, 1, 2),
-        ({"id": [1, 2, 3]}, 3, 0),
-        ({"id": [1, 2, 3], "reverse": True}, 3, 2),
-        ({"id": (1, 4), "reverse": True}, 1, 0),
-        ({"id": (1, 4)}, 4, 0),
+    position = layout_of(table).encoded
+    for query, after, left in [
+        (table.select(table.c.id.in_([1, 2, 3])), 1, 2),
+        (table.select(table.c.id.in_([1, 2, 3])), 3, 0),
+        (table.select(table.c.id.in_([1, 2, 3])).reverse(), 3, 2),
+        (table.select(table.c.id >= 1, table.c.id < 4).reverse(), 1, 0),
+        (table.select(table.c.id >= 1, table.c.id < 4), 4, 0),
     ]:
-        plan = queries.planner.plan(table._parser.parse("query", (), keywords))
-        assert len(plan.following(position(after))) == left, (keywords, after)
+        plan = fixed_plan(query)
+        assert len(plan.following(position(after))) == left, (query, after)
 
 
 def test_a_page_reads_one_row_more_than_it_returns(db, new_prefix):
     table, seen = table_of(prefix=new_prefix()), []
     table.put_many(db, map(Row, range(6)))
-    table.page(db, limit=2, where=lambda row: not seen.append(row.id))
-    table.first(db, where=lambda row: not seen.append(row.id))
+    table.select(lambda row: not seen.append(row.id)).limit(2).allow_scan().page(db)
+    table.select(lambda row: not seen.append(row.id)).allow_scan().first(db)
     assert seen == [0, 1, 2, 0]
-    assert [table.page(db, limit=limit).cursor is None for limit in (5, 6)] == [False, True]
-
-
-def test_the_defaults_in_the_signature_of_query_are_those_that_it_uses():
-    table, parameters = table_of(), inspect.signature(Table.query).parameters.values()
-    defaults = {one.name: one.default for one in parameters if one.kind is one.KEYWORD_ONLY}
-    assert table._parser.parse("query", (), defaults) == table._parser.parse("query", (), {})
+    assert [table.select().limit(limit).page(db).cursor is None for limit in (5, 6)] == [False, True]
 
 
 @pytest.mark.parametrize("most_ranges", [1, 2, 1024])
@@ -241,8 +279,10 @@ def test_an_index_that_is_not_built_changes_no_query_with_many_ranges(
     db, new_prefix, monkeypatch, most_ranges, new_index, scan
 ):
     monkeypatch.setattr(key_ranges, "MAX_RANGES", most_ranges)
-    prefix, conditions = new_prefix(), {"a": [3, 1, 2], "b": [0], "scan": scan}
+    prefix = new_prefix()
     old = table_of(prefix=prefix, index=["a"])
     old.put_many(db, [Row(at, a=5 - at) for at in range(6)])
     new = table_of(prefix=prefix, index=["a", new_index])
-    assert list(new.query(db, **conditions)) == list(old.query(db, **conditions))
+    for table in (old, new):
+        query = table.select(table.c.a.in_([3, 1, 2]), table.c.b.in_([0])).order_by("a").values("id")
+        assert (query.allow_scan() if scan else query).all(db) == [4, 3, 2]

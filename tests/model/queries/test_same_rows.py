@@ -16,6 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.model import Desc, Index, Table, UniqueViolation
+from tests.model.select.chains import all_pages
 
 # --- classes ---
 
@@ -28,7 +29,7 @@ class Colour(enum.Enum):
 
 class Computed:
     @property
-    def total(self):  # without a type, and an int for some rows and a float for others
+    def total(self) -> int | float:  # an int for some rows and a float for others
         return self.id % 3 * (self.price if self.id % 2 else 1)
 
 
@@ -224,26 +225,23 @@ class Listed:
 
     def check(self, txn, wanted, *, is_snapshot):
         table, conditions = self.table, [one.make(self.table.c) for one in wanted]
-        rows = list(table.query(txn, *conditions, scan=True))
+        rows = table.select(*conditions).allow_scan().all(txn)
         assert sorted(rows, key=lambda row: row.id) == self.matching(wanted)
-        assert table.count(txn, *conditions, scan=True) == len(rows)
-        assert table.first(txn, *conditions, scan=True) == (rows[0] if rows else None)
-        backward = table.query(txn, *conditions, scan=True, reverse=True)
-        assert sorted(row.id for row in backward) == sorted(row.id for row in rows)
-
-        page = table.page(txn, *conditions, scan=True, limit=3)
-        paged = page.rows
-        while page.cursor:
-            page = table.page(txn, *conditions, scan=True, limit=3, cursor=page.cursor)
-            paged += page.rows
-        assert paged == rows
+        assert table.select(*conditions).allow_scan().count(txn) == len(rows)
+        query = table.select(*conditions).allow_scan().allow_sort()
+        rows = query.limit(99).all(txn)
+        assert sorted(rows, key=lambda row: row.id) == self.matching(wanted)
+        assert query.first(txn) == (rows[0] if rows else None)
+        assert query.reverse().all(txn) == rows[::-1]
+        assert all_pages(query.limit(3), txn) == rows
+        assert all_pages(query.reverse().limit(3), txn) == rows[::-1]
 
         for fields in (["id", "age"], ["note", "colour"]):
             dicts = [{name: getattr(row, name) for name in fields} for row in rows]
-            assert list(table.query(txn, *conditions, scan=True, fields=fields)) == dicts
+            assert query.limit(99).only(*fields).all(txn) == dicts
             assert table.get_many(txn, [row.id for row in rows], fields=fields) == dicts
         if is_snapshot:
-            found = table.arrow(txn, *conditions, scan=True, fields=["id", "note"]).read_all().to_pylist()
+            found = query.limit(99).only("id", "note").arrow(txn).read_all().to_pylist()
             assert found == [{"id": row.id, "note": row.note} for row in rows]
 
     def check_by(self, txn):
@@ -280,21 +278,18 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
 
     for wanted, values in zip(queries, (changes, None), strict=False):
         conditions = [one.make(new.table.c) for one in wanted]
-        options = {"scan": True, "batch": batch, "where": bool if kind == "struct" else None}
-        if options["where"] is None and all(one.constant() for one in conditions):
-            continue  # a condition that excludes no row is refused
+        query = new.table.select(*conditions, *([bool] if kind == "struct" else [])).allow_scan()
         keys = [row.id for row in new.matching(wanted)]
         if values is None:
-            assert new.table.delete_where(db, *conditions, **options).changed == len(keys)
+            assert query.delete_in_steps(db, batch=batch).changed == len(keys)
             new.rows = {key: row for key, row in new.rows.items() if key not in keys}
         else:
-            assert new.table.update_where(db, values, *conditions, **options).changed == len(keys)
+            assert query.backfill(db, lambda _, values=values: values, batch=batch).changed == len(keys)
             new.rows |= {key: new.changed(key, values) for key in keys}
-        assert sorted(new.table.query(db), key=lambda row: row.id) == new.matching([])
+        assert sorted(new.table.select().iter(db), key=lambda row: row.id) == new.matching([])
 
 
 @pytest.mark.parametrize("examples", [8, pytest.param(25, marks=pytest.mark.long(on_tikv=True))])
-@pytest.mark.filterwarnings("ignore:.*without a return type")
 def test_every_way_to_read_gives_the_same_rows(db, new_prefix, examples):
     @settings(max_examples=examples)
     @given(

@@ -140,7 +140,7 @@ def test_a_default_of_another_class_does_not_lock_old_rows(db, library, hint, de
     new = Table("row", library("New", [*fields, ("added", hint, default)]), key="id", revision="rev")
     new.update(db, 1, count=1)
     new.put(db, new.get(db, 2))
-    assert [(type(row.added), row.added) for row in new.query(db)] == [(hint, hint(default))] * 2
+    assert [(type(row.added), row.added) for row in new.select().iter(db)] == [(hint, hint(default))] * 2
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -79,7 +79,7 @@ def test_every_codec_and_kind_of_class(scalar, db):
         for codec in ("json", "msgpack"):
             table = Table(f"{kind}-{codec}", cls, key="id", codec=codec)
             table.put_many(db, rows)
-            found = list(table.query(db))
+            found = table.select().all(db)
             assert found == rows
             assert {type(row.value) for row in found} == {scalar.cls}
         description = table.description
@@ -92,7 +92,7 @@ def test_conditions_without_an_index(scalar, db):
     table = Table("row", cls, key="id")
     table.put_many(db, rows)
     assert_conditions(db, table, rows, scan=True)
-    assert list(table.query(db, table.c.many.contains(rows[1].value), scan=True)) == [rows[1]]
+    assert table.select(table.c.many.contains(rows[1].value)).allow_scan().all(db) == [rows[1]]
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -112,11 +112,11 @@ def test_every_key_and_index(scalar, db):
         table = Table(name, cls, **declaration)
         table.put_many(db, rows)
         assert_conditions(db, table, rows, scan=True)
-        assert list(table.query(db, table.c.value >= rows[0].value, order_by="value")) == rows
+        assert table.select(table.c.value >= rows[0].value).order_by("value").all(db) == rows
         assert table.check(db).is_sound
     if scalar.key_name:
-        assert list(table.query(db, many=rows[1].value)) == [rows[1]]
-        covered = table.query(db, value=rows[1].value, fields=["value", "maybe"])
+        assert table.select(many=rows[1].value).all(db) == [rows[1]]
+        covered = table.select(value=rows[1].value).only("value", "maybe").iter(db)
         assert repr(list(covered)) == repr([{"value": rows[1].value, "maybe": rows[1].value}])
 
 
@@ -130,9 +130,9 @@ def test_text_keys(scalar, db):
     table = Table("row", cls, key="value", index=["maybe"], keys="text")
     table.put_many(db, rows)
     assert_conditions(db, table, rows, scan=True)
-    assert list(table.query(db, maybe=rows[1].value)) == [rows[1]]
+    assert table.select(maybe=rows[1].value).all(db) == [rows[1]]
     if scalar.text_key.is_sorted:
-        assert list(table.query(db, table.c.value >= rows[1].value)) == rows[1:]
+        assert table.select(table.c.value >= rows[1].value).all(db) == rows[1:]
 
 
 @pytest.mark.long(on_tikv=True)
@@ -149,11 +149,11 @@ def test_every_file_format(scalar, db, tmp_path):
     suffix = ("xlsx", "xls", "ods")[SCALARS.index(scalar) % 3]
     sources[suffix] = tmp_path / f"rows.{suffix}"
     write_workbook(sources[suffix], cells)
-    sources["arrow"] = pa.table(table.arrow(db))
+    sources["arrow"] = pa.table(table.select().arrow(db))
     for name, source in sources.items():
         copy = Table(name, cls, key="id")
         load(db, copy, source)
-        assert list(copy.query(db)) == rows, name
+        assert copy.select().all(db) == rows, name
 
 
 @pytest.mark.long(after=3)

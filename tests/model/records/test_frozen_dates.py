@@ -48,7 +48,7 @@ def use(db, trips, folder):
     trip = trips.cls(day=datetime.date(2024, 5, 6), until=until, stops=(PAST,))
     trips.put(db, trip)
     assert trips.get(db, trip.day) == trip
-    assert list(trips.query(db, trips.c.until > PAST)) == [trip]
+    assert trips.select(trips.c.until > PAST).all(db) == [trip]
     assert trips.update(db, trip.day, until=until, stops=(PAST,)) == trip
     for name in ("trips.csv", "trips.jsonl", "trips.parquet"):
         export(db, trips, folder / name)

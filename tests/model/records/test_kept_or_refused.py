@@ -381,7 +381,7 @@ def test_an_index_covers_fields_in_their_stored_form(db):
     table = Table("covered", cls, key="id", index=[Index("city", covering=["a", "b"])])
     record = cls(id=1, city="Oslo", a="[1]", b={2: b"\xff", 1: b""})
     db.run(table.put, record)
-    assert list(table.query(db.snapshot(), city="Oslo", fields=["a", "b"])) == [{"a": record.a, "b": record.b}]
+    assert table.select(city="Oslo").only("a", "b").all(db.snapshot()) == [{"a": record.a, "b": record.b}]
     assert table.check(db).is_sound
 
 
@@ -463,7 +463,7 @@ def test_a_dict_with_aliases_is_not_taken_for_an_empty_one(db):
     table, wanted = Table("customer", Customer, key="id"), Place(zipCode="0150")
     load(db, table, [{"id": 1}, {"id": 2, "homePlace": {"zipCode": "0150"}}])
     db.run(lambda txn: table.update(txn, 1, home_place={"zipCode": "0150"}))
-    assert [row.home_place for row in table.query(db.snapshot())] == [wanted, wanted]
+    assert [row.home_place for row in table.select().iter(db.snapshot())] == [wanted, wanted]
 
 
 @pytest.mark.parametrize(
@@ -600,7 +600,7 @@ def test_well_known_messages_of_protobuf_pass_through_files(db, tmp_path):
         export(db, table, tmp_path / name)
         db.run(table.delete_many, [0, 1])
         assert load(db, table, tmp_path / name).errors == []
-        assert list(table.query(db.snapshot())) == rows
+        assert table.select().all(db.snapshot()) == rows
 
 
 def test_update_keeps_what_a_validator_of_a_pydantic_dataclass_sets_in_another_field(db):

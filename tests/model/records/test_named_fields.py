@@ -46,7 +46,7 @@ def test_update_where_stores_it_and_leaves_other_fields(remote_driver):
     db, do = remote_driver.db, remote_driver.do
     plain, tidying = releases("dataclass")
     do(plain.put(db, plain.cls()))
-    do(tidying.update_where(db, {"city": "Oslo"}, id=1))
+    do(tidying.select(id=1).backfill(db, lambda _: {"city": "Oslo"}))
     assert do(plain.get(db, 1)) == plain.cls(city="Oslo")
 
 

@@ -51,7 +51,7 @@ def test_a_covering_index_gives_the_members_that_the_row_has(db, around, value_o
     lines = value_of([line("tea", "green")])
     new.put(db, new.cls(1, "a", lines))
     old.update(db, 1, team="b")
-    assert list(new.query(db, team="b", fields=["lines"])) == [{"lines": lines}]
+    assert new.select(team="b").only("lines").all(db) == [{"lines": lines}]
 
 
 @pytest.mark.long(after=3, on_tikv=True)
@@ -167,7 +167,7 @@ def test_the_entries_of_a_row_that_lacks_a_nested_field_are_known_without_a_scan
 
     _, new = dated(make, around, ("vat", int), index=[index], **setting(vat=19))
     assert "i" not in [step.name for step in plan(db, [new])]
-    assert new.count(db, index="i") == old.count(db, index="i")
+    assert new.select().using("i").count(db) == old.select().using("i").count(db)
     with monkeypatch.context() as patch:
         patch.setattr(AsyncSnapshot, "_scan", None)
         new.update(db, 0, team="b")

@@ -158,9 +158,9 @@ def test_an_address_of_any_version_is_compared_as_the_record_has_it(db):
     table = Table("row", model(pydantic.IPvAnyAddress), key="id")
     table.put_many(db, [table.cls(id=1, value="10.0.0.1"), table.cls(id=2, value="::1")])
     for given in ("::1", ipaddress.ip_address("::1")):
-        assert [row.id for row in table.query(db, table.c.value == given, scan=True)] == [2]
+        assert [row.id for row in table.select(table.c.value == given).allow_scan().iter(db)] == [2]
     with pytest.raises(RowError, match="IPv4Address or IPv6Address, so it cannot be 'here'"):
-        table.count(db, value="here", scan=True)
+        table.select(value="here").allow_scan().count(db)
 
 
 @pytest.mark.parametrize("hint", [tuple[float, float], tuple[float, ...], tuple[Decimal, float], Point])

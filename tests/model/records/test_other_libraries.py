@@ -63,7 +63,7 @@ def test_sqlmodel_classes(db, cls, options, tmp_path):
         heroes.update(db, 1, name="A")
     (tmp_path / "heroes.csv").write_text("name,side\nBob,good\n")
     assert bulk.load(db, heroes, tmp_path / "heroes.csv").is_complete
-    assert [hero.name for hero in heroes.query(db.snapshot(), order_by="name")] == ["Anna", "Bob"]
+    assert [hero.name for hero in heroes.select().order_by("name").iter(db.snapshot())] == ["Anna", "Bob"]
     assert heroes.check(db).is_sound
 
 

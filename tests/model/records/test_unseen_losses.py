@@ -61,8 +61,8 @@ def test_number_keys_come_back_in_ascending_order(db, codec, kind, number):
         keys = [number(one) for one in rng.sample([-300, -3, -1, 0, 5, 20, 100, 70000], 8)]
         found = [table.put(db, cls(id=1, value=wrap(dict.fromkeys(keys, 0)))).value, table.get(db, 1).value]
         found += [table.get(db, 1, fields=["value"])["value"], table.update(db, 1).value]
-        found += [row.value for row in table.query(db)]
-        found += [row["value"] for index in (None, "all") for row in table.query(db, index=index, fields=["value"])]
+        found += [row.value for row in table.select().iter(db)]
+        found += [row["value"] for index in (None, "all") for row in table.select().using(index).only("value").iter(db)]
         assert [list(find(one)) for one in found] == [sorted(keys)] * 7, hint
         assert table.check(db).is_sound
 
@@ -173,7 +173,7 @@ def test_where_must_not_return_an_sql_expression(db, where):
     bills = Table("bill", Bill, key="id")
     bills.put(db, Bill(id=1, payer_id=1))
     with pytest.raises(WrongType, match="SQL expression"):
-        bills.delete_where(db, where=where)
+        bills.select(where).allow_scan().delete_in_steps(db)
     assert bills.exists(db, 1)
 
 
@@ -233,8 +233,8 @@ def test_every_row_gets_the_elements_of_an_iterator(db):
     cls = class_with("model", list[int])
     table = Table("plan", cls, key="id")
     table.put_many(db, [cls(id=n, value=[]) for n in (1, 2, 3)])
-    table.update_where(db, {"value": map(int, "37")}, table.c.id > 0, batch=2)
-    assert [plan.value for plan in table.query(db)] == [[3, 7]] * 3
+    table.select(table.c.id > 0).backfill(db, lambda _: {"value": map(int, "37")}, batch=2)
+    assert [plan.value for plan in table.select().iter(db)] == [[3, 7]] * 3
     assert table.update(db, 1, value=iter([4])).value == [4]
     with pytest.raises(RowError):
         table.update(db, 1, id=itertools.count())
@@ -251,7 +251,7 @@ def test_a_type_that_stops_fitting_with_time_warns(hint):
 def test_the_advice_to_index_a_property_names_the_limit(db):
     cls = dataclasses.make_dataclass("Due", [("id", int)], namespace={"overdue": property(lambda self: True)})
     with pytest.raises(RowError, match="not on the clock"):
-        list(Table("due", cls, key="id").query(db, overdue=True))
+        Table("due", cls, key="id").select(overdue=True).all(db)
 
 
 def test_equal_sets_have_equal_bytes_beside_number_keys(db):

@@ -169,7 +169,7 @@ def test_an_index_covers_a_renamed_field_under_both_names(db):
     new = declared("mobile", renamed={"phone": "mobile"})
     db.run(new.put, new.cls(1, "Oslo", "111"))
     del new
-    assert list(declared("phone").query(db.snapshot(), city="Oslo", fields=["phone"])) == [{"phone": "111"}]
+    assert declared("phone").select(city="Oslo").only("phone").all(db.snapshot()) == [{"phone": "111"}]
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -244,8 +244,8 @@ def test_an_update_stores_what_the_class_changes_in_place(db):
 def test_the_rows_of_update_where_share_no_value(db):
     table, changes = Table("shared", Shared, key="id"), {"readers": []}
     table.put_many(db, [Shared(id, owner, ["guest"]) for id, owner in enumerate(["ada", "bob", "cy"])])
-    table.update_where(db, changes, table.c.id >= 0)
-    assert [row.readers for row in table.query(db)] == [["ada"], ["bob"], ["cy"]]
+    table.select(table.c.id >= 0).backfill(db, lambda _: changes)
+    assert [row.readers for row in table.select().iter(db)] == [["ada"], ["bob"], ["cy"]]
     assert changes == {"readers": []}
 
 

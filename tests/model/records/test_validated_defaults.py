@@ -29,8 +29,8 @@ def test_a_row_from_before_the_field_gets_the_validated_default(db, after):
     cars = Table("car", after, key="id")
     assert cars.get(db, 1).seats == 4
     assert cars.get(db, 1, fields=["seats"]) == {"seats": 4}
-    assert list(cars.query(db, fields=["seats"])) == [{"seats": 4}]
-    assert [car.id for car in cars.query(db, cars.c.seats == 4, scan=True)] == [1]
+    assert cars.select().only("seats").all(db) == [{"seats": 4}]
+    assert [car.id for car in cars.select(cars.c.seats == 4).allow_scan().iter(db)] == [1]
 
 
 def test_a_pydantic_dataclass_may_compute_a_field_that_has_no_default(db):

@@ -12,7 +12,7 @@ import pydantic
 import pytest
 from typing_extensions import TypedDict
 
-from pytikv.model import Index, Not, QueryWarning, RowError, Table
+from pytikv.model import Index, QueryWarning, RowError, Table
 from tests.support.record_kinds import KINDS, PYDANTIC_KINDS, record_class
 
 T = TypeVar("T")
@@ -77,14 +77,14 @@ def test_no_call_takes_an_impossible_value_in_silence(db, kind):
     for at, (hint, good, bad) in enumerate(IMPOSSIBLE):
         table = filled(db, kind, hint, good, f"row{at}")
         with pytest.raises(RowError, match="field 'value'"):
-            table.delete_where(db, table.c.value != bad, scan=True)
+            table.select(table.c.value != bad).allow_scan().delete_in_steps(db)
         with pytest.raises(RowError, match="field 'value'"):
-            table.delete_where(db, value=Not([bad]), scan=True)
+            table.select(~(table.c.value.in_([bad]))).allow_scan().delete_in_steps(db)
         with pytest.raises(RowError, match="field 'value'"):
             table.update(db.with_options(strict=True), 1, value=bad)
         with pytest.warns(QueryWarning, match="field 'value'"):
-            assert table.count(db, value=[good, bad], scan=True) == 1
-        assert table.update_where(db, {"value": good}, table.c.value == good, scan=True).changed == 1
+            assert table.select(table.c.value.in_([good, bad])).allow_scan().count(db) == 1
+        assert table.select(table.c.value == good).allow_scan().backfill(db, lambda _: {"value": good}).changed == 1
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -101,8 +101,8 @@ def test_reads_warn_of_a_keyword_and_changes_refuse_it(remote_driver):
         with pytest.raises(RowError, match="nothing was changed"):
             table.update_where(db, {"state": "Shut"}, where={field: Not("open")}, scan=True)
     with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
-        do(table.update_where(db.with_options(strict=True), {"state": "shut"}, id="Shut"))
-    assert do(table.count(db, state=("A", None))) == 1
+        do(table.select(id="Shut").backfill(db.with_options(strict=True), lambda _: {"state": "shut"}))
+    assert do(table.select(table.c.state >= "A").count(db)) == 1
 
 
 @pytest.mark.long(on_tikv=True)
@@ -121,7 +121,7 @@ def test_a_value_that_python_finds_equal_is_possible(db):
     ]
     for at, (hint, stored, given) in enumerate(cases):
         table = filled(db, "pydantic", hint, stored, f"row{at}")
-        assert table.count(db, table.c.value == given, scan=True) == 1, hint
+        assert table.select(table.c.value == given).allow_scan().count(db) == 1, hint
 
 
 def test_the_value_of_a_nested_enum_is_possible_only_where_records_hold_it():
@@ -224,8 +224,8 @@ def test_a_keyword_deletes_the_rows_of_a_retired_value(db):
     old.put(db, old.cls(id="Ajar"))
     old.put(db, old.cls())
     with pytest.warns(QueryWarning, match="the values are 'Open', 'Shut'"):
-        assert new.delete_where(db, id="Ajar").changed == 1
-    assert list(new.query(db)) == [new.cls()]
+        assert new.select(id="Ajar").delete_in_steps(db).changed == 1
+    assert new.select().all(db) == [new.cls()]
 
 
 def test_a_validator_may_make_a_record_of_another_class_or_of_a_dict(db):
@@ -254,7 +254,7 @@ def test_a_validator_may_make_a_record_of_another_class_or_of_a_dict(db):
 def test_a_generic_typed_dict_is_stored_and_compared(db, kind):
     table = filled(db, kind, Box[State], {"item": "Open"})
     assert table.update(db, 1, value={"item": "Shut"}).value == {"item": "Shut"}
-    assert table.count(db, table.c.value == {"item": "Shut"}, scan=True) == 1
-    assert table.count(db, value=[{"item": "Open"}], scan=True) == 0
+    assert table.select(table.c.value == {"item": "Shut"}).allow_scan().count(db) == 1
+    assert table.select(table.c.value.in_([{"item": "Open"}])).allow_scan().count(db) == 0
     with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
-        table.count(db.with_options(strict=True), table.c.value == {"item": "shut"}, scan=True)
+        table.select(table.c.value == {"item": "shut"}).allow_scan().count(db.with_options(strict=True))

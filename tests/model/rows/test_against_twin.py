@@ -307,9 +307,9 @@ class ExpiringPlayer(Player):
     def check_queries(self, rows: Rows) -> None:
         txn = self.driver.begin()
         for index in (None, "email", "covering", "until"):
-            found = self.driver.rows(self.table.query(txn, index=index, fields=["id", "age"]))
+            found = self.driver.rows(self.table.select().using(index).only("id", "age").iter(txn))
             assert sorted((row["id"], row["age"]) for row in found) == sorted((key, rows[key]["age"]) for key in rows)
-            assert self.driver.do(self.table.count(txn, index=index)) == len(rows)
+            assert self.driver.do(self.table.select().using(index).count(txn)) == len(rows)
         self.driver.do(txn.rollback())
 
     def check_stored(self, rows: Rows) -> None:

@@ -18,10 +18,10 @@ class Job:
 def test_the_result_is_true_only_if_a_row_has_changed(driver):
     db, do, jobs = driver.db, driver.do, Table("claimed", Job, key="id")
     do(jobs.put(db, Job(1)))
-    assert do(jobs.update_where(db, {"worker": 1}, id=1, worker=None))
-    assert not do(jobs.update_where(db, {"worker": 2}, id=1, worker=None))
-    assert do(jobs.delete_where(db, id=1))
-    assert not do(jobs.delete_where(db, id=1))
+    assert do(jobs.select(id=1, worker=None).backfill(db, lambda _: {"worker": 1}))
+    assert not do(jobs.select(id=1, worker=None).backfill(db, lambda _: {"worker": 2}))
+    assert do(jobs.select(id=1).delete_in_steps(db))
+    assert not do(jobs.select(id=1).delete_in_steps(db))
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -29,12 +29,14 @@ def test_one_of_several_racing_workers_gets_a_job(server):
     jobs = Table("claimed", Job, key="id")
     with server.connect() as db, ThreadPoolExecutor(6) as pool:
         jobs.put(db, Job(1))
-        results = pool.map(lambda worker: jobs.update_where(db, {"worker": worker}, id=1, worker=None), range(6))
+        results = pool.map(
+            lambda worker: jobs.select(id=1, worker=None).backfill(db, lambda _: {"worker": worker}), range(6)
+        )
         assert [worker for worker, result in enumerate(results) if result] == [jobs.get(db, 1).worker]
 
 
 def test_the_result_is_otherwise_a_progress_like_any_other(db):
-    result, plain = Table("claimed", Job, key="id").delete_where(db, id=1), Progress(0, 0, None)
+    result, plain = Table("claimed", Job, key="id").select(id=1).delete_in_steps(db), Progress(0, 0, None)
     assert plain
     assert plain == result == plain != Progress(1, 1, None) != result
     assert (repr(result), hash(result)) == (repr(plain), hash(plain))

@@ -42,7 +42,7 @@ def test_a_damaged_row_exists_is_named_and_can_be_deleted(db, options, kept_byte
     for call in (
         lambda: notes.get(db, 7),
         lambda: notes.get_many(db, [6, 7], fields=["title"]),
-        lambda: notes.first(db),
+        lambda: notes.select().first(db),
         lambda: notes.update(db, 7, title="x"),
         lambda: notes.put(db, note),
     ):
@@ -60,7 +60,7 @@ def test_a_row_with_a_damaged_key_is_named_by_its_stored_key(db):
     row_key = layout_of(notes).row_key(b"\x7f")
     overwrite(db, row_key, b"\xff")
     with pytest.raises(RowError) as caught:
-        list(notes.query(db))
+        notes.select().all(db)
     assert caught.value.key == row_key
 
 
@@ -80,7 +80,7 @@ def test_an_entry_with_a_damaged_text_names_its_index(db):
     (entry,) = encoded_row(notes, notes.put(db, Note(1, "?"))).entries
     overwrite(db, entry.key.replace(b"?", b"\xfe"), entry.value)
     with pytest.raises(RowError, match="unreadable entry in index 'title'"):
-        list(notes.query(db, index="title", fields=["title"]))
+        notes.select().using("title").only("title").all(db)
 
 
 def test_only_collections_of_hashable_values_are_indexed_by_their_elements(db):

@@ -95,7 +95,7 @@ def test_a_batch_indexes_a_record_as_it_was_at_put(db, exist):
         for visit.id, visit.city in enumerate(["Lima", "Oslo"]):
             batch.put(old, visit)
         visit.city = "Rome"
-    assert [row.id for row in new.query(db.snapshot(), city=["Lima", "Oslo", "Rome"])] == [0, 1]
+    assert [row.id for row in new.select(new.c.city.in_(["Lima", "Oslo", "Rome"])).iter(db.snapshot())] == [0, 1]
     assert new.check(db).is_sound
 
 

@@ -70,20 +70,20 @@ def test_no_query_shows_an_expired_row(db, at, options, tmp_path):
         assert table.first(snapshot, **query).id in (2, 3)
         page = table.page(snapshot, limit=2, **query)
         assert (ids(page.rows), page.cursor) == ([2, 3], None)
-    assert table.count(snapshot, until=(at(-99), at(99))) == 1
+    assert table.select(table.c.until >= at(-99), table.c.until < at(99)).count(snapshot) == 1
     assert ids(row for part in regions(db, table) for row in scan_part(db, table, part)) == [2, 3]
     export(db, table, tmp_path / "rows.jsonl")
     assert len((tmp_path / "rows.jsonl").read_text().splitlines()) == 2
-    assert table.delete_where(db, id=[1, 2]).changed == 1
+    assert table.select(table.c.id.in_([1, 2])).delete_in_steps(db).changed == 1
 
 
 @pytest.mark.parametrize("covering", [["token"], ["token", "until"]])
 def test_a_covering_index_shows_no_expired_row(db, at, covering):
     table = logins(index=[Index("user", covering=covering)])
     db.run(table.put_many, [Login(1, "a", at(-1)), Login(2, "b", at(1))])
-    assert list(table.query(db.snapshot(), user=0, fields=["token"])) == [{"token": "b"}]
-    assert table.count(db.snapshot(), user=0) == 1
-    assert ("entries alone" in table.explain(user=0, fields=["token"])) == ("until" in covering)
+    assert table.select(user=0).only("token").all(db.snapshot()) == [{"token": "b"}]
+    assert table.select(user=0).count(db.snapshot()) == 1
+    assert ("entries alone" in table.select(user=0).only("token").explain()) == ("until" in covering)
 
 
 def test_a_snapshot_or_transaction_keeps_its_rows(db, at):
@@ -95,7 +95,7 @@ def test_a_snapshot_or_transaction_keeps_its_rows(db, at):
         assert table.get(db.snapshot(), 1) is None
         assert table.get(txn, 1) == row
         assert table.sweep(db).changed == 1
-        assert list(table.query(txn)) == list(table.query(db.snapshot(then))) == [row]
+        assert table.select().all(txn) == table.select().all(db.snapshot(then)) == [row]
 
 
 def test_times_are_compared_as_instants(db, at):
@@ -186,7 +186,7 @@ def test_an_expired_row_need_not_fit_the_class(db, at):
     db.run(logins(cls=older, unique=[]).put_many, [older(1, at(-1), "x"), older(2, at(1), "x")])
     table, snapshot = logins(unique=[]), db.snapshot()
     assert table.get(snapshot, 1) is table.get(snapshot, 1, fields=["user"]) is db.run(table.update, 1) is None
-    assert list(table.query(snapshot, id=1)) == list(table.query(snapshot, id=1, fields=["user"])) == []
+    assert table.select(id=1).all(snapshot) == table.select(id=1).only("user").all(snapshot) == []
     for fields in (None, ["user"]):
         with pytest.raises(RowError, match="key 2"):
             table.get_many(snapshot, [1, 2], fields=fields)

@@ -42,7 +42,7 @@ def without_ids():
 
 
 def stored(db, table):
-    return list(table.query(db.snapshot()))
+    return table.select().all(db.snapshot())
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -58,7 +58,7 @@ def test_every_write_fills_the_key(remote_driver, orders):
     made.append(Order(id))
     assert given.id is None
     assert [order.id - made[0].id for order in made] == [0, 1, 2, 3, 4, 5]
-    assert remote_driver.rows(orders.query(db.snapshot())) == made
+    assert remote_driver.rows(orders.select().iter(db.snapshot())) == made
 
 
 def test_threads_and_copies_of_a_table_get_different_ids(db, orders):

@@ -63,7 +63,7 @@ WAYS = {
     "update": lambda driver, table: write(driver, table.update, 1, city="Rome", email="r", tags=["t"]),
     "delete": lambda driver, table: write(driver, table.delete, 1),
     "put_many": lambda driver, table: write(driver, table.put_many, [ROME, NEW]),
-    "delete_where": lambda driver, table: driver.do(table.delete_where(driver.db, id=1)),
+    "delete_where": lambda driver, table: driver.do(table.select(id=1).delete_in_steps(driver.db)),
     "truncate": lambda driver, table: driver.do(table.truncate(driver.db)),
     "batch of new rows": lambda driver, table: in_batch(driver, table, lambda writer: writer.put(table, NEW)),
     "batch of old rows": lambda driver, table: in_batch(driver, table, lambda writer: writer.put(table, ROME)),
@@ -82,9 +82,9 @@ def every_way(driver, ways):
         new = Table("user", User, key="id", index=[*INDEXES, partial], prefix=prefix)
         old = Table("user", User, key="id", version=1, prefix=prefix)
         write(driver, new.put_many, [User(1, "Oslo", "a", ["s"]), User(2, "Oslo", "b", [])])
-        before = driver.rows(new.query(driver.db.snapshot()))
+        before = driver.rows(new.select().iter(driver.db.snapshot()))
         WAYS[way](driver, old)
-        assert driver.rows(new.query(driver.db.snapshot())) != before, way
+        assert driver.rows(new.select().iter(driver.db.snapshot())) != before, way
         report = driver.do(new.check(driver.db))
         assert (report.problems, report.skipped) == ([], ["partial"]), way
 
@@ -125,7 +125,7 @@ def test_a_class_that_cannot_compute_an_index_marks_it(db, caplog, fields, reaso
     assert new.index_states(db) == {"city": "missing"}
     assert reason in caplog.messages[-1]
     with pytest.raises(SchemaError, match=reason):
-        new.first(db.snapshot(), city="Rome")
+        new.select(city="Rome").first(db.snapshot())
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "protobuf"])
@@ -137,7 +137,7 @@ def test_an_undeclared_index_over_a_field_of_a_group(db, kind):
     db.run(new.put, cls(id=1, age=5))
     for age in (6, 7):
         db.run(old.put, cls(id=1, age=age))
-    assert new.count(db.snapshot(), age=7) == new.count(db.snapshot(), index="age") == 1
+    assert new.select(age=7).count(db.snapshot()) == new.select().using("age").count(db.snapshot()) == 1
 
 
 def test_another_field_is_not_taken_for_a_renamed_one(db):
@@ -147,7 +147,7 @@ def test_another_field_is_not_taken_for_a_renamed_one(db):
     first = release("phone")
     db.run(first.put, first.cls(1, "1"))
     assert release("fax").index_report(db)["one"].state == "changed"
-    assert release("mobile", renamed={"phone": "mobile"}).count(db.snapshot(), mobile="1") == 1
+    assert release("mobile", renamed={"phone": "mobile"}).select(mobile="1").count(db.snapshot()) == 1
     for later in (first, release("mobile"), release("cell", renamed={"mobile": "cell"})):
         assert later.index_report(db)["one"].state == "ready"
 
@@ -159,9 +159,9 @@ def test_a_query_checks_the_rows_that_it_reads(db, caplog):
     row = encoded_row(users, ROME)
     db.run(lambda txn: txn.put(row.row_key, row.puts[row.row_key]))
     snapshot = db.snapshot()
-    assert list(users.query(snapshot, city="Oslo")) == list(users.query(snapshot, city="Oslo", fields=["tags"])) == []
+    assert users.select(city="Oslo").all(snapshot) == users.select(city="Oslo").only("tags").all(snapshot) == []
     assert users.by(snapshot, email="a") is None
-    assert list(users.query(snapshot, users.c.city >= "A", users.c.city < "Z")) == [ROME]
+    assert users.select(users.c.city >= "A", users.c.city < "Z").all(snapshot) == [ROME]
     assert len(caplog.messages) == 2
 
 
@@ -171,7 +171,7 @@ def test_rows_that_change_during_a_query_are_no_sign_of_damage(db, caplog):
     with db.begin(pessimistic=True) as txn:
         db.run(users.put, ROME)
         users.update(txn, 1, email="b")
-        assert list(users.query(txn, city="Oslo")) == []
+        assert users.select(city="Oslo").all(txn) == []
     assert caplog.messages == []
 
 
@@ -181,7 +181,7 @@ def test_a_table_is_declared_again_with_a_new_index(db):
     again = Table("user", User, key="id", index=["city"])
     again.build_index(db, "city")
     db.run(users.put, NEW)
-    assert again.count(db.snapshot(), city="Rome") == 2
+    assert again.select(city="Rome").count(db.snapshot()) == 2
 
 
 def test_an_emptied_table_has_a_new_index_at_once(db):
@@ -192,9 +192,9 @@ def test_an_emptied_table_has_a_new_index_at_once(db):
     assert again.index_report(db)["city"].state == "ready"
     with db.begin() as txn:
         again.put(txn, NEW)
-        assert again.count(txn, city="Rome") == 1
+        assert again.select(city="Rome").count(txn) == 1
     with pytest.raises(SchemaError, match="was built after"):
-        again.count(before, city="Rome")
+        again.select(city="Rome").count(before)
 
 
 def test_a_build_waits_for_a_running_commit_of_another_client(tmp_path, monkeypatch):
@@ -220,7 +220,7 @@ def test_a_build_waits_for_a_running_commit_of_another_client(tmp_path, monkeypa
         assert has_checked.wait(30)
         new.build_index(other, "city")
         writer.join()
-        assert new.count(other.snapshot(), city="Rome") == 2
+        assert new.select(city="Rome").count(other.snapshot()) == 2
 
 
 @only("driver", "blocking")
@@ -232,7 +232,7 @@ def test_an_index_over_a_property_that_reads_a_group(driver):
     write(driver, notes.put, cls(1, "aaa"))
     write(driver, notes.update, 1, text="aaaa")
     write(driver, notes.delete, 2)
-    assert driver.rows(notes.query(driver.db.snapshot(), index="size", fields=["id"])) == [{"id": 1}]
+    assert driver.rows(notes.select().using("size").only("id").iter(driver.db.snapshot())) == [{"id": 1}]
     assert driver.do(notes.by(driver.db.snapshot(), size=4)) == cls(1, "aaaa")
     assert driver.do(notes.check(driver.db)).is_sound
 
@@ -271,11 +271,11 @@ def test_no_read_sees_an_older_row(db, options):
         with db.begin(pessimistic=True) as txn:
             assert people.get(txn, 1) == people.get_for_update(txn, 1) == people.by(txn, email="a") == ADA
             assert (
-                people.get_many(txn, [1]) == list(people.query(txn)) == multi_get(txn, {people: [1]})[people] == [ADA]
+                people.get_many(txn, [1]) == people.select().all(txn) == multi_get(txn, {people: [1]})[people] == [ADA]
             )
-            assert people.get(txn, 1, fields=["zip"]) == people.first(txn, fields=["zip"]) == {"zip": "01001"}
-            assert people.first(txn, email="a", fields=["last"]) == {"last": "L!"}
-            assert people.count(txn, last="L!", scan=True) == 1
+            assert people.get(txn, 1, fields=["zip"]) == people.select().only("zip").first(txn) == {"zip": "01001"}
+            assert people.select(email="a").only("last").first(txn) == {"last": "L!"}
+            assert people.select(last="L!").allow_scan().count(txn) == 1
         assert people.check(db).is_sound
     assert not people.needs_migration(db)
 
@@ -302,8 +302,8 @@ def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, 
         record = new.get(db, 1)
         for fields in choices[int(value) % 2 :: 2]:
             wanted = {name: getattr(record, name) for name in fields}
-            assert new.get(db, 1, fields=fields) == new.first(db, fields=fields) == wanted
-            assert new.first(db, terms=value, fields=fields) == wanted
+            assert new.get(db, 1, fields=fields) == new.select().only(*fields).first(db) == wanted
+            assert new.select(terms=value).only(*fields).first(db) == wanted
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -347,13 +347,13 @@ def test_an_index_that_an_upgrade_changes_waits_for_the_migration(db):
     new = Table("item", cls, key="id", index=["price", "city"], version=1, upgrade=cents)
     for key in (1, 2):  # the second time after a rollback
         db.run(old.put, cls(key, 3, "Oslo"))
-        assert new.count(db.snapshot(), city="Oslo") == key
+        assert new.select(city="Oslo").count(db.snapshot()) == key
         with pytest.raises(SchemaError, match=r"an upgrade changes its values .* Run pytikv table apply"):
-            new.count(db.snapshot(), price=300)
+            new.select(price=300).count(db.snapshot())
         assert new.index_report(db)["price"].state == "unmigrated"
         assert old.migrate(db).changed == 0
         assert new.migrate(db).changed == 1
-        assert new.count(db.snapshot(), price=300) == key
+        assert new.select(price=300).count(db.snapshot()) == key
 
 
 def test_a_build_ends_the_wait_for_a_migration_in_an_emptied_table(db):
@@ -364,13 +364,13 @@ def test_a_build_ends_the_wait_for_a_migration_in_an_emptied_table(db):
     assert new.index_report(db)["price"].state == "unmigrated"
     old.truncate(db)
     new.build_index(db, "price")
-    assert new.count(db.snapshot(), price=0) == 0
+    assert new.select(price=0).count(db.snapshot()) == 0
 
 
 def test_an_index_over_a_field_that_an_upgrade_adds(db):
     people = upgraded(db, index=["last"])
     people.build_index(db, "last")
-    assert people.first(db.snapshot(), last="L!") == ADA
+    assert people.select(last="L!").first(db.snapshot()) == ADA
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -468,10 +468,10 @@ def test_every_error_names_the_row(db, accounts):
         lambda txn: accounts.get_many(txn, [1, 47]),
         lambda txn: accounts.get_for_update(txn, 47),
         lambda txn: accounts.by(txn, email="b"),
-        lambda txn: accounts.first(txn, email="b", fields=["plan"]),
-        lambda txn: list(accounts.query(txn)),
-        lambda txn: list(accounts.query(txn, fields=["plan"])),
-        lambda txn: accounts.page(txn, limit=5, index="plan"),
+        lambda txn: accounts.select(email="b").only("plan").first(txn),
+        lambda txn: accounts.select().all(txn),
+        lambda txn: accounts.select().only("plan").all(txn),
+        lambda txn: accounts.select().limit(5).using("plan").page(txn),
         lambda txn: accounts.update(txn, 47, email="c"),
         lambda txn: later.migrate(db),
         lambda txn: later.build_index(db, "id"),
@@ -487,7 +487,7 @@ def test_check_lists_the_row_and_keeps_its_entries(db, accounts):
     assert [(one.kind, one.row) for one in report.problems] == [("unreadable", 47)]
     assert "'plan'" in report.problems[0].reason
     assert not report.is_sound
-    assert accounts.count(db.snapshot(), index="label") == 2
+    assert accounts.select().using("label").count(db.snapshot()) == 2
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -497,7 +497,7 @@ def test_the_row_is_replaced_or_deleted_with_its_entries(db, accounts, way):
         "put": lambda: db.run(accounts.put, accounts.cls(id=47, email="b", plan=Fewer.FREE), pessimistic=True),
         "update": lambda: db.run(lambda txn: accounts.update(txn, 47, plan=Fewer.FREE)),
         "delete": lambda: db.run(accounts.delete, 47),
-        "delete_where": lambda: accounts.delete_where(db, id=47),
+        "delete_where": lambda: accounts.select(id=47).delete_in_steps(db),
         "truncate": lambda: accounts.truncate(db),
     }[way]()
     report = accounts.check(db)
@@ -527,7 +527,7 @@ def test_a_table_of_a_released_version(db, commit):
     assert users.index_states(db) == {"email": "ready", "city": "ready", "tags": "ready"}
     assert users.by(db.snapshot(), email="b") == User(2, "Oslo", "b", ["s", "t"])
     db.run(Table("user", User, key="id").put, ROME)
-    assert [users.count(db.snapshot(), city="Oslo"), users.count(db.snapshot(), tags="t")] == [1, 2]
+    assert [users.select(city="Oslo").count(db.snapshot()), users.select(tags="t").count(db.snapshot())] == [1, 2]
     assert users.check(db).is_sound
     stored = json.loads(db.snapshot().get(catalog_key_of(users)))
     assert stored["indexes"] == {"email": "ready", "city": "ready", "tags": "ready"}

@@ -35,8 +35,8 @@ READS = {
     "get_many": lambda table, txn: table.get_many(txn, [1])[0],
     "get_for_update": lambda table, txn: table.get_for_update(txn, 1),
     "by": lambda table, txn: table.by(txn, name="tea"),
-    "query by key": lambda table, txn: table.first(txn),
-    "query by index": lambda table, txn: table.first(txn, name="tea"),
+    "query by key": lambda table, txn: table.select().first(txn),
+    "query by index": lambda table, txn: table.select(name="tea").first(txn),
     "update": lambda table, txn: table.update(txn, 1),
 }
 OPTIONS = {"plain": {}, "groups": {"groups": {"cold": ["note"]}, "codec": "msgpack", "compress": True}}
@@ -96,7 +96,7 @@ def test_a_record_that_was_not_read_has_the_version_of_its_writer(db, caplog):
         old.delete(txn, 2)
         old.put_many(txn, [Item(2, "2", 4), Item(3, "3", 5)])
     db.run(old.put, Item(1, "1", 6))
-    assert [item.price for item in new.query(db.snapshot())] == [600, 400, 500]
+    assert [item.price for item in new.select().iter(db.snapshot())] == [600, 400, 500]
     assert len([text for text in caplog.messages if "has rows of version 1" in text]) == 1
 
 
@@ -129,7 +129,7 @@ def test_a_row_that_could_not_be_read_is_replaced_and_the_next_one_keeps_its_ver
             new.get(txn, 1)
         new.put_many(txn, [Item(1, "tea", 500), new.get(txn, 2)])
     new.migrate(db, convert=lambda item: dataclasses.replace(item, price=item.price * 100))
-    assert [item.price for item in new.query(db)] == [500, 700]
+    assert [item.price for item in new.select().iter(db)] == [500, 700]
 
 
 def test_only_a_row_that_keeps_another_version_is_remembered_and_an_older_one_gives_no_warning(db, caplog):

@@ -58,7 +58,7 @@ SAVES = {
 CHANGES = {
     **{name: lambda db, table, save=save: save(db, table, table.get(db, 1)) for name, save in SAVES.items()},
     "update": lambda db, table: table.update(db, 1, title="other"),
-    "update_where": lambda db, table: table.update_where(db, {"title": "other"}, table.c.id == 1),
+    "update_where": lambda db, table: table.select(table.c.id == 1).backfill(db, lambda _: {"title": "other"}),
     "empty update": lambda db, table: table.update(db, 1),
     "load": lambda db, table: bulk.load(db, table, [Page(1, "loaded")]),
     "migrate": lambda db, _: Table("page", Page, key="id", revision="rev", version=1).migrate(
@@ -180,7 +180,7 @@ def test_bad_input(db, pages):
     with pytest.raises(RowError, match="is the revision, which every write raises"):
         pages.update(db, 1, rev=5)
     with pytest.raises(RowError, match="is the revision"):
-        pages.update_where(db, {"rev": 5}, id=1)
+        pages.select(id=1).backfill(db, lambda _: {"rev": 5})
     for wrong in (Page(1, rev=None), Page(1, rev=True), {"id": 1}):
         with pytest.raises(pytikv.InvalidArgument, match=r"must be int|stores records of class Page"):
             pages.put(db, wrong)
@@ -203,7 +203,7 @@ def test_a_batch_judges_the_writes_of_one_row_in_their_order(db, pages, max_item
         batch.delete(pages, 2)
         batch.put(pages, Page(2, "new"))
     assert {item: type(error) for item, error in batch.result.errors.items()} == {("page", 1): StaleRow}
-    assert list(pages.query(db)) == [Page(1, "saved", 2), Page(2, "new", 1)]
+    assert pages.select().all(db) == [Page(1, "saved", 2), Page(2, "new", 1)]
 
 
 def test_an_upgrade_decides_the_revision_of_an_old_row(db, pages):

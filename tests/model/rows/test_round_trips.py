@@ -34,7 +34,7 @@ def everyday_calls(db, users, seventh):
 
     async def query_after_a_write(txn):
         await txn.put(b"other", b"1")
-        await rows_of(users.query(txn, c.city.in_(cities)), 40)
+        await rows_of(users.select(c.city.in_(cities)).iter(txn), 40)
         await txn.rollback()
 
     return {
@@ -43,15 +43,15 @@ def everyday_calls(db, users, seventh):
         "exists": lambda: users.exists(db, 5),
         "get_many": lambda: users.get_many(db, keys),
         "by": lambda: users.by(db, email="u5"),
-        "page by an index": lambda: users.page(db, c.email >= "u", limit=25),
-        "query of keys": lambda: rows_of(users.query(db, c.id.in_(keys)), 100),
-        "query of unique values": lambda: rows_of(users.query(db, c.email.in_(emails)), 100),
-        "query of other values": lambda: rows_of(users.query(db, c.city.in_(cities)), 40),
+        "page by an index": lambda: users.select(c.email >= "u").limit(25).page(db),
+        "query of keys": lambda: rows_of(users.select(c.id.in_(keys)).iter(db), 100),
+        "query of unique values": lambda: rows_of(users.select(c.email.in_(emails)).iter(db), 100),
+        "query of other values": lambda: rows_of(users.select(c.city.in_(cities)).iter(db), 40),
         "the same in a transaction": lambda: db.run(query_after_a_write),
-        "count of keys": lambda: users.count(db, c.id.in_(keys)),
-        "count of other values": lambda: users.count(db, c.city.in_(cities)),
-        "page of keys": lambda: users.page(db, c.id.in_(keys), limit=25),
-        "page of other values": lambda: users.page(db, c.city.in_(cities), limit=25),
+        "count of keys": lambda: users.select(c.id.in_(keys)).count(db),
+        "count of other values": lambda: users.select(c.city.in_(cities)).count(db),
+        "page of keys": lambda: users.select(c.id.in_(keys)).limit(25).page(db),
+        "page of other values": lambda: users.select(c.city.in_(cities)).limit(25).page(db),
         "insert": lambda: users.insert(db, User(None, "new", 1)),
         "insert_many": lambda: users.insert_many(db, [User(None, f"n{n}", 1) for n in range(10)]),
         "put": lambda: users.put(db, dataclasses.replace(seventh, email="seven", city=8)),
@@ -61,8 +61,8 @@ def everyday_calls(db, users, seventh):
         "three inserts in run": lambda: db.run(three_inserts),
         "pessimistic read and put": lambda: db.run(visit, pessimistic=True),
         "pessimistic update": lambda: db.run(lambda txn: users.update(txn, 4, email="four", city=3), pessimistic=True),
-        "update_where of keys": lambda: users.update_where(db, {"visits": 2}, c.id.in_(range(1, 40))),
-        "delete_where of other values": lambda: users.delete_where(db, c.city.in_(range(50, 60))),
+        "update_where of keys": lambda: users.select(c.id.in_(range(1, 40))).backfill(db, lambda _: {"visits": 2}),
+        "delete_where of other values": lambda: users.select(c.city.in_(range(50, 60))).delete_in_steps(db),
     }
 
 
@@ -335,7 +335,7 @@ def test_a_snapshot_with_a_timestamp_for_each_read_reads_nothing_ahead():
 def test_ranges_fetch_their_further_pages_together(kind):
     async def work(db, rt):
         users = await filled(db, kind, rows=600, cities=3)
-        return await trips_of(rt, rows_of(users.query(db, users.c.city.in_(range(3)), fields=["id"]), 600))
+        return await trips_of(rt, rows_of(users.select(users.c.city.in_(range(3))).only("id").iter(db), 600))
 
     assert simulate(work) <= 4
 
@@ -346,7 +346,7 @@ def test_the_shards_of_a_table_fetch_their_pages_together_in_a_transaction():
         users = Table("user", User, key="id", shards=16, prefix=b"sixteen")
         await users.put_many(db, [User(id, None, 0) for id in range(1500)])
         async with db.begin() as txn:
-            return await trips_of(rt, rows_of(users.query(txn), 1500))
+            return await trips_of(rt, rows_of(users.select().iter(txn), 1500))
 
     assert simulate(work) <= 4
 
@@ -357,7 +357,7 @@ def test_a_long_list_of_keys_is_read_in_few_pieces(field):
     async def work(db, rt):
         users = await filled(db, "shards")
         values = range(5000) if field == "id" else [f"u{id}" for id in range(5000)]
-        return await trips_of(rt, rows_of(users.query(db, users.c[field].in_(values)), ROWS + (field == "id")))
+        return await trips_of(rt, rows_of(users.select(users.c[field].in_(values)).iter(db), ROWS + (field == "id")))
 
     assert simulate(work) == (4 if field == "id" else 7)
 
@@ -382,9 +382,9 @@ def test_a_limit_spares_the_later_ranges_and_empty_ones_take_few_trips():
     async def work(db, rt):
         users = await filled(db, "plain", rows=2, cities=2)
         scans = counted_scans(db)
-        assert (await users.first(db, users.c.city.in_(range(1000)))).city == 0
+        assert (await users.select(users.c.city.in_(range(1000))).first(db)).city == 0
         assert scans == [1]
-        return await trips_of(rt, users.first(db, users.c.city.in_(range(-199, 1))))
+        return await trips_of(rt, users.select(users.c.city.in_(range(-199, 1))).first(db))
 
     assert simulate(work) <= 7
 
@@ -393,7 +393,7 @@ def test_no_more_scans_run_at_once_than_batch_concurrency_allows():
     async def work(db, rt):
         users = await filled(db, "shards")
         scans = counted_scans(db)
-        assert await users.count(db, users.c.city.in_(range(30))) == 60
+        assert await users.select(users.c.city.in_(range(30))).count(db) == 60
         return len(scans), max(scans)
 
     assert simulate(work, batch_concurrency=8) == (120, 8)
@@ -405,12 +405,12 @@ def test_the_scans_of_either_client_run_at_once(remote_driver):
     users = Table("user", User, key="id", index=[Index("city")], prefix=b"twins")
     db = remote_driver.db
     remote_driver.do(users.put_many(db, [User(id, None, id) for id in range(20)]))
-    assert remote_driver.do(users.count(db, city=1)) == 1
+    assert remote_driver.do(users.select(city=1).count(db)) == 1
     scans = counted_scans(getattr(db, "_core", db))
     txn = remote_driver.begin()
     for reader in (db, txn):
         scans.clear()
-        assert len(remote_driver.rows(users.query(reader, users.c.city.in_(range(0, 20, 2))))) == 10
+        assert len(remote_driver.rows(users.select(users.c.city.in_(range(0, 20, 2))).iter(reader))) == 10
         assert max(scans) == 10
     remote_driver.do(txn.rollback())
 

@@ -53,31 +53,31 @@ def test_a_pair_of_numbers_deletes_no_range(filled):
     with pytest.raises(InvalidArgument):
         cards.select(id=(0, 2)).delete(filled)
     with pytest.raises(RowError, match=r"c.id.in_.*nothing was changed"):
-        cards.delete_where(filled, id=(0, 2))
+        cards.select(cards.c.id >= 0, cards.c.id < 2).delete_in_steps(filled)
     assert all_ids(filled) == [0, 1, 2]
-    assert cards.delete_where(filled, id=(2, None)).changed == 1
+    assert cards.select(cards.c.id >= 2).delete_in_steps(filled).changed == 1
 
 
 def test_a_pair_of_texts_is_no_range(filled):
     with pytest.raises(InvalidArgument):
         cards.select(owner=("ann", "cy")).all(filled)
     with pytest.raises(RowError, match="a range and not two values"):
-        cards.query(filled, owner=("ann", "cy"))
+        cards.select(cards.c.owner >= "ann", cards.c.owner < "cy").iter(filled)
     with pytest.raises(RowError, match="nothing was changed"):
-        cards.delete_where(filled, owner=("ann", "cy"))
+        cards.select(cards.c.owner >= "ann", cards.c.owner < "cy").delete_in_steps(filled)
     assert all_ids(filled) == [0, 1, 2]
 
 
 def test_a_field_with_the_name_of_an_option_is_a_field(filled):
     assert ids(cards.select(limit=1).allow_scan().all(filled)) == [1, 2]
     with pytest.raises(RowError, match="has the name of an option"):
-        cards.query(filled, limit=1)
+        cards.select().limit(1).iter(filled)
 
 
 def test_an_empty_list_finds_the_rows_without_elements(filled):
     assert ids(cards.select(tags=[]).allow_scan().all(filled)) == [0, 2]
     with pytest.raises(RowError, match="a choice of no values"):
-        cards.count(filled, tags=[], scan=True)
+        cards.select(cards.c.tags.in_([])).allow_scan().count(filled)
 
 
 def test_the_first_row_does_not_depend_on_the_indexes(filled):

@@ -155,9 +155,9 @@ async def test_a_write_of_a_field_that_changed_since_the_task_read_it_is_refused
         lambda: asyncio.wait_for(items.get_for_update(txn, 1), 600),
         lambda: items.get_many(txn, [1]),
         lambda: items.by(txn, code="x"),
-        lambda: items.first(txn, shelf="top"),
-        lambda: listed(items.query(txn)),
-        lambda: listed(items.query(txn, shelf="top")),
+        lambda: items.select(shelf="top").first(txn),
+        lambda: listed(items.select().iter(txn)),
+        lambda: listed(items.select(shelf="top").iter(txn)),
     ]
     writes = [lambda: items.update(txn, 1, left=0), lambda: items.put(txn, Item(1)), lambda: items.delete(txn, 1)]
 
@@ -210,7 +210,7 @@ async def test_a_helper_between_a_read_and_a_write_is_no_race(txn):
     await items.get(txn, 1)
     item = await in_helper(items.update, txn, 1, left=90)
     await items.update(txn, 1, left=item.left - 10)
-    async for item in items.query(txn):
+    async for item in items.select().iter(txn):
         assert item.left == 80
         await in_helper(items.update, txn, item.id, shelf="low")
         await items.delete(txn, item.id)
@@ -253,7 +253,7 @@ async def test_a_task_races_with_its_creator_if_it_runs_during_the_read_or_the_w
 
 @in_both_modes
 async def test_index_entries_that_changed_since_a_query_refuse_no_write(txn):
-    await items.first(txn, shelf="top")
+    await items.select(shelf="top").first(txn)
     await items.by(txn, code="x")
     await elsewhere(items.update, txn, 1, shelf="low", code="y")
     await items.get(txn, 1)

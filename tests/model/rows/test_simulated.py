@@ -54,7 +54,7 @@ class Seats(Work):
         report = await self.seats.check(db)
         assert report.is_sound, report
         async with db.begin() as txn:
-            self.rows = [row async for row in self.seats.query(txn)]
+            self.rows = [row async for row in self.seats.select().iter(txn)]
             for row in self.rows:
                 assert row.note == f"{row.name} {row.row}"  # main value and group were written together
         names = [row.name for row in self.rows if row.name is not None]

@@ -24,7 +24,7 @@ def db(db):
 
 
 def ids(table, db, *conditions):
-    return sorted(row.id for row in table.query(db, *conditions))
+    return sorted(row.id for row in table.select(*conditions).iter(db))
 
 
 def kinds(report):
@@ -41,7 +41,7 @@ def test_entries_of_properties_are_found_and_repaired(db):
     ]
     assert accounts.check(db).problems == []
     assert ids(accounts, db, accounts.c.balance == 0) == [1]
-    assert accounts.count(db, accounts.c.balance < 0) == 1
+    assert accounts.select(accounts.c.balance < 0).count(db) == 1
     assert ids(accounts, db, accounts.c.review == accounts.get(db, 1).review) == [1, 2]
 
 
@@ -77,12 +77,12 @@ def test_a_row_under_its_former_key_is_read_and_changed_there(db):
     assert tiles.put(db, Tile(key, "d", 2)).rev == 3
     with db.batch() as batch:
         batch.put(tiles, Tile(key, "e", 3))
-    assert tiles.update_where(db, {"name": "f"}, name="e").changed == 1
+    assert tiles.select(name="e").backfill(db, lambda _: {"name": "f"}).changed == 1
     assert db.run(lambda txn: tiles.by_for_update(txn, name="f"), pessimistic=True) == Tile(key, "f", 5)
-    assert tiles.count(db) == 2
+    assert tiles.select().count(db) == 2
 
     assert tiles.delete(db, key)
-    assert [tile.name for tile in tiles.query(db)] == ["b"]
+    assert [tile.name for tile in tiles.select().iter(db)] == ["b"]
 
 
 def test_repair_moves_a_row_to_its_proper_key(db):
@@ -95,11 +95,11 @@ def test_repair_moves_a_row_to_its_proper_key(db):
     assert tiles.check(db).problems == []
     moved = Tile((52, 13), "a", 1)
     assert tiles.get(db, (52, 13)) == tiles.get(db, (52.0, 13.0)) == tiles.by(db, name="a") == moved
-    assert list(tiles.query(db, tiles.c.corner == (52, 13))) == [moved]
+    assert tiles.select(tiles.c.corner == (52, 13)).all(db) == [moved]
 
 
 def test_the_row_of_a_pydantic_dataclass_opens_whole(db):
-    assert hosts.get(db, 1) == hosts.first(db, owner=UUID(int=1)) == HOST
+    assert hosts.get(db, 1) == hosts.select(owner=UUID(int=1)).first(db) == HOST
     assert hosts.update(db, 1, port=Decimal(80)).key == b"\xff"
     assert hosts.get(db, 1).state == "up"
     assert hosts.check(db).problems == []
@@ -115,7 +115,7 @@ def test_an_unchanged_class_is_unsafe_only_if_its_writes_fail(db, table):
 
 def test_apply_moves_a_row_to_its_proper_key(db):
     assert [step.action for step in apply(db, [tiles])] == ["describe", "repair"]
-    assert (plan(db, [tiles]), tiles.check(db).problems, tiles.count(db)) == ([], [], 2)
+    assert (plan(db, [tiles]), tiles.check(db).problems, tiles.select().count(db)) == ([], [], 2)
 
 
 def test_plan_lists_the_repair(db):
@@ -142,7 +142,7 @@ def test_a_row_that_expires_is_found_under_its_former_key(db):
 def test_repair_leaves_a_row_whose_unique_value_belongs_to_another(db):
     write_pairs(db, row_pairs_of(tiles, Tile((7, 7), "b", 1)))
     report = tiles.check(db, repair=True)
-    assert (report.repaired, tiles.count(db), tiles.by(db, name="b").corner) == (1, 3, (7, 7))
+    assert (report.repaired, tiles.select().count(db), tiles.by(db, name="b").corner) == (1, 3, (7, 7))
     assert [problem.kind for problem in tiles.check(db).problems] == ["misplaced", "duplicate"]
 
 
@@ -150,7 +150,7 @@ def test_a_row_that_is_gone_counts_as_moved(db):
     problem = tiles.check(db).problems[0]
     tiles.delete(db, problem.row)
     assert in_client(db, lambda core: core.run(writer_of(tiles).move, problem.key))
-    assert tiles.count(db) == 1
+    assert tiles.select().count(db) == 1
 
 
 def test_a_moved_row_keeps_the_fields_of_other_releases(db):

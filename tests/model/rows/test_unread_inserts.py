@@ -42,26 +42,26 @@ def outcome_of(insert):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"groups": {"photo": ["photo"]}}, {"expires": "until"}], ids=str)
-def test_each_mix_of_faults_gives_the_same_error_and_rows(strict_db, options):
+def test_each_mix_of_faults_gives_the_same_error_and_rows(db, options):
     teams = Table("team", Team, key="id")
     rules = {"unique": ["name"], "index": ["team"], "refs": {"team": Ref(teams)}, **options}
     checks = {"age": columns(Player).age >= 0}
     alone, in_run = (Table(name, Player, key="id", checks=checks, **rules) for name in ("alone", "in_run"))
-    teams.insert(strict_db, Team(1))
+    teams.insert(db, Team(1))
     for table in (alone, in_run):
-        table.insert_many(strict_db, [Player(1, "live"), Player(2, "expired", until=PAST)])
+        table.insert_many(db, [Player(1, "live"), Player(2, "expired", until=PAST)])
 
     new_ids = itertools.count(10)
     for age, team, id, name in itertools.product([-1, 20], [9, 1, None], [1, None, 2], ["live", None, "expired"]):
         number = next(new_ids)
         player = Player(id or number, name or f"new{number}", age, team)
-        expected = outcome_of(lambda player=player: strict_db.run(in_run.insert, player))
+        expected = outcome_of(lambda player=player: db.run(in_run.insert, player))
         if isinstance(expected, tuple):
             expected = expected[0], expected[1].replace("in_run", "alone")
-        assert outcome_of(lambda player=player: alone.insert(strict_db, player)) == expected
+        assert outcome_of(lambda player=player: alone.insert(db, player)) == expected
 
-    assert alone.select().allow_scan().all(strict_db) == in_run.select().allow_scan().all(strict_db)
-    assert alone.check(strict_db).problems == []
+    assert alone.select().allow_scan().all(db) == in_run.select().allow_scan().all(db)
+    assert alone.check(db).problems == []
 
 
 @pytest.mark.parametrize("player", [Player(1, "new"), Player(2, "locked")], ids=["key", "unique value"])

@@ -109,10 +109,10 @@ class Ticket:
         (lambda t, db: t.select(id=1).delete(db), ("delete", None), None, True),
     ],
 )
-def test_each_write_gets_its_isolation_and_retries(strict_db, monkeypatch, write, subject, isolation, has_many_rows):
+def test_each_write_gets_its_isolation_and_retries(db, monkeypatch, write, subject, isolation, has_many_rows):
     """An isolation of None is the client's. Without `has_many_rows`, the write never takes locks."""
     tickets, runs = Table("ticket", Ticket, key="id", expires="until"), []
-    tickets.put(strict_db, Ticket(0))
+    tickets.put(db, Ticket(0))
 
     def noting(run):
         def noted(db, attempt, *args, **options):
@@ -123,5 +123,5 @@ def test_each_write_gets_its_isolation_and_retries(strict_db, monkeypatch, write
 
     monkeypatch.setattr(pytikv.AsyncTransactionClient, "run", noting(pytikv.AsyncTransactionClient.run))
     monkeypatch.setattr(dispatch, "run_escalating", noting(dispatch.run_escalating))
-    write(tickets, strict_db)
+    write(tickets, db)
     assert runs == [(subject, isolation, has_many_rows)]

@@ -153,13 +153,13 @@ def test_no_kind_of_write_replaces_a_row_through_an_unset_key(db):
     ]:
         with pytest.raises(error):
             call(db, given)
-    assert table.count(db) == 1
+    assert table.select().count(db) == 1
 
 
 def test_updates_and_puts_of_read_rows_keep_version_zero(db):
     filled(db, release(NAME, version=0), 3)
     new = release(NAME, CENTS)
     new.update(db, 0, cents=1)
-    new.update_where(db, {"cents": 1}, id=1)
+    new.select(id=1).backfill(db, lambda _: {"cents": 1})
     db.run(lambda txn: new.put(txn, new.get(txn, 2)))
     assert new.migrate(db).changed == 3

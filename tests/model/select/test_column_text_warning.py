@@ -17,7 +17,7 @@ users = Table("text_user", User, key="id")
 UPDATES = [
     lambda db: users.update(db, 1, name=f"{users.c.name}!"),
     lambda db: db.run(lambda txn: users.update(txn, 1, name=f"{users.c.name}!")),
-    lambda db: users.update_where(db, {"name": f"{users.c.name}!"}, id=1),
+    lambda db: users.select(id=1).backfill(db, lambda _: {"name": f"{users.c.name}!"}),
 ]
 
 

@@ -112,7 +112,7 @@ def test_names_and_texts_of_columns_serve_as_before(db, posts):
     assert {type(column.name) for column in c} == {str}
     names = [c[column.name].name for column in c]
     assert names == copy.deepcopy(names) == pickle.loads(pickle.dumps(names)) == list(vars(Post(1)))
-    assert list(posts.query(db, fields=names)) == [vars(Post(1))]
+    assert posts.select().only(*names).all(db) == [vars(Post(1))]
     assert (str(c.id), f"{c.author}", f"{c.author.name:>7}") == ("c.id", "c.author", " author")
     assert posts.update(db, 1, **{c.author.name: Author("Alan")}, text="an author").text == "an author"
     with pytest.warns(UserWarning, match="is only its name"):

@@ -73,8 +73,8 @@ def test_the_trips_of_pages_counts_and_writes():
             "count by an element": (lambda: posts.select(c.tags.contains("tea")).count(db), ROWS),
             "count_by": (lambda: posts.select().count_by(db, "status"), {"open": ROWS}),
             "count_by elements": (lambda: posts.select().count_by(db, "tags"), {"tea": ROWS}),
-            "earlier count": (lambda: posts.count(db, status="open"), ROWS),
-            "earlier count by an element": (lambda: posts.count(db, tags="tea"), ROWS),
+            "earlier count": (lambda: posts.select(status="open").count(db), ROWS),
+            "earlier count by an element": (lambda: posts.select(tags="tea").count(db), ROWS),
             "offset": (lambda: ids(opened.order_by("created").offset(1000).limit(20).all(db)), [*range(1000, 1020)]),
             "offset from the end": (
                 lambda: ids(opened.order_by(Desc("created")).offset(1000).limit(20).all(db)),

@@ -154,7 +154,7 @@ def test_no_dict_contains_a_dict(db, new_prefix, hint, index):
         lambda pays: table.select(pays).allow_scan().all(db),
         lambda pays: table.select(~pays).allow_scan().delete(db),
         lambda pays: table.select(~pays).allow_scan().delete_in_steps(db),
-        lambda pays: table.delete_where(db, ~pays, scan=True),
+        lambda pays: table.select(~pays).allow_scan().delete_in_steps(db),
     ):
         with pytest.raises(RowError, match=r"cannot contain \{'plan': 'pro'\}"):
             call(table.c.value.contains({"plan": "pro"}))
@@ -174,8 +174,8 @@ def test_no_call_changes_a_row_that_a_negation_cannot_judge(db, new_prefix):
         lambda: table.select(others, id=2).delete(db),
         lambda: query.delete_in_steps(db),
         lambda: query.backfill(db, lambda _: {"value": 0}),
-        lambda: table.delete_where(db, others, scan=True),
-        lambda: table.update_where(db, {"value": 0}, others, scan=True),
+        lambda: table.select(others).allow_scan().delete_in_steps(db),
+        lambda: table.select(others).allow_scan().backfill(db, lambda _: {"value": 0}),
         lambda: table.select(~table.c.id.in_(table.select(~others).allow_scan().values("id"))).allow_scan().delete(db),
         lambda: table.select(table.c.id.in_(query.values("id"))).delete(db),
     ):

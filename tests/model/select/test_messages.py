@@ -7,7 +7,7 @@ import pickle
 import pytest
 
 from pytikv import InvalidArgument, WrongType
-from pytikv.model import CursorError, Desc, Not, Prefix, RowError, RowMissing, Table
+from pytikv.model import CursorError, Desc, RowError, RowMissing, Table
 from tests.model.select.conftest import items_table, six_items
 
 OTHER = Table("other", type(six_items()[0]), key="id", prefix=b"messages/")
@@ -94,7 +94,7 @@ MISTAKES = [
     (lambda t, db: t.update(db, 1, stock=t.c.stock / 2), RowError, "'stock'"),
     (lambda t, db: t.update(db, 0, stock=1 // t.c.id), RowError, r"cannot be 1 // c.id in a row with id=0: .*zero"),
     (lambda t, db: t.update(db, 1, note=t.c.note + 1), RowError, r"'note' .* cannot be c.note \+ 1"),
-    (lambda t, db: t.update_where(db, {"stock": t.c.stock + 1}, id=1), RowError, r"select\(...\).update"),
+    (lambda t, db: t.select(id=1).backfill(db, lambda _: {"stock": t.c.stock + 1}), RowError, r"select\(...\).update"),
 ]
 
 

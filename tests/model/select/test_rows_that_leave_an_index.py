@@ -22,13 +22,13 @@ class Post:
         (Index("topic", name="i"), "text", {"topic": None}),
     ],
 )
-def test_an_update_skips_a_row_without_entries(strict_db, index, keys, change):
+def test_an_update_skips_a_row_without_entries(db, index, keys, change):
     posts = Table("post", Post, key="id", index=[index], keys=keys)
-    posts.put_many(strict_db, [Post(1, ["a"]), Post(2, ["b"])])
-    txn = strict_db.begin(isolation="SI", pessimistic=True)
-    posts.update(strict_db, 2, **change)
+    posts.put_many(db, [Post(1, ["a"]), Post(2, ["b"])])
+    txn = db.begin(isolation="SI", pessimistic=True)
+    posts.update(db, 2, **change)
 
     with txn:
         posts.select().using("i").allow_scan().update(txn, views=1)
 
-    assert [post.views for post in posts.get_many(strict_db, [1, 2])] == [1, 0]
+    assert [post.views for post in posts.get_many(db, [1, 2])] == [1, 0]

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pytikv.model import Desc, Index, Prefix, RowError, SchemaError, Table, UniqueViolation
+from pytikv.model import Desc, Index, RowError, SchemaError, Table, UniqueViolation
 from tests.support.cases import each_value, only
 from tests.support.model_drivers import Blocking
 from tests.support.table_fixtures import every_driver
@@ -110,7 +110,7 @@ def test_keys_of_several_parts(driver: Any) -> None:
         {"day": datetime.date(2026, 1, 31), "name": ("t", "u")},
     ):
         assert driver.rows(table.query(txn, **conditions)) == [event], conditions
-    assert driver.rows(table.query(txn, at=(None, at))) == []
+    assert driver.rows(table.select(table.c.at < at).iter(txn)) == []
     assert layout_of(table).key_of_row(b"e/event_" + key) == (datetime.date(2026, 1, 31), "the_end")
     driver.do(txn.rollback())
 
@@ -135,8 +135,8 @@ def test_rows_of_another_program_can_be_read_changed_and_deleted(driver: Any) ->
     five = User(5, "e@f", 41, "Oslo")
     assert driver.do(table.get(txn, 5)) == five
     assert driver.do(table.by(txn, email="e@f")) == five
-    assert [row.id for row in driver.rows(table.query(txn, age=41))] == [5, 50]
-    assert [row.id for row in driver.rows(table.query(txn))] == [5, 50]
+    assert [row.id for row in driver.rows(table.select(age=41).iter(txn))] == [5, 50]
+    assert [row.id for row in driver.rows(table.select().iter(txn))] == [5, 50]
     driver.do(table.update(txn, 5, age=42, email="new"))
     driver.do(table.delete(txn, 50))
     driver.do(txn.commit())
@@ -197,13 +197,18 @@ def test_ranges_that_text_keys_do_not_support(driver: Any) -> None:
     save(driver, table, *(User(number, age=number, city="Rome") for number in (9, 10, 100)))
     txn = driver.begin()
     with pytest.raises(RowError, match=r"do not sort like age.*scan=True"):
-        driver.rows(table.query(txn, age=(9, 11)))
+        driver.rows(table.select(table.c.age >= 9, table.c.age < 11).iter(txn))
     with pytest.raises(RowError, match="do not sort like id"):
-        driver.rows(table.query(txn, id=(9, None)))
-    assert sorted(row.id for row in driver.rows(table.query(txn, age=(9, 11), scan=True))) == [9, 10]
-    assert [row.id for row in driver.rows(table.query(txn, age=100))] == [100]
-    assert [row.id for row in driver.rows(table.query(txn, id=[9, 100]))] == [100, 9]  # ordered as text
-    assert driver.do(table.count(txn, age=10)) == 1
+        driver.rows(table.select(table.c.id >= 9).iter(txn))
+    assert sorted(
+        row.id for row in driver.rows(table.select(table.c.age >= 9, table.c.age < 11).allow_scan().iter(txn))
+    ) == [9, 10]
+    assert [row.id for row in driver.rows(table.select(age=100).iter(txn))] == [100]
+    assert [row.id for row in driver.rows(table.select(table.c.id.in_([9, 100])).iter(txn))] == [
+        100,
+        9,
+    ]  # ordered as text
+    assert driver.do(table.select(age=10).count(txn)) == 1
     driver.do(txn.rollback())
 
 
@@ -218,7 +223,7 @@ def test_invalid_values_of_other_programs(driver: Any, value: bytes) -> None:
     txn = driver.begin()
     driver.do(txn.put(b"user_1", value))
     with pytest.raises(RowError, match="table 'user'"):
-        driver.rows(users().query(txn))
+        driver.rows(users().select().iter(txn))
     driver.do(txn.rollback())
 
 
@@ -243,13 +248,13 @@ def test_every_accepted_row_is_found_again(rows: dict[int, tuple[str, int, str]]
             except RowError:
                 assert "_" in city
         txn = driver.begin()
-        assert {row.id: row for row in table.query(txn)} == kept
+        assert {row.id: row for row in table.select().iter(txn)} == kept
         for key, record in kept.items():
             assert table.get(txn, key) == record
             assert table.by(txn, email=record.email) == record
-            assert record in list(table.query(txn, city=record.city))
+            assert record in table.select(city=record.city).all(txn)
             wanted = [row for row in kept.values() if row.city.startswith(record.city[:2])]
-            found = list(table.query(txn, city=Prefix(record.city[:2])))
+            found = table.select(table.c.city.startswith(record.city[:2])).all(txn)
             assert sorted(row.id for row in found) == sorted(row.id for row in wanted)
         txn.rollback()
         assert table.check(driver.db).is_sound
@@ -269,13 +274,13 @@ def test_a_range_of_elements_uses_the_index_only_if_they_sort_like_their_texts(d
     unique = [Index(field, each=field) for field in ("names", "codes", "levels")]
     doors = Table("door", Door, key="id", keys="text", unique=unique)
     front, back = doors.put_many(db, [Door(1, ["front", "main"], [10]), Door(2, ["back"], [3])])
-    assert list(doors.query(db, names=("c", None))) == [front]
-    assert list(doors.query(db, names=Prefix("b"))) == list(doors.query(db, codes=3)) == [back]
-    assert list(doors.query(db, codes=(5, 20), scan=True)) == [front]
+    assert doors.select(doors.c.names >= "c").all(db) == [front]
+    assert doors.select(doors.c.names.startswith("b")).all(db) == doors.select(codes=3).all(db) == [back]
+    assert doors.select(doors.c.codes >= 5, doors.c.codes < 20).allow_scan().all(db) == [front]
     with pytest.raises(RowError, match="do not sort like codes"):
-        doors.query(db, codes=(5, 20))
+        doors.select(doors.c.codes >= 5, doors.c.codes < 20).iter(db)
     with pytest.raises(RowError, match="do not sort like levels"):
-        doors.query(db, levels=(Level.HIGH, None))
+        doors.select(doors.c.levels >= Level.HIGH).iter(db)
 
 
 @dataclass
@@ -287,18 +292,18 @@ class Lock:
 def test_a_range_of_ints_is_refused_for_elements_without_a_declared_type(db: Any) -> None:
     locks = Table("lock", Lock, key="id", keys="text", unique=[Index("codes", each="codes")])
     numbered, named = locks.put_many(db, [Lock(1, [10]), Lock(2, ["b"])])
-    assert list(locks.query(db, codes=10)) == [numbered]
-    assert list(locks.query(db, codes=("a", "c"))) == [named]
+    assert locks.select(codes=10).all(db) == [numbered]
+    assert locks.select(locks.c.codes >= "a", locks.c.codes < "c").all(db) == [named]
     for bounds in [(2, 30), (2, None), (None, 30), (Level.HIGH, None)]:
         with pytest.raises(RowError, match=r"do not sort like ints.*list\[int\]"):
-            list(locks.query(db, codes=bounds))
+            locks.select(codes=bounds).all(db)
 
 
 def test_a_named_index_finds_the_values_beside_none(db: Any) -> None:
     table = users()
     rows = table.put_many(db, [User(1, None), User(2, "a"), User(3, "b")])
-    assert list(table.query(db, index="email", email=[None, "a", "b"])) == rows[1:]
-    assert list(table.query(db, ~table.c.email.in_([None, "a"]))) == rows[2:]
+    assert table.select(table.c.email.in_([None, "a", "b"])).using("email").all(db) == rows[1:]
+    assert table.select(~table.c.email.in_([None, "a"])).all(db) == rows[2:]
 
 
 def test_keys_without_a_text_or_with_too_few_parts_are_refused(db: Any) -> None:
@@ -314,5 +319,5 @@ def test_keys_without_a_text_or_with_too_few_parts_are_refused(db: Any) -> None:
 def test_a_list_with_none_and_a_range_without_an_end(db: Any) -> None:
     table = Table("user", User, key="email", keys="text")
     ada, bob = table.put_many(db, [User(1, "ada"), User(2, "bob")])
-    assert list(table.query(db, email=[None, "ada"])) == [ada]
-    assert list(table.query(db, table.c.email >= "b")) == [bob]
+    assert table.select(table.c.email.in_([None, "ada"])).all(db) == [ada]
+    assert table.select(table.c.email >= "b").all(db) == [bob]

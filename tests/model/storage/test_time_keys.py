@@ -30,8 +30,8 @@ def test_pages_and_reflection(db, kind):
     table = Table("shift", record_class(kind, **FIELDS), key="start", index=["span"])
     rows = [table.cls(start=start, span=timedelta(hours=2 - at)) for at, start in enumerate(TIMES)]
     table.put_many(db, rows)
-    page = table.page(db, order_by=Desc("span"), limit=3)
-    assert [*page.rows, *table.page(db, order_by=Desc("span"), limit=3, cursor=page.cursor).rows] == rows
+    page = table.select().order_by(Desc("span")).limit(3).page(db)
+    assert [*page.rows, *table.select().order_by(Desc("span")).limit(3).page(db, page.cursor).rows] == rows
     assert Table.reflect(db, "shift").get(db, time(10)) == {"start": time(10), "span": timedelta(hours=-1)}
 
 
@@ -39,7 +39,7 @@ def test_pages_and_reflection(db, kind):
 def test_ranges_work_and_a_time_with_a_zone_is_refused(db, keys):
     table = Table(f"rota-{keys}", record_class("dataclass", **FIELDS), key="start", unique=["span"], keys=keys)
     table.put_many(db, [table.cls(time(at), timedelta(seconds=at)) for at in (2, 9, 10)])
-    assert table.count(db, table.c.start > time(2)) == 2
-    assert table.count(db, table.c.span > timedelta(seconds=2), scan=True) == 2
+    assert table.select(table.c.start > time(2)).count(db) == 2
+    assert table.select(table.c.span > timedelta(seconds=2)).allow_scan().count(db) == 2
     with pytest.raises(RowError, match="time of day with a zone"):
         table.put(db, table.cls(time(9, tzinfo=UTC)))

@@ -38,7 +38,7 @@ def test_a_partial_index_may_use_the_code_of_the_class(db, groups, where):
     table.update(db, 2, has_left=True)
     table.update(db, 1, has_left=False)
     table.delete(db, 3)
-    assert list(table.query(db, index="email")) == [Student(1, "a")]
+    assert table.select().using("email").all(db) == [Student(1, "a")]
     assert table.check(db).is_sound
 
 
@@ -57,7 +57,7 @@ def test_a_method_that_was_not_called_is_no_verdict(db, groups, where):
     for call in (table.count, table.delete_where):
         with pytest.raises(WrongType, match="call it"):
             call(db, where=where)
-    assert table.count(db) == 1
+    assert table.select().count(db) == 1
 
     partial = Table("partial", Student, key="id", index=[Index("email", where=where)], groups=groups)
     with pytest.raises(RowError, match="call it"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import decimal
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from enum import Enum
 from types import GenericAlias
@@ -279,6 +280,26 @@ class Column(Operand, Generic[V_co, A_contra]):
             return self._on_row(Contains(subject, converted(of_field, part)))
         return self._on_row(Contains(subject, checked_text(of_field, part)))
 
+    def contains_prefix(self, text: str | bytes) -> Condition:
+        """Return the condition that an element begins with `text`. An index over the elements can search it."""
+        element = self._element_type("contains_prefix", "startswith")
+        return self._on_row(HasElement(self._type.subject, StartsWith(element.subject, checked_text(element, text))))
+
+    def contains_range(self, low: object, high: object) -> Condition:
+        """Return the condition that `low <= element < high` for an element. An index over the elements can search it.
+
+        One of the bounds may be None, which leaves that end open.
+        """
+        element = self._element_type("contains_range", "comparisons")
+        if low is None and high is None:
+            raise self._type.subject.error("needs a bound for contains_range, but both are None")
+        return self._on_row(HasElement(self._type.subject, checked_range(element, low, high)))
+
+    def _element_type(self, method: str, instead: str) -> ValueType:
+        if self._element is None:
+            raise self._type.subject.error(f"is not declared as a collection, which {method} needs: use {instead}")
+        return self._element
+
     def _refuse_as_key(self, part: object) -> None:
         """Raise RowError if Python would refuse to look for a value without a hash in every row."""
         classes = self._type.classes
@@ -446,6 +467,26 @@ def checked_text(kind: ValueType, text: object) -> str | bytes:
     if isinstance(text, bytes) and kind.may_be(bytes):
         return text
     raise kind.subject.error(f"contains {names_of(kind.classes or (str, bytes))}, so it cannot be {shown(text)}")
+
+
+def checked_range(kind: ValueType, low: object, high: object) -> Leaf:
+    """Return the condition `low <= value < high`, in which None is an open end. Raises RowError."""
+    low, high = converted(kind, low), converted(kind, high)
+    if low is not None and high is not None and not _are_comparable(low, high):
+        raise kind.subject.error(f"has a range with bounds of different types: {shown((low, high))}")
+    return between(kind.subject, low, high)
+
+
+def _are_comparable(low: Any, high: Any) -> bool:
+    if type(low) is type(high):
+        return True
+    try:
+        sorted([low, high])
+    except decimal.InvalidOperation:  # NaN
+        return True
+    except TypeError:
+        return False
+    return True
 
 
 class FieldTypes(Generic[R]):

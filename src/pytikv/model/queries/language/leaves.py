@@ -330,6 +330,10 @@ class HasElement(Leaf):
 
     def __repr__(self) -> str:
         name = f"c.{self.subject.field}"
+        if isinstance(self.inner, StartsWith):
+            return f"{name}.contains_prefix({self.inner.text!r})"
+        if isinstance(self.inner, Between):
+            return f"{name}.contains_range({self.inner.low!r}, {self.inner.high!r})"
         if not isinstance(self.inner, OneOf) or not self.inner.values:
             return f"any({self.inner!r})"
         return " | ".join(f"{name}.contains({value})" for value in sorted(map(_text, self.inner.values)))

@@ -109,6 +109,8 @@ def _of_value(term: Term, leaf: Condition) -> Expression:
         case HasElement(inner=OneOf(values=values)):
             elements = [Comparison(term, "contains", stored_constant(value)) for value in values]
             return any_of(elements or [In(term, frozenset())])
+        case HasElement():
+            raise SchemaError(f"{shown(leaf)} cannot be stored: use contains, or a property that computes it")
         case FoldedStartsWith() | FoldedContains():
             raise SchemaError(f"{shown(leaf)} depends on Python's version: use a method of {term!r}.casefold()")
         case _:

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import decimal
 import operator
 import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.model import Condition, Desc, RowError, Table
-from pytikv.model.errors import shown
 from pytikv.model.queries.language.arguments import check_constants, checked_conditions, checked_order
-from pytikv.model.queries.language.columns import FieldTypes, checked_text, converted
-from pytikv.model.queries.language.leaves import HasElement, StartsWith, between, one_of
+from pytikv.model.queries.language.columns import FieldTypes, checked_range, checked_text, converted
+from pytikv.model.queries.language.leaves import HasElement, StartsWith, one_of
 from pytikv.model.queries.language.query import Query
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
@@ -178,27 +176,13 @@ def _equal_to(types: FieldTypes[Any], field: str, value: object) -> Condition:
 
 def _in_range(types: FieldTypes[Any], field: str, low: object, high: object) -> Condition:
     """Return the condition of `field=low..high`. None is an open end."""
-    kind = types.searched(field)
-    low, high = converted(kind, low), converted(kind, high)
-    if low is not None and high is not None and not _are_comparable(low, high):
-        raise kind.subject.error(f"has a range with bounds of different types: {shown((low, high))}")
-    inside = between(kind.subject, low, high)
+    inside = checked_range(types.searched(field), low, high)
     # A range without bounds excludes no row, not even one without elements.
     if field not in types.by_element or inside.constant():
         return inside
     return HasElement(types.of(field).subject, inside)
 
 
-def _are_comparable(low: Any, high: Any) -> bool:
-    if type(low) is type(high):
-        return True
-    try:
-        operator.lt(low, high)
-    except decimal.InvalidOperation:  # NaN
-        return True
-    except TypeError:
-        return False
-    return True
 
 
 def _check_habits(found: re.Match[str], *, is_json: bool) -> None:
