@@ -40,12 +40,12 @@ def fill(db, table, rows=ROWS):
 
 
 def rows_of(db, table):
-    return sorted(table.query(db.snapshot()), key=lambda row: row.id)
+    return sorted(table.select().iter(db.snapshot()), key=lambda row: row.id)
 
 
 def assert_whole(db, table):
     assert rows_of(db, table) == ROWS
-    assert list(table.query(db.snapshot(), email="7@example.org")) == [ROWS[6]]
+    assert table.select(email="7@example.org").all(db.snapshot()) == [ROWS[6]]
     assert table.check(db).is_sound
     with pytest.raises(UniqueViolation):
         db.run(table.insert, Member(99, "7@example.org"))

@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import restore, unfinished
-from pytikv.model.patterns import Sequence
+from pytikv.model import Sequence
 from tests.backup.members import ROWS, Member, assert_whole, declare, fill, rows_of
 from tests.support.command_results import run, succeeds
 from tests.support.damaged_backups import damage

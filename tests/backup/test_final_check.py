@@ -55,18 +55,18 @@ def test_reading_the_target_with_another_index_does_not_make_that_ready(
             table.put(old, Refund(1, "Oslo"))
             table.delete(old, 1)
             follower.catch_up()
-            assert not list(indexed.query(new.snapshot(), city="Oslo"))
+            assert not indexed.select(city="Oslo").all(new.snapshot())
             table.put(old, Refund(2, "Oslo"))
             follower.catch_up()
             with pytest.raises(SchemaError, match="build"):
-                list(indexed.query(new.snapshot(), city="Oslo"))
+                indexed.select(city="Oslo").all(new.snapshot())
             with pytest.raises(SchemaError, match="a copy that follows"):
                 indexed.build_index(new, "city")
         copy(source, target, follow=at_once())
         verify(source, target)
         assert "another program" not in caplog.text
         with pytest.raises(SchemaError, match="build"):
-            list(indexed.query(new.snapshot(), city="Oslo"))
+            indexed.select(city="Oslo").all(new.snapshot())
 
 
 @pytest.mark.long(on_tikv=True)
@@ -81,12 +81,12 @@ def test_a_reader_of_the_target_does_not_rely_on_notes_of_the_writers(data, monk
         table.put_many(old, [Refund(n, "Oslo") for n in range(5)])
         with running(copy, source, target) as follower:
             for _ in range(2):
-                assert len(list(later.query(new.snapshot(), city="Oslo"))) == 5
+                assert len(later.select(city="Oslo").all(new.snapshot())) == 5
                 follower.catch_up()
             table.put(old, Refund(5, "oslo"))
             follower.catch_up()
             with pytest.raises(SchemaError, match="an upgrade changes"):
-                list(later.query(new.snapshot(), city="Oslo"))
+                later.select(city="Oslo").all(new.snapshot())
             verify(source, target)
 
 
@@ -94,10 +94,10 @@ def test_only_the_tables_in_the_followed_range_stay_as_they_are(data):
     source, target = data.new(), data.new()
     unused, own = (Table("refund", Refund, key="id", index=["city"], prefix=prefix) for prefix in (b"a/", b"b/"))
     with pytikv.TransactionClient.connect(target) as new, running(copy, source, target, prefix=b"a/"):
-        assert not list(unused.query(new.snapshot(), city="Oslo"))
+        assert not unused.select(city="Oslo").all(new.snapshot())
         assert not list(new.snapshot().scan_prefix(b"a/"))
         own.put(new, Refund(1, "Oslo"))
-        assert list(own.query(new.snapshot(), city="Oslo")) == [Refund(1, "Oslo")]
+        assert own.select(city="Oslo").all(new.snapshot()) == [Refund(1, "Oslo")]
 
 
 def test_a_catalog_row_that_an_earlier_release_has_changed_is_repaired(data, monkeypatch, caplog):

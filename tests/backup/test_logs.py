@@ -142,7 +142,7 @@ def test_tables_come_back_from_the_log_while_it_goes_on(data, folder):
         bad = follower.catch_up()
         restore(folder, source, to=good, tables=["user"], rename={"user": "before"})
         restore(folder, source, to=good, tables=["user"], replace=True)
-        assert list(users.query(db.snapshot())) == list(before.query(db.snapshot())) == rows
+        assert users.select().all(db.snapshot()) == before.select().all(db.snapshot()) == rows
         assert before.check(db).is_sound
         follower.stop()
         # Both restores have reached the log, and have not changed its past.

@@ -19,8 +19,7 @@ from pytikv.backup import BackupError, VerifyFailed, backup, copy, job, restore,
 from pytikv.backup.format import parts
 from pytikv.backup.spans import Span, joined
 from pytikv.backup.store import reader
-from pytikv.model import Table
-from pytikv.model.patterns import Sequence
+from pytikv.model import Sequence, Table
 from tests.support.older_tikv import OWN_REGIONS
 from tests.support.paths import ROOT
 
@@ -104,7 +103,7 @@ def test_tables_indexes_and_sequences_move_together(data, move):
     with pytikv.TransactionClient.connect(target) as db, db.begin() as txn:
         assert db.config.api_version == 2
         assert Sequence("ids").next(db) > max(taken)
-        assert list(users.query(txn, email=f"{taken[3]}@example.org")) == [User(taken[3], f"{taken[3]}@example.org")]
+        assert users.select(email=f"{taken[3]}@example.org").all(txn) == [User(taken[3], f"{taken[3]}@example.org")]
 
 
 @pytest.mark.long(on_tikv=True)

@@ -9,8 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import list_backups, restore, verify
-from pytikv.model import Table
-from pytikv.model.patterns import Sequence
+from pytikv.model import Sequence, Table
 
 HERE = Path(__file__).parent
 
@@ -31,8 +30,8 @@ def test_a_table_of_format_1_comes_back_with_its_index_and_sequence(data, query,
     restore(sample, target, kind=kind)
     verify(sample, target, kind=kind)
     with pytikv.TransactionClient.connect(target) as db:
-        assert list(users.query(db.snapshot())) == [User(n, f"{n}@example.org") for n in range(1, 21)]
-        assert list(users.query(db.snapshot(), email="7@example.org")) == [User(7, "7@example.org")]
+        assert users.select().all(db.snapshot()) == [User(n, f"{n}@example.org") for n in range(1, 21)]
+        assert users.select(email="7@example.org").all(db.snapshot()) == [User(7, "7@example.org")]
         assert Sequence("ids").next(db) > 20
     if kind is None:
         assert data.raw(target) == {b"plain": b"1", b"until 2100": b"2"}

@@ -12,8 +12,7 @@ from pytikv.backup.plan import table_search, tables
 from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.table_search import all_tables, essentials, lost_sequences, point, refuse_cut_tables
 from pytikv.backup.spans import Span, meet
-from pytikv.model import Table
-from pytikv.model.patterns import Sequence
+from pytikv.model import Sequence, Table
 from pytikv.model.upkeep.footprint import ROWS, Place, footprint, sequence_key
 
 ALL = Span("txn", b"", b"")

@@ -10,8 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupError, PartsLost, backup, copy, restore, unfinished
-from pytikv.model import Index, SchemaError, Table, apply
-from pytikv.model.patterns import Sequence
+from pytikv.model import Index, SchemaError, Sequence, Table, apply
 from pytikv.model.storage.tuples import encode
 from tests.backup.following import at_once
 from tests.backup.members import ROWS, SHAPES, SOON, Member, assert_whole, declare, fill, rows_of
@@ -146,7 +145,7 @@ def test_a_copy_with_text_keys_cannot_change_the_indexes_of_the_live_table(data,
     assert data.txn(db) == stored
     renamed = declare("before", "text", unique=[Index("email", name="before-email")])
     renamed.build_index(db, "before-email")
-    assert list(renamed.query(db.snapshot(), email=ROWS[1].email)) == [ROWS[1]]
+    assert renamed.select(email=ROWS[1].email).all(db.snapshot()) == [ROWS[1]]
 
 
 def test_dropping_an_index_of_a_copy_with_text_keys_leaves_the_live_table_alone(data, db, folder):
@@ -156,7 +155,7 @@ def test_dropping_an_index_of_a_copy_with_text_keys_leaves_the_live_table_alone(
     before = declare("before", "text", unique=[])
     with pytest.raises(SchemaError, match="those of an index of table 'member'"):
         before.drop_index(db, "email")
-    assert list(live.query(db.snapshot(), email=ROWS[1].email)) == [ROWS[1]]
+    assert live.select(email=ROWS[1].email).all(db.snapshot()) == [ROWS[1]]
 
 
 @pytest.mark.long(on_tikv=True)
@@ -172,9 +171,9 @@ def test_a_build_that_was_half_done_begins_again_under_the_new_name(db, folder):
     restore(folder, db, tables=["member"], rename={"member": "a"})
     before = declare("a", index=["bio"])
     with pytest.raises(SchemaError, match="build"):
-        list(before.query(db.snapshot(), bio="b" * 20))
+        before.select(bio="b" * 20).all(db.snapshot())
     before.build_index(db, "bio")
-    assert len(list(before.query(db.snapshot(), bio="b" * 20))) == len(ROWS)
+    assert len(before.select(bio="b" * 20).all(db.snapshot())) == len(ROWS)
 
 
 @pytest.mark.long(on_tikv=True)
@@ -285,7 +284,7 @@ def test_a_lost_range_with_a_part_of_a_table_comes_from_an_older_backup(data, db
     succeeds(*words, "--allow-partial")
     table.check(db, repair=True)
     assert table.check(db).is_sound
-    assert [row.id for row in table.query(db.snapshot(), email="changed@example.org")] == [20]
+    assert [row.id for row in table.select(email="changed@example.org").iter(db.snapshot())] == [20]
     assert rows_of(db, table)[:-1] == ROWS[:-1]
 
 

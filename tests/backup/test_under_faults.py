@@ -92,7 +92,7 @@ def test_the_sum_is_exact_despite_transfers_a_dead_leader_splits_and_gc(folder, 
                 stop.set()
         assert [future.result() for future in transferring] == [None, None]
         assert not faults
-        latest = list(accounts.query(db.snapshot()))
+        latest = accounts.select().all(db.snapshot())
 
         # While the cluster is up anyway: a restore reports full disks.
         cluster.heal()
@@ -104,7 +104,7 @@ def test_the_sum_is_exact_despite_transfers_a_dead_leader_splits_and_gc(folder, 
 
     with pytikv.TransactionClient.connect("embedded://:memory:") as restored:
         restore(folder, restored)
-        rows = list(accounts.query(restored.snapshot()))
+        rows = accounts.select().all(restored.snapshot())
         assert sum(row.balance for row in rows) == ACCOUNTS * BALANCE
         assert rows != latest
         assert {row.balance for row in rows} != {BALANCE}

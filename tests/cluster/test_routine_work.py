@@ -1,4 +1,4 @@
-"""Strict raw writes on real TiKV, while PD merges regions and moves leaders, and while a leader freezes."""
+"""Raw writes on real TiKV, while PD merges regions and moves leaders, and while a leader freezes."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class Writers:
 
 @contextlib.contextmanager
 def writing(url: str, **options) -> Iterator[Writers]:
-    with pytikv.RawClient.connect(url, strict=True, timeout=120, **options) as kv, ThreadPoolExecutor(WRITERS) as pool:
+    with pytikv.RawClient.connect(url, timeout=120, **options) as kv, ThreadPoolExecutor(WRITERS) as pool:
         writers = Writers(kv)
         running = [pool.submit(writers.write, number) for number in range(WRITERS)]
         try:
@@ -108,7 +108,7 @@ def cluster(real_binaries) -> Iterator[LocalCluster]:
 
 
 def test_merges_and_moves_of_the_leader_fail_no_write(cluster: LocalCluster) -> None:
-    with writing(cluster.url, rpc_timeout=30) as writers, cluster.client(strict=True) as idle:
+    with writing(cluster.url, rpc_timeout=30) as writers, cluster.client() as idle:
         for store in cluster.stores * 4:
             cluster.transfer_leader(regions_of(cluster)[0]["id"], store)
             writers.wait_for_progress()

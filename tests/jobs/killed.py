@@ -71,7 +71,7 @@ def call(url, job, victim):
     with ProcessPoolExecutor(2, FORK) as pool:
         pool.submit(int).result()
         workers = multiprocessing.active_children()[:1]
-        with pytikv.TransactionClient.connect(url, strict=True) as db:
+        with pytikv.TransactionClient.connect(url) as db:
             try:
                 run_job(db, job, kill, executor=pool, rate=None if victim == "nobody" else 200)
             except WorkerFailed:
@@ -86,7 +86,7 @@ def main(url):
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         fill(db, 3)
         for job in JOBS:
-            run_job(db.with_options(strict=True), job)
+            run_job(db, job)
     for line in sys.stdin:
         caller = FORK.Process(target=call, args=[url, *line.split()])
         caller.start()

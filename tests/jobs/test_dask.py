@@ -64,7 +64,7 @@ class Product:
 def test_a_backfill_changes_each_row_once_although_a_worker_is_killed(new_place, dask, fuse, tmp_path):
     products = Table("product", Product, key="id")
     everything = products.select().allow_scan()
-    with new_place("served v2").connect(strict=True) as db:
+    with new_place("served v2").connect() as db:
         products.put_many(db, [Product(number, 1000) for number in range(120)])
         fuse.touch()
         everything.backfill(

@@ -85,7 +85,7 @@ def plain_run(db, writes):
     fill(db)
     table = final_table()
     for job in JOBS:
-        run_job(db.with_options(strict=True), job)
+        run_job(db, job)
     for number in range(writes):
         write(db, table, number)
     return stored_data(db, table)
@@ -102,7 +102,7 @@ def test_interrupted_jobs_on_threads_end_like_a_plain_run(new_place, db):
         run_job(client, job)
 
     place = new_place()
-    with place.connect(strict=True) as client, ThreadPoolExecutor(2) as pool:
+    with place.connect() as client, ThreadPoolExecutor(2) as pool:
         pairs, writes = disturbed_run(place, run_with_errors)
     assert pairs == plain_run(db, writes)
 
@@ -154,9 +154,9 @@ def test_a_build_and_a_migration_that_version_0_3_has_left_unfinished_continue(n
     place = new_place("served v2")
     command = [sys.executable, "-c", UNFINISHED, place.url, str(LEASE_S)]
     subprocess.run(command, cwd=tmp_path, env=environment_of("f4ee9b90", tmp_path), check=True, timeout=120)
-    for prefix, strict in ((b"a", True), (b"b", False)):
+    for prefix in (b"a", b"b"):
         table = orders(prefix=prefix, index=["customer"], version=1)
-        with place.connect(strict=strict) as db, ThreadPoolExecutor(2) as pool:
+        with place.connect() as db, ThreadPoolExecutor(2) as pool:
             assert table.index_states(db) == {"customer": "building"}
             assert table.build_index(db, "customer", batch=10, executor=pool) == Progress(70, 70, None)
             assert table.migrate(db, batch=10, executor=pool) == Progress(70, 70, None)

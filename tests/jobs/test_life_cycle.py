@@ -302,7 +302,7 @@ def db(monkeypatch):
     monkeypatch.setattr(index_scan, "FIRST_PAGE", 2)
     monkeypatch.setattr(parallel_load, "STEP_ROWS", 2)
     monkeypatch.setattr(export_steps, "PIECE_ROWS", 2)
-    with pytikv.TransactionClient.connect("embedded://:memory:", strict=True) as client:
+    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
         yield client
 
 

@@ -40,7 +40,7 @@ class Shop:
 
 @pytest.fixture
 def embedded():
-    with pytikv.TransactionClient.connect("embedded://:memory:", strict=True) as db:
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         yield db
 
 

@@ -96,7 +96,7 @@ def test_a_build_continues(db):
 
 
 def write_second_pass(db):
-    """A client that is not strict continues a build. It must read eight rows again, and stops after five."""
+    """With `strict=False`, version 0.4.0 continues a build. It must read eight rows again, and stops after five."""
     write_build(db)
     interrupt(
         items(index=["shelf"]).build_index, db.with_options(strict=False, isolation="SI"), "shelf", batch=5, after=4
@@ -106,7 +106,7 @@ def write_second_pass(db):
 @sample("second_pass")
 def test_the_second_pass_of_a_build_continues(db):
     table, reports = items(index=["shelf"]), []
-    table.build_index(db.with_options(strict=False, isolation="SI"), "shelf", batch=1, on_progress=reports.append)
+    table.build_index(db, "shelf", batch=1, on_progress=reports.append)
     assert (reports[0].position, reports[-1].rows) == (row_key_of(table, 5), 0)
     assert table.select(shelf=1).all(db) == ITEMS[1::3]
     assert (table.check(db).problems, job_keys(db)) == ([], [])

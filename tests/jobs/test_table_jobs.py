@@ -65,8 +65,8 @@ def test_a_build_starts_again_if_its_condition_was_corrected(filled, is_correcte
 
 
 @pytest.mark.long(on_tikv=True)
-@pytest.mark.parametrize(("strict", "reads"), [(True, ROWS - 110), (False, ROWS)])
-def test_a_continued_build_reads_its_earlier_rows_only_if_version_0_1_may_write(filled, strict, reads):
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_continued_build_does_not_read_its_earlier_rows(filled, strict):
     seen = []
     table = orders(index=[Index("customer", where=lambda order: not seen.append(order.id))])
     db = filled.with_options(strict=strict)
@@ -75,13 +75,13 @@ def test_a_continued_build_reads_its_earlier_rows_only_if_version_0_1_may_write(
     assert (job.label.name, job.label.table) == ("build:order.customer", "order")
     seen.clear()
     assert table.build_index(db, "customer") == Progress(10, 10, None)
-    assert len(set(seen)) == reads
+    assert len(set(seen)) == ROWS - 110
     assert (table.check(db).problems, stored_jobs(db)) == ([], [])
 
 
 @pytest.mark.long(on_tikv=True)
 def test_the_parts_of_a_build_are_void_if_its_index_was_out_of_use(filled):
-    table, db = orders(index=["customer"]), filled.with_options(strict=True)
+    table, db = orders(index=["customer"]), filled
     interrupted(functools.partial(table.build_index, db, "customer"), 50)
     orders().drop_index(db, "customer")
     assert stored_jobs(db) == []
@@ -95,9 +95,8 @@ def test_the_parts_of_a_build_are_void_if_its_index_was_out_of_use(filled):
 
 
 @pytest.mark.long(on_tikv=True)
-@pytest.mark.parametrize("strict", [True, False])
-def test_a_build_and_a_migration_of_version_0_3_continue(filled, strict):
-    table, db = orders(index=["customer"], version=1), filled.with_options(strict=strict)
+def test_a_build_and_a_migration_of_version_0_3_continue(filled):
+    table, db = orders(index=["customer"], version=1), filled
     for work, job in [
         ("build customer", functools.partial(table.build_index, db, "customer")),
         ("migrate 1", functools.partial(table.migrate, db)),
@@ -131,7 +130,7 @@ def test_a_cancelled_build_starts_again_and_a_failed_one_leaves_no_job(filled):
 @pytest.mark.long(on_tikv=True)
 def test_a_restore_voids_the_positions_of_the_restored_table(filled, tmp_path):
     backup = pytest.importorskip("pytikv.backup")
-    table, db = orders(index=["customer"]), filled.with_options(strict=True)
+    table, db = orders(index=["customer"]), filled
     build = functools.partial(table.build_index, db, "customer")
     interrupted(build, 10)
     backup.backup(db, str(tmp_path / "saved"))
@@ -369,7 +368,7 @@ def all_jobs(db, executor):
     table = orders(index=["customer"], refs=table._options["refs"], version=1)
     yield customers.put_many(db, [Customer(at) for at in range(7)])
     yield apply(db, [table], **options)
-    yield table.migrate(db.with_options(strict=True), **options)
+    yield table.migrate(db, **options)
     yield table.select(customer=2).backfill(db, raise_by_one, **options)
     yield customers.select(customers.c.id >= 5).delete_in_steps(db, **options)
     assert table.references

@@ -65,14 +65,14 @@ MISTAKES = [
 
 
 @pytest.mark.parametrize(("mistake", "kind", "advice"), MISTAKES)
-def test_the_error_says_what_to_write(strict_db, mistake, kind, advice):
+def test_the_error_says_what_to_write(db, mistake, kind, advice):
     with pytest.raises(kind, match=advice):
-        mistake(strict_db)
+        mistake(db)
 
 
-def test_the_wrong_names_are_still_missing(strict_db):
-    with strict_db.begin() as txn:
-        pairs = [(strict_db, "put"), (type(strict_db), "get"), (txn, "set"), (type(txn), "set"), (pytikv, "Table")]
+def test_the_wrong_names_are_still_missing(db):
+    with db.begin() as txn:
+        pairs = [(db, "put"), (type(db), "get"), (txn, "set"), (type(txn), "set"), (pytikv, "Table")]
         assert [name for owner, name in pairs if hasattr(owner, name) or name in dir(owner)] == []
 
 
@@ -108,19 +108,19 @@ FIRST_CHANGES = {
 
 
 @pytest.mark.parametrize("change", FIRST_CHANGES)
-def test_the_first_change_of_a_class_is_told_of_migrations_first(strict_db, change):
+def test_the_first_change_of_a_class_is_told_of_migrations_first(db, change):
     first = changed(EMAIL, TAKEN)
-    load(strict_db, first, [{"id": 1, "email": "a"}])
+    load(db, first, [{"id": 1, "email": "a"}])
     with pytest.raises(SchemaError, match="pytikv schema make") as caught:
-        FIRST_CHANGES[change](strict_db)
+        FIRST_CHANGES[change](db)
     before = str(caught.value).partition("migration")[0]
     assert not re.search("accept|renamed=|build.index|table apply", before)
 
 
-def test_a_protobuf_table_is_not_told_of_migrations(strict_db):
-    Table("value", EnumValue, key="name").put(strict_db, EnumValue(name="a", number=1))
+def test_a_protobuf_table_is_not_told_of_migrations(db):
+    Table("value", EnumValue, key="name").put(db, EnumValue(name="a", number=1))
     with pytest.raises(SchemaError, match=r"To build it, run table\.build_index"):
-        Table("value", EnumValue, key="name", index=["number"]).select(number=1).all(strict_db)
+        Table("value", EnumValue, key="name", index=["number"]).select(number=1).all(db)
 
 
 class Plain(pydantic.BaseModel):
@@ -136,46 +136,46 @@ class Lowered(Plain):
 
 
 @pytest.mark.parametrize("index", [["email"], []])
-def test_changed_code_is_not_told_of_migrations_which_would_not_notice_it(strict_db, index):
-    Table("photo", Plain, key="id", index=index).put(strict_db, Plain(id=1, email="A"))
+def test_changed_code_is_not_told_of_migrations_which_would_not_notice_it(db, index):
+    Table("photo", Plain, key="id", index=index).put(db, Plain(id=1, email="A"))
     with pytest.raises((SchemaError, RowError), match="pytikv table accept") as caught:
-        Table("photo", Lowered, key="id", index=index).get(strict_db, 1)
+        Table("photo", Lowered, key="id", index=index).get(db, 1)
     assert "migrations" not in str(caught.value)
 
 
 @pytest.mark.parametrize("has_written", [True, False])
-def test_the_advice_for_an_index_over_a_new_field_works(strict_db, tmp_path, has_written):
+def test_the_advice_for_an_index_over_a_new_field_works(db, tmp_path, has_written):
     old, new = changed(EMAIL), changed(EMAIL, TAKEN, index=["taken"])
-    load(strict_db, old, [{"id": 1, "email": "a"}])
+    load(db, old, [{"id": 1, "email": "a"}])
     if has_written:
-        load(strict_db, new, [{"id": 2, "email": "b", "taken": 5}])
+        load(db, new, [{"id": 2, "email": "b", "taken": 5}])
     with pytest.raises(
         SchemaError, match=r"make, apply and finish with this class, plus any fields that it has lost\. "
     ):
-        new.select(taken=0).all(strict_db)
+        new.select(taken=0).all(db)
     migrations = Migrations(tmp_path)
     migrations.make([new], "initial")
-    migrations.apply(strict_db)
-    migrations.finish(strict_db)
-    assert [one.id for one in new.select(taken=0).all(strict_db)] == [1]
-    assert old.get(strict_db, 1).email == "a"
+    migrations.apply(db)
+    migrations.finish(db)
+    assert [one.id for one in new.select(taken=0).all(db)] == [1]
+    assert old.get(db, 1).email == "a"
 
 
-def test_the_advice_for_an_index_works_for_a_class_that_has_lost_a_field(strict_db, tmp_path):
-    load(strict_db, changed(EMAIL, TAKEN), [{"id": 1, "email": "a", "taken": 5}])
+def test_the_advice_for_an_index_works_for_a_class_that_has_lost_a_field(db, tmp_path):
+    load(db, changed(EMAIL, TAKEN), [{"id": 1, "email": "a", "taken": 5}])
     new = changed(EMAIL, index=["email"])
     with pytest.raises(SchemaError, match="plus any fields that it has lost"):
-        new.select(email="a").all(strict_db)
+        new.select(email="a").all(db)
     migrations = Migrations(tmp_path)
     migrations.make([changed(EMAIL, TAKEN, index=["email"])], "initial")
-    migrations.apply(strict_db)
-    migrations.finish(strict_db)
-    assert [one.id for one in new.select(email="a").all(strict_db)] == [1]
+    migrations.apply(db)
+    migrations.finish(db)
+    assert [one.id for one in new.select(email="a").all(db)] == [1]
 
 
-def test_a_file_with_two_columns_for_one_field_is_advised_to_drop_one(strict_db, tmp_path):
+def test_a_file_with_two_columns_for_one_field_is_advised_to_drop_one(db, tmp_path):
     table = changed(("email_address", str))
     (tmp_path / "rows.csv").write_text("_id,id,Email address\nabc,1,a\n")
     with pytest.raises(pytikv.InvalidArgument, match="drop_columns"):
-        load(strict_db, table, tmp_path / "rows.csv")
-    assert load(strict_db, table, tmp_path / "rows.csv", drop_columns=["_id"]).rows == 1
+        load(db, table, tmp_path / "rows.csv")
+    assert load(db, table, tmp_path / "rows.csv", drop_columns=["_id"]).rows == 1

@@ -83,7 +83,7 @@ with pytikv.TransactionClient.connect({url!r}) as db:
     with db.batch() as writer:
         writer.put(users, User(1, 30))
     db.run(users.put, User(1, 31))
-    assert list(users.query(db.snapshot(), age=31)) == [User(1, 31)]
+    assert users.select(age=31).all(db.snapshot()) == [User(1, 31)]
 print(*set(sys.modules) - before)
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)

@@ -34,7 +34,6 @@ def test_each_option_with_its_source(tmp_path: Path) -> None:
     assert list(options) == [field.name for field in dataclasses.fields(ClientConfig)]
     assert options["grpc_concurrency"] == {
         "value": 16,
-        "with_connect": 16,
         "source": f"file {file}:1",
         "is_default": False,
         "meaning": (

@@ -75,7 +75,7 @@ def test_both_forms_give_the_same_results_and_rows(shop) -> None:
     async def work(db, rt):
         return [await outcome(one) for one in await both_forms(shop, db, rows)]
 
-    (results, stored), ahead = simulate(work, strict=True)
+    (results, stored), ahead = simulate(work)
     assert ahead == (results, stored)
     kinds = shop.rows
     assert stored[kinds.OpenOrder] == []
@@ -94,7 +94,7 @@ def test_reading_ahead_saves_round_trips(shop) -> None:
         shops = await both_forms(shop, db, rows)
         return {name: [await trips(rt, one, call) for one in shops] for name, call in each_call(shop.calls).items()}
 
-    assert simulate(work, strict=True) == {
+    assert simulate(work) == {
         "new-order": [13, 7],
         "payment by id": [7, 4],
         "payment by name": [10, 7],
@@ -119,4 +119,4 @@ def test_a_pause_costs_new_order_no_trip(shop, is_managed) -> None:
     async def work(db, rt):
         return [await trips(rt, one) for one in await both_forms(shop, db, rows, is_managed=is_managed)]
 
-    assert simulate(work, strict=True) == [[13, 13], [7, 7]]
+    assert simulate(work) == [[13, 13], [7, 7]]

@@ -166,7 +166,7 @@ for _ in range(6):
         assert len(set(re.findall(r"ForkPoolWorker-\d+(?=.*succeeded)", output()))) >= 3
         assert "Retry" not in output()
     with pytikv.TransactionClient.connect(url) as db:
-        assert [poll["is_open"] for poll in Table.reflect(db, "poll").query(db)] == [False] * 6
+        assert [poll["is_open"] for poll in Table.reflect(db, "poll").select().iter(db)] == [False] * 6
 
 
 @pytest.mark.long

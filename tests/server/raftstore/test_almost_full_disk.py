@@ -46,7 +46,7 @@ def test_jobs_delete_from_almost_full_disks(tmp_path, monkeypatch):
     tables = {name: Table(f"full-{name}", Event, key="id", index=["kind"], expires="until") for name in JOBS}
 
     async def test(cluster):
-        async with pytikv.AsyncTransactionClient.connect(cluster.url, strict=True) as db:
+        async with pytikv.AsyncTransactionClient.connect(cluster.url) as db:
             for table in tables.values():
                 await table.put_many(db, EVENTS)
             fill_disks(monkeypatch)
@@ -66,7 +66,7 @@ def test_migrations_drop_from_almost_full_disks(tmp_path, monkeypatch):
     monkeypatch.setattr(leases, "LEASE_S", 0.2)
 
     async def test(cluster):
-        async with pytikv.AsyncTransactionClient.connect(cluster.url, strict=True) as db:
+        async with pytikv.AsyncTransactionClient.connect(cluster.url) as db:
             await folder.apply(db)
             await users().put(db, User(1, "secret", 12345))
             await orders().put(db, Order(1, 1))

@@ -71,7 +71,7 @@ def test_a_lost_booking_is_found(db: pytikv.TransactionClient) -> None:
     assert checked is not None
     assert checked.is_sound
     with db.begin() as txn:
-        flight = workload.flights.first(txn)
+        flight = workload.flights.select().first(txn)
         assert isinstance(flight, Flight)
         workload.flights.put(txn, dataclasses.replace(flight, seats=flight.seats + 1))
     checked = drive(workload.check(store))

@@ -161,14 +161,14 @@ def test_config(run: Run) -> None:
     assert record["options"]["tls"] == {"ca": "x.pem", "cert": None, "key": None}
 
 
-def test_config_shows_each_option_once_and_the_values_of_connect_too(run: Run) -> None:
+def test_config_shows_each_option_once_with_its_safe_default(run: Run) -> None:
     values = [line.split("\t")[:2] for line in run("config", "show").out.splitlines()]
     records = run("config", "show", "--json").json()["options"]
     assert sorted(name for name, _ in values) == sorted(records)
-    assert values[0] == ["strict", "False (pytikv.connect: True)"]
-    differing = {name: one["with_connect"] for name, one in records.items() if one["with_connect"] != one["value"]}
-    assert differing == {"strict": True, "isolation": "serializable", "atomic": True, "retry_lost_writes": False}
-    assert "pytikv.connect:" not in run("config", env={"PYTIKV_STRICT": "1"}).out
+    safe = {"strict": True, "isolation": "serializable", "atomic": True, "retry_lost_writes": False}
+    assert {name: records[name]["value"] for name in safe} == safe
+    changed = run("config", "show", "--json", env={"PYTIKV_STRICT": "0"}).json()["options"]
+    assert {name: one["value"] for name, one in changed.items() if one != records[name]} == {"strict": False}
 
 
 def test_bars() -> None:

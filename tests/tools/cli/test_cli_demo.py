@@ -52,8 +52,8 @@ def test_demo(run: Run, tmp_path: Path) -> None:
     assert "pytikv table query flight carrier=UA day=2013-01-01 --limit 5" in done.err
     with pytikv.TransactionClient.connect(f"embedded://{store}") as db:
         snapshot = db.snapshot()
-        assert tables.airports.count(snapshot) == tables.flights.count(snapshot) == 300
-        assert tables.flights.first(snapshot, carrier="UA") is not None
+        assert tables.airports.select().count(snapshot) == tables.flights.select().count(snapshot) == 300
+        assert tables.flights.select(carrier="UA").first(snapshot) is not None
 
 
 @pytest.mark.long

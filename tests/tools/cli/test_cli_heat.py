@@ -118,7 +118,7 @@ def test_keyspaces_indexes_raw_keys_and_other_keys_are_named(run, new_place):
         heat(run, place)
         raw.put(b"k", b"x" * 90_000)
         db.snapshot().get(b"zone/1")
-        list(orders.query(db, day=3))
+        orders.select(day=3).all(db)
         everything, only_shop = heat(run, place), run("heat", "--url", shop, "--json").json()
     assert hot(everything, "written")["label"].startswith("DEFAULT")
     assert "raw keys" in hot(everything, "written")["label"]

@@ -52,7 +52,7 @@ def shell(run, store):
 
 
 def test_a_script_has_the_clients_and_the_reflected_tables(shell):
-    done = shell('kv.put(b"k", b"v")\nfor row in user.query(db):\n\n    print(row["id"])\nkv.get(b"k")')
+    done = shell('kv.put(b"k", b"v")\nfor row in user.select().iter(db):\n\n    print(row["id"])\nkv.get(b"k")')
     assert (done.code, done.out, done.err) == (0, "1\nb'v'\n", "")
 
 
@@ -60,7 +60,7 @@ def test_a_script_has_the_clients_and_the_reflected_tables(shell):
 def test_declared_tables_can_be_written(shell, tmp_path, monkeypatch):
     (tmp_path / "shell_tables.py").write_text(MODULE)
     monkeypatch.syspath_prepend(tmp_path)
-    script = "import datetime\nuser.put(db, User(2, datetime.date(1906, 12, 9)))\nuser.query(db)"
+    script = "import datetime\nuser.put(db, User(2, datetime.date(1906, 12, 9)))\nuser.select().iter(db)"
     try:
         done = shell(script, "--tables", "shell_tables", "--json")
     finally:
@@ -133,7 +133,7 @@ def test_a_table_hides_no_function_of_python_or_ipython(shell, store):
     with store.connect() as db:
         for name in ("In", "license", "list", "print"):
             Table(name, User, key="id").put(db, ADA)
-    done = shell('print(len(list(tables["list"].query(db))), license.count(db), "In" in globals())')
+    done = shell('print(len(list(tables["list"].select().iter(db))), license.select().count(db), "In" in globals())')
     assert (done.out, done.err) == ("1 1 False\n", "")
 
 

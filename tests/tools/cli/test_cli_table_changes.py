@@ -144,7 +144,7 @@ def test_a_program_that_writes_during_a_drop_never_gets_a_wrong_index(new_place,
             with pytest.raises(SchemaError, match="a program used it meanwhile"):
                 drop_stored_table(db, people)
             people.build_index(db, "email")
-            assert list(people.query(db, email="b")) == [Person(2, "b")]
+            assert people.select(email="b").all(db) == [Person(2, "b")]
             assert people.check(db).is_sound
 
 
@@ -158,7 +158,7 @@ def test_an_interrupted_drop_leaves_no_index_in_use_and_can_be_repeated(db):
     with pytest.raises(InterruptedError):
         drop_stored_table(db, people, interrupt)
     with pytest.raises(SchemaError, match="build"):
-        people.first(db, email="299")
+        people.select(email="299").first(db)
     assert 0 < drop_stored_table(db, people) < 300
     assert list(db.snapshot().scan()) == []
 
@@ -170,7 +170,7 @@ def test_drop_refuses_text_entries_that_another_table_shares(db):
         txn.put(b"catalog_shop", b'{"indexes": {"email_city": "ready"}}')
     with pytest.raises(SchemaError, match=r"was not dropped.*'shop'"):
         drop_stored_table(db, people)
-    assert people.first(db, email="a") == Person(1, "a")
+    assert people.select(email="a").first(db) == Person(1, "a")
 
 
 @pytest.mark.long

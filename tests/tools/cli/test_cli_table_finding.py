@@ -40,7 +40,7 @@ def test_a_command_for_one_table_asks_which(run, store, module):
     assert "namesakes:ATTRIBUTE" in done.err
     assert run("table", "truncate", "user", "--yes", "--tables", "namesakes:live", "--url", store.url).code == 0
     with store.connect() as db:
-        assert (module.live.count(db), module.old.count(db)) == (0, 2)
+        assert (module.live.select().count(db), module.old.select().count(db)) == (0, 2)
 
 
 def test_commands_for_all_tables_take_each(run, store):

@@ -64,7 +64,7 @@ def test_a_table_with_another_stored_expiry_is_reported_and_not_swept(store):
     without_expiry = Table("login", store.tables.Login, key="id", index=["until"])
     without_expiry.put(store.db, store.tables.Login(1, PAST))
     done = store.run(*ONCE)
-    assert (done.code, without_expiry.count(store.db)) == (0, 1)
+    assert (done.code, without_expiry.select().count(store.db)) == (0, 1)
     assert "sweep login is skipped: the stored description has expires=None" in done.out
     (finding,) = store.findings()
     store.follow(finding["advice"])
