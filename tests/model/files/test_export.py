@@ -50,7 +50,7 @@ def test_json_lines_round_trip(driver: Any, tmp_path: Path) -> None:
     other = Table("copy", flights.cls, key=("carrier", "number"))
     assert driver.do(load(driver.db, other, target)).rows == 200
     snapshot = driver.db.snapshot()
-    assert driver.rows(other.query(snapshot)) == driver.rows(flights.query(snapshot))
+    assert driver.rows(other.select().iter(snapshot)) == driver.rows(flights.select().iter(snapshot))
 
 
 def test_csv_round_trip(db: Any, tmp_path: Path) -> None:
@@ -63,7 +63,7 @@ def test_csv_round_trip(db: Any, tmp_path: Path) -> None:
     assert json.loads(rows[0]["tags"]) == ["a", "b,c"]
     other = Table("copy-of-csv", flights.cls, key=("carrier", "number"))
     assert load(db, other, target, null="NA").is_complete
-    assert list(other.query(db.snapshot())) == list(flights.query(db.snapshot()))
+    assert other.select().all(db.snapshot()) == flights.select().all(db.snapshot())
 
 
 def test_standard_output(db: Any, capfdbinary: Any) -> None:

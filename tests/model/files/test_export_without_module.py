@@ -94,7 +94,7 @@ def test_urls_and_secrets_load_back(db, name, tmp_path, suffix):
     Table(name, cls, key="id").put_many(db, rows)
     copy = Table(f"{name}_copy", cls, key="id")
     report = load(db, copy, exported(db, name, tmp_path, suffix))
-    assert (report.errors, report.notes, list(copy.query(db))) == ([], [], rows)
+    assert (report.errors, report.notes, copy.select().all(db)) == ([], [], rows)
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -57,7 +57,7 @@ TABLES = {cls.__name__: Table("order", cls, key="id") for cls in (Order, OrderSt
 def loaded(db: Any, table: Table[Any], path: Path, text: str | bytes, **options: Any) -> tuple[list[Any], Any]:
     path.write_bytes(text if isinstance(text, bytes) else text.encode())
     report = load(db, table, path, **options)
-    return list(table.query(db.snapshot(), scan=True)), report
+    return table.select().allow_scan().all(db.snapshot()), report
 
 
 @pytest.mark.parametrize("kind", TABLES)
@@ -177,7 +177,7 @@ def test_ignored_columns_are_named(db: Any, tmp_path: Path) -> None:
 def test_ambiguous_files_are_refused_before_anything_is_written(db: Any, tmp_path: Path, text: str, words: str) -> None:
     with pytest.raises(InvalidArgument, match=words):
         loaded(db, TABLES["Order"], tmp_path / "x.csv", text)
-    assert TABLES["Order"].count(db.snapshot(), scan=True) == 0
+    assert TABLES["Order"].select().allow_scan().count(db.snapshot()) == 0
 
 
 def test_options_resolve_ambiguous_files(db: Any, tmp_path: Path) -> None:
@@ -224,7 +224,7 @@ def test_exported_texts_round_trip(
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         report = load(db, orders, path, null="NA" if null == "NA" else None)
         assert not report.errors
-        assert [row.name for row in orders.query(db.snapshot(), scan=True)] == texts
+        assert [row.name for row in orders.select().allow_scan().iter(db.snapshot())] == texts
 
 
 def test_a_text_dump_of_a_database(db: Any, tmp_path: Path) -> None:
@@ -399,7 +399,7 @@ def amounts_loaded(db, path, monkeypatch, kind, texts, *, is_piped, **options):
     path.write_text("\n".join(lines))
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(path.read_bytes())))
     report = load(db, TABLES[kind], "-" if is_piped else path, format=path.suffix[1:], **options)
-    return list(TABLES[kind].query(db)), report
+    return TABLES[kind].select().all(db), report
 
 
 @pytest.mark.long(after=3, on_tikv=True)

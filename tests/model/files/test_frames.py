@@ -66,7 +66,7 @@ def loaded(db, table):
     def loaded(source, **options):
         report = load(db, table, source, **options)
         assert (report.errors, report.error, report.is_complete) == ([], None, True)
-        return list(table.query(db.snapshot()))
+        return table.select().all(db.snapshot())
 
     return loaded
 
@@ -199,7 +199,7 @@ def test_int96_times_neither_overflow_nor_lose_nanoseconds(db, table, tmp_path, 
         source = pa.table({"id": range(len(times)), **({name: values} if is_nested else {"at": times})})
         pq.write_table(source, tmp_path / "a.parquet", use_deprecated_int96_timestamps=True, store_schema=False)
         report = load(db, table, tmp_path / "a.parquet", max_errors=9)
-        return report.errors, [row.place.since if is_nested else row.at for row in table.query(db.snapshot())]
+        return report.errors, [row.place.since if is_nested else row.at for row in table.select().iter(db.snapshot())]
 
     errors, _ = load_int96(pa.array([1000, None, -1001, 2000, 2001], pa.timestamp("ns")))
     assert [(line, "no nanoseconds" in reason) for line, reason in errors] == [(3, True), (5, True)]

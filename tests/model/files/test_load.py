@@ -25,7 +25,7 @@ HEADER = "carrier,number,day,origin,ticket,delay,unknown\n"
 
 
 def stored(driver: Any, table: Table[Any] = flights) -> list[Any]:
-    return driver.rows(table.query(driver.db.snapshot()))
+    return driver.rows(table.select().iter(driver.db.snapshot()))
 
 
 def is_sound(db: Any) -> bool:
@@ -190,7 +190,7 @@ def test_an_interrupted_source_keeps_the_acknowledged_rows(db: Any, tmp_path: Pa
 
     with pytest.raises(KeyboardInterrupt):
         load(db, flights, rows(), checkpoint=state, max_bytes=20_000)
-    acknowledged = len(list(flights.query(db.snapshot())))
+    acknowledged = len(flights.select().all(db.snapshot()))
     assert 0 < acknowledged < 500
     report = load(db, flights, made(500), checkpoint=state, max_bytes=20_000)
     assert (report.skipped, report.is_complete) == (acknowledged, True)
@@ -227,7 +227,7 @@ def test_an_error_of_the_store_ends_the_load(db: Any, tmp_path: Path) -> None:
 
 def test_a_source_may_use_the_same_client(db: Any) -> None:
     load(db, flights, made(100))
-    rows = (dataclasses.replace(row, ticket=row.ticket + "x") for row in flights.query(db.snapshot()))
+    rows = (dataclasses.replace(row, ticket=row.ticket + "x") for row in flights.select().iter(db.snapshot()))
     assert load(db, sharded, rows, max_bytes=2000).rows == 100
 
 
@@ -330,14 +330,14 @@ def test_rows_after_one_that_is_no_object_decide_the_form_and_are_loaded(db, tmp
     path.write_text('[{"id":1,"amount":"1.250"},\n5,\n{"id":2,"amount":"2,5"},{"id":"3","amount":1.250}]', "utf-16")
     report = load(db, table, path, max_errors=1)
     assert (report.errors, report.notes) == ([(2, "not a JSON object")], ["the file is read as UTF-16"])
-    assert [row.amount for row in table.query(db)] == [1250, 2.5, 1.25]
+    assert [row.amount for row in table.select().iter(db)] == [1250, 2.5, 1.25]
 
 
 def test_rows_after_a_broken_line_of_csv_decide_the_form(db, tmp_path):
     table, path = Table("price", Price, key="id"), tmp_path / "rows.csv"
     path.write_text("id;;amount\n1;;1.250\n1;2;3;4\n2;;2,5\n")
     assert load(db, table, path, max_errors=1).notes == ["column 2 has no name and is ignored"]
-    assert [row.amount for row in table.query(db)] == [1250, 2.5]
+    assert [row.amount for row in table.select().iter(db)] == [1250, 2.5]
 
 
 def test_mappings_of_another_release(db):
@@ -350,7 +350,7 @@ def test_mappings_of_another_release(db):
         {"id": 5, "@version": "x"},
     ]
     assert [line for line, _ in load(db, table, rows, max_errors=3).errors] == [3, 4, 5]
-    assert list(table.query(db)) == [Price(1, 5), Price(2, 5)]
+    assert table.select().all(db) == [Price(1, 5), Price(2, 5)]
 
 
 def test_a_source_that_the_split_has_used_up_is_refused(db):
@@ -388,7 +388,7 @@ def test_the_last_good_row_of_a_key_is_kept(db):
     table.put(db, Price(1, 5))
     report = load(db, table, [Price(2, 1), Price(2, 2), Price(2, 5), Price(2, 5), "bad", Price(3, 3)], max_errors=3)
     assert ([line for line, _ in report.errors], report.rows, report.is_complete) == ([3, 4, 5], 2, True)
-    assert list(table.query(db)) == [Price(1, 5), Price(2, 2), Price(3, 3)]
+    assert table.select().all(db) == [Price(1, 5), Price(2, 2), Price(3, 3)]
 
 
 def test_new_ids_are_mentioned_only_if_a_part_of_the_rows_got_them(db):

@@ -30,7 +30,7 @@ def sales():
 
 
 def rows_of(db, table):
-    return list(table.query(db.snapshot()))
+    return table.select().all(db.snapshot())
 
 
 def write(path, **columns):

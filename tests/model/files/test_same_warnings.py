@@ -158,6 +158,6 @@ def test_a_dict_may_lack_a_derived_field_as_a_file_may(db, decorate):
 
     table = Table("order", Order, key="id")
     report = load(db, table, [{"id": 1, "prices": [2, 3]}, {"id": 2, "prices": "many"}, {"id": 3}], max_errors=3)
-    assert list(table.query(db)) == [Order(1, (2, 3))]
+    assert table.select().all(db) == [Order(1, (2, 3))]
     assert ["prices" in error.reason for error in report.errors] == [True, True]
     assert not report.notes

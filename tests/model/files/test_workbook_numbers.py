@@ -41,7 +41,7 @@ def loaded(db, path, hints, rows):
     header = ["id", *(f"c{at}" for at in range(len(hints)))]
     write_workbook(path, [header, *([id, *row] for id, row in enumerate(rows))])
     report = load(db, table, path, max_errors=100)
-    return [dataclasses.astuple(row)[1:] for row in table.query(db.snapshot())], report
+    return [dataclasses.astuple(row)[1:] for row in table.select().iter(db.snapshot())], report
 
 
 def rewrite(path, change):
@@ -152,7 +152,7 @@ def test_the_parts_of_a_workbook_may_be_anywhere(db, tmp_path, layout):
     rewrite(path, LAYOUTS[layout])
     table = table_of(str)
     report = load(db, table, path, max_errors=1)
-    assert [row.c0 for row in table.query(db.snapshot())] == ["02494"]
+    assert [row.c0 for row in table.select().iter(db.snapshot())] == ["02494"]
     assert ERROR in report.errors[0].reason
 
 

@@ -46,7 +46,7 @@ def path(request, tmp_path):
 
 
 def rows_of(db, table):
-    return list(table.query(db.snapshot()))
+    return table.select().all(db.snapshot())
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -31,7 +31,7 @@ def save(folder, format, *files):
 
 def stored(db):
     assert items.check(db).is_sound
-    return list(items.query(db.snapshot()))
+    return items.select().all(db.snapshot())
 
 
 def exported(files):

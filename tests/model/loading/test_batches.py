@@ -53,7 +53,7 @@ def fill(driver: Any, work: Callable[[Callable[..., Any], Any], None], **options
 
 
 def stored(driver: Any, table: Table[Any]) -> list[Any]:
-    return driver.rows(table.query(driver.db.snapshot()))
+    return driver.rows(table.select().iter(driver.db.snapshot()))
 
 
 def user(n: int, **changes: Any) -> User:
@@ -79,7 +79,7 @@ def test_puts_and_deletes_of_several_tables(driver: Any) -> None:
     assert len(stored(driver, users)) == 300
     assert len(stored(driver, seats)) == 299
     assert driver.do(users.by(driver.begin(), email="u5")).id == 1000
-    assert driver.rows(users.query(driver.db.snapshot(), age=99)) == [user(6, age=99)]
+    assert driver.rows(users.select(age=99).iter(driver.db.snapshot())) == [user(6, age=99)]
     assert driver.do(users.check(driver.db)).is_sound
 
 
@@ -385,7 +385,7 @@ def test_deletions_among_new_rows_are_read_together(new_place: Any) -> None:
             for n in range(10):
                 writer.delete(users, n)
                 writer.put(users, user(10 + n))
-        assert [row.id for row in users.query(db.snapshot())] == list(range(10, 20))
+        assert [row.id for row in users.select().iter(db.snapshot())] == list(range(10, 20))
     # The second read measures the old values.
     assert [name for name in sent if name != "request"] == ["KvBatchGet", "KvBatchGet", "KvPrewrite"]
 

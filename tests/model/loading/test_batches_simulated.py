@@ -88,7 +88,7 @@ class Batches(Work):
             self.kinds["undetermined"] += 1
 
     async def finish(self, db: AsyncTransactionClient) -> None:
-        found = {(row.owner, row.number): row.round async for row in things.query(db.snapshot())}
+        found = {(row.owner, row.number): row.round async for row in things.select().iter(db.snapshot())}
         for key, values in self.may.items():
             assert found.get(key) in values, f"{key} is {found.get(key)}, and may be {values}"
         assert set(found) <= set(self.may)

@@ -136,5 +136,5 @@ def test_loads_and_exports_that_version_0_3_has_left_continue(new_place, tmp_pat
             table = Table(name, Item, key="id")
             report = load(db, table, source, checkpoint=tmp_path / f"{name}.state", executor=executor)
             assert (report.is_complete, report.skipped > 150, report.duplicates) == (True, True, name == "file")
-            assert [row for row in table.query(db.snapshot()) if row.id != 3] == MANY[:3] + MANY[4:]
+            assert [row for row in table.select().iter(db.snapshot()) if row.id != 3] == MANY[:3] + MANY[4:]
     assert list(tmp_path.glob("*.state*")) + list(tmp_path.glob(".*")) == []

@@ -174,7 +174,7 @@ def test_a_source_may_reuse_its_record(db, plain) -> None:
     load(db, table, [Row(300, "old")])
     assert load(db, table, source(), max_bytes=8000).rows == 400
     assert plain
-    assert list(table.query(db.snapshot())) == [Row(n, f"n{n}") for n in range(400)]
+    assert table.select().all(db.snapshot()) == [Row(n, f"n{n}") for n in range(400)]
     assert table.check(db).is_sound
 
 
