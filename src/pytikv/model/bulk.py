@@ -2,12 +2,12 @@
 """Load many rows into a table, from iterables, data frames, Arrow streams or files.
 
     report = load(db, flights, "flights.csv.zip", null="NA", checkpoint="flights.state")
-    report.is_complete, report.rows, report.errors
+    report.rows, report.errors, report.notes
 
 Rows are written in *waves* of `max_bytes`, index entries included. The rows of a wave are sorted and divided among
 `concurrency` transactions. The next wave begins when all of them have a response. This limits memory to one wave, and
-if several rows have the same key, the last good one wins. New rows are inserted without reading (see `batch`). The
-table can be used during the load, since every row is written in a transaction.
+with `keep_last`, the last good row of a key wins. New rows are inserted without reading (see `batch`). The table can be
+used during the load, since every row is written in a transaction.
 
 *Acknowledged* is the number of rows, from the start of the source, that were written or reported. `checkpoint` names a
 file that stores this number after each wave, so that the same call continues there after a crash. Rows that are written
@@ -20,11 +20,13 @@ parent an error. While a row waits, the acknowledged number does not grow.
 
 *Errors.* Rows that do not fit the class or that the table refuses (UniqueViolation) are reported with their line (with
 their number, from 1, for an iterable) and skipped, up to `max_errors`. One more stops the load, and so does an error of
-the store. These errors are in the report and are not raised: check `is_complete`. A load that stopped or skipped rows
-also logs a warning; with a strict client, one that stopped raises IncompleteWrite. Ctrl-C is raised as usual; the
-checkpoint then holds the last complete wave.
+the store. A load that stops raises IncompleteWrite, whose `result` is the report. One that has skipped rows logs a
+warning. Ctrl-C is raised as usual; the checkpoint then holds the last complete wave.
 
-*Notes.* What may be a mistake, such as a column that matches no field, is in `notes`, and is logged as a warning.
+*Losses.* A load also stops before it drops a column, resets a stored value that its source lacks, or replaces a row of
+its source by a later one with the same key. `drop_columns`, `reset_fields` and `keep_last` allow that.
+
+*Notes.* What may be a mistake, such as a field that has no column, is in `notes`, and is logged as a warning.
 
 *Ids and revisions.* A row replaces the stored one whatever its revision is, and gets a higher revision than that. If
 the table has `ids`, its sequence is moved past the ids of each wave, or gives the rows their ids if they have none.
@@ -171,7 +173,7 @@ def load(
     executor: Executor | None = None,
     rate: float | None = None,
 ) -> Any:
-    """Write rows into a table, replacing rows with the same keys. Bad rows are not raised: check `is_complete`.
+    """Write rows into a table, replacing rows with the same keys. The written rows stay if the load stops.
 
     Args:
         db: The client.
@@ -195,6 +197,7 @@ def load(
         concurrency: Number of transactions at once, 1 to 1024.
         on_progress: Function that is called with the report as it grows.
         drop_columns: Columns that match no field and may be left out, such as "note" or "address.floor", or True.
+            These are not matched by their spelling, so True drops "Date added" if `date_added` is optional.
         reset_fields: Fields that may lose their stored values if the source lacks them, such as "address.zip", or True.
             Naming the field of `updated=` lets the load move the time of an unchanged row back.
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
@@ -204,7 +207,8 @@ def load(
         rate: The most rows per second, of all workers together. None: no limit.
 
     Raises:
-        IncompleteWrite: A strict client has stopped, at a bad row or before a loss that was not allowed.
+        IncompleteWrite: The load has stopped at a bad row, at an error of the store, or before a loss that was not
+            allowed. Its `result` is the report.
         InvalidArgument: The columns do not fit the class, or the load allows no `checkpoint` or no `executor`.
         WorkerFailed: A worker has died.
         ConfigError: The format needs an extra that is not installed.

@@ -44,12 +44,6 @@ class Hazard(enum.Enum):
     # --- writes ---
     WRITE_BESIDE_TRANSACTION = "a table is given the client for a write inside a transaction's block", Signal.NONE
 
-    # --- loads ---
-    INCOMPLETE_LOAD = "a load has stopped before the end of its source", Signal.LOG
-    DROPPED_COLUMN = "a load leaves out a column of its source", Signal.NONE
-    RESET_FIELD = "a load resets stored fields that its source lacks", Signal.NONE
-    DUPLICATE_KEY = "a load keeps only the last of the rows with one key", Signal.NONE
-
     # --- declarations ---
     IGNORED_DECLARATION = "a class declares a rule that its table does not keep", Signal.WARNING
     SHARED_TEXT_KEYS = "a check finds that the indexes of two tables have the same text keys", Signal.LOG

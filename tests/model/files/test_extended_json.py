@@ -117,10 +117,10 @@ def test_a_wrapper_that_does_not_fit_is_a_bad_row(written):
         read(KINDS["dataclass"](value=list[int]), {"value": [written]})
 
 
-def test_a_strict_load_takes_no_wrapper_for_a_dropped_name(strict_db, tmp_path):
+def test_a_strict_load_takes_no_wrapper_for_a_dropped_name(db, tmp_path):
     visit = KINDS["dataclass"](at=datetime.datetime)
     table = Table("doc", KINDS["dataclass"](id=str, visits=list[visit]), key="id")
     document = {"_id": OID, "visits": [{"at": {"$date": "2026-01-02T00:00:00Z"}}]}
     (path := tmp_path / "export.jsonl").write_text(json.dumps(document))
-    assert load(strict_db, table, path).notes == ["'_id' is read as the field 'id'"]
-    assert table.get(strict_db, "0b" * 12).visits == [visit(DAY)]
+    assert load(db, table, path).notes == ["'_id' is read as the field 'id'"]
+    assert table.get(db, "0b" * 12).visits == [visit(DAY)]

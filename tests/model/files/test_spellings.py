@@ -72,9 +72,9 @@ def test_a_required_field_is_found_in_another_spelling(db, source):
     assert orders.select().all(db) == [Order(1, "a", "today")]
 
 
-def test_a_strict_load_matches_the_column_that_it_would_refuse(strict_db, source):
-    load(strict_db, orders, source({"id": 1, "order_id": "a", "Date added": "today"}))
-    assert orders.select().all(strict_db) == [Order(1, "a", "today")]
+def test_a_strict_load_matches_the_column_that_it_would_refuse(db, source):
+    load(db, orders, source({"id": 1, "order_id": "a", "Date added": "today"}))
+    assert orders.select().all(db) == [Order(1, "a", "today")]
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
@@ -84,28 +84,28 @@ def test_a_load_that_is_not_refused_still_ignores_the_column(db, source):
     assert any("'Date added' is not a field" in note for note in report.notes)
 
 
-def test_a_column_to_drop_is_never_matched(strict_db, source):
+def test_a_column_to_drop_is_never_matched(db, source):
     rows = source({"_id": 7, "id": 1, "orderID": "a", "Date added": "today"})
-    load(strict_db, orders, rows, drop_columns=["_id", "Date added"])
-    assert orders.select().all(strict_db) == [Order(1, "a")]
+    load(db, orders, rows, drop_columns=["_id", "Date added"])
+    assert orders.select().all(db) == [Order(1, "a")]
 
 
 @pytest.mark.parametrize("other", ["order_id", "Order ID"])
-def test_two_columns_for_one_field_are_both_named(strict_db, source, other):
-    text = refusal(strict_db, orders, source({"id": 1, other: "a", "orderID": "b"}))
+def test_two_columns_for_one_field_are_both_named(db, source, other):
+    text = refusal(db, orders, source({"id": 1, other: "a", "orderID": "b"}))
     assert f"{other!r} and 'orderID'" in text
 
 
-def test_a_pydantic_dataclass_has_its_aliases(strict_db, source):
-    load(strict_db, contacts, source({"id": 1, "Mobil": "110", "Ort": "Ulm"}))
-    assert [(one.phone, one.city) for one in contacts.select().all(strict_db)] == [("110", "Ulm")]
+def test_a_pydantic_dataclass_has_its_aliases(db, source):
+    load(db, contacts, source({"id": 1, "Mobil": "110", "Ort": "Ulm"}))
+    assert [(one.phone, one.city) for one in contacts.select().all(db)] == [("110", "Ulm")]
 
 
-def test_a_mapping_may_use_the_aliases_of_a_pydantic_dataclass(strict_db):
-    load(strict_db, contacts, [{"id": 1, "Telefon": "110", "Ort": "Ulm"}])
-    assert [(one.phone, one.city) for one in contacts.select().all(strict_db)] == [("110", "Ulm")]
+def test_a_mapping_may_use_the_aliases_of_a_pydantic_dataclass(db):
+    load(db, contacts, [{"id": 1, "Telefon": "110", "Ort": "Ulm"}])
+    assert [(one.phone, one.city) for one in contacts.select().all(db)] == [("110", "Ulm")]
     with pytest.raises(IncompleteWrite, match="'Ort'"):
-        load(strict_db, contacts, [{"id": 2, "phone": "112", "city": "Bonn", "Ort": "Ulm"}])
+        load(db, contacts, [{"id": 2, "phone": "112", "city": "Bonn", "Ort": "Ulm"}])
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
@@ -125,29 +125,29 @@ def test_a_validator_still_gets_the_members_of_json_as_they_are(db, tmp_path):
     assert table.select().values("order_id").all(db) == [2]
 
 
-def test_the_header_is_found_below_a_title_and_keeps_json(strict_db, tmp_path):
+def test_the_header_is_found_below_a_title_and_keeps_json(db, tmp_path):
     (tmp_path / "rows.csv").write_text('Orders of May\n#ID;Order-Id;Date added:json\n1;a;"""today"""\n')
-    load(strict_db, orders, tmp_path / "rows.csv")
-    assert orders.select().all(strict_db) == [Order(1, "a", "today")]
+    load(db, orders, tmp_path / "rows.csv")
+    assert orders.select().all(db) == [Order(1, "a", "today")]
 
 
-def test_a_header_with_the_exact_names_wins_over_an_earlier_line(strict_db, tmp_path):
+def test_a_header_with_the_exact_names_wins_over_an_earlier_line(db, tmp_path):
     (tmp_path / "rows.csv").write_text("(Id),Order ID\nid,order_id\n1,a\n")
-    load(strict_db, orders, tmp_path / "rows.csv")
-    assert orders.select().all(strict_db) == [Order(1, "a")]
+    load(db, orders, tmp_path / "rows.csv")
+    assert orders.select().all(db) == [Order(1, "a")]
 
 
-def test_the_advice_for_a_header_names_aliases_and_not_columns(strict_db, tmp_path):
+def test_the_advice_for_a_header_names_aliases_and_not_columns(db, tmp_path):
     (tmp_path / "rows.csv").write_text("id,Bestellung\n1,a\n")
-    text = refusal(strict_db, orders, tmp_path / "rows.csv")
+    text = refusal(db, orders, tmp_path / "rows.csv")
     assert "alias" in text
     assert "columns=" not in text
 
 
-def test_a_header_in_a_file_with_given_columns_is_reported(strict_db, tmp_path):
+def test_a_header_in_a_file_with_given_columns_is_reported(db, tmp_path):
     people = Table("person", dataclasses.make_dataclass("P", [("first_name", str), ("email", str)]), key="email")
     (tmp_path / "rows.csv").write_text("First Name,E-Mail\nKim,kim@example.org\n")
-    report = load(strict_db, people, tmp_path / "rows.csv", columns=["first_name", "email"])
+    report = load(db, people, tmp_path / "rows.csv", columns=["first_name", "email"])
     assert "header" in " ".join(report.notes)
 
 
@@ -179,32 +179,32 @@ def test_separators_and_case_never_decide(seed):
 
 
 @pytest.mark.parametrize("text", ["id,Bestellung\n1,a\n", "id,order_id,Datum\n1,a,today\n"])
-def test_the_advice_names_no_alias_that_would_change_the_stored_name(strict_db, tmp_path, text):
+def test_the_advice_names_no_alias_that_would_change_the_stored_name(db, tmp_path, text):
     (tmp_path / "rows.csv").write_text(text)
-    advice = refusal(strict_db, orders, tmp_path / "rows.csv")
+    advice = refusal(db, orders, tmp_path / "rows.csv")
     assert "alias in pydantic" in advice
     assert "msgspec" not in advice
 
 
-def test_a_member_that_was_dropped_beside_its_field_never_fills_that_field(strict_db, tmp_path):
-    orders.put(strict_db, Order(2, "stored"))
+def test_a_member_that_was_dropped_beside_its_field_never_fills_that_field(db, tmp_path):
+    orders.put(db, Order(2, "stored"))
     rows = [{"_id": 1, "id": 101, "order_id": "a"}, {"_id": 2, "order_id": "b"}]
     (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
     with pytest.raises(IncompleteWrite):
-        load(strict_db, orders, tmp_path / "rows.jsonl", drop_columns=True)
-    assert orders.get(strict_db, 2) == Order(2, "stored")
+        load(db, orders, tmp_path / "rows.jsonl", drop_columns=True)
+    assert orders.get(db, 2) == Order(2, "stored")
 
 
-def test_a_member_that_has_filled_a_field_is_not_dropped_beside_it(strict_db, tmp_path):
+def test_a_member_that_has_filled_a_field_is_not_dropped_beside_it(db, tmp_path):
     rows = [{"_id": 2, "order_id": "b"}, {"_id": 1, "id": 101, "order_id": "a"}]
     (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
     with pytest.raises((InvalidArgument, IncompleteWrite), match="'_id' and 'id'"):
-        load(strict_db, orders, tmp_path / "rows.jsonl", drop_columns=True)
+        load(db, orders, tmp_path / "rows.jsonl", drop_columns=True)
 
 
 @pytest.mark.parametrize("as_file", [True, False])
 @pytest.mark.parametrize("kind", ["dataclass", "pydantic dataclass", "model"])
-def test_the_alias_of_a_nested_dataclass_is_read_or_reported(strict_db, tmp_path, kind, as_file):
+def test_the_alias_of_a_nested_dataclass_is_read_or_reported(db, tmp_path, kind, as_file):
     if kind == "model":
         cls = pydantic.create_model("Firm", id=(int, ...), staff=(list[Contact], ...))
     else:
@@ -215,21 +215,21 @@ def test_the_alias_of_a_nested_dataclass_is_read_or_reported(strict_db, tmp_path
     rows = [{"id": 1, "staff": [{"id": 2, phone: "110", "Ort": "Ulm"}]}]
     (path := tmp_path / "rows.jsonl").write_text(json.dumps(rows[0]))
     if kind == "model":
-        load(strict_db, firms, path if as_file else rows)
-        assert firms.get(strict_db, 1).staff[0].city == "Ulm"
+        load(db, firms, path if as_file else rows)
+        assert firms.get(db, 1).staff[0].city == "Ulm"
     else:
-        assert "'staff.Ort'" in refusal(strict_db, firms, path if as_file else rows)
+        assert "'staff.Ort'" in refusal(db, firms, path if as_file else rows)
 
 
-def test_each_matched_spelling_gets_a_note(strict_db, source):
-    report = load(strict_db, orders, source({"_id": 1, "ORDER_ID": "a", "Date added": "today"}))
+def test_each_matched_spelling_gets_a_note(db, source):
+    report = load(db, orders, source({"_id": 1, "ORDER_ID": "a", "Date added": "today"}))
     assert report.notes == ["'_id' is read as the field 'id'", "'Date added' is read as the field 'date_added'"]
 
 
 @pytest.mark.parametrize("header", [["First Name", "E-Mail"], ["first_name", "email"]])
-def test_a_workbook_gets_the_notes_on_its_header(strict_db, tmp_path, header):
+def test_a_workbook_gets_the_notes_on_its_header(db, tmp_path, header):
     people = Table("person", dataclasses.make_dataclass("P", [("first_name", str), ("email", str)]), key="email")
     path = write_workbook(tmp_path / "rows.xlsx", [header, ["Kim", "kim@example.org"]])
-    assert len(load(strict_db, people, path).notes) == 2 * (header[1] != "email")
-    (note,) = load(strict_db, people, path, columns=["first_name", "email"]).notes
+    assert len(load(db, people, path).notes) == 2 * (header[1] != "email")
+    (note,) = load(db, people, path, columns=["first_name", "email"]).notes
     assert note.startswith("line 1 looks like a header")

@@ -51,18 +51,18 @@ def test_columns_without_a_name_get_one_note(tmp_path):
     assert note.endswith("20, 21 and 59,980 more have no name and are ignored")
 
 
-def test_a_strict_load_refuses_briefly_and_drops_what_it_is_told_to(strict_db, tmp_path):
+def test_a_strict_load_refuses_briefly_and_drops_what_it_is_told_to(db, tmp_path):
     path = source_of("csv", tmp_path)
     with pytest.raises(IncompleteWrite, match=r"'c19' and 59,980 more, which .* drop_columns=True") as refused:
-        load(strict_db, TABLE, path)
+        load(db, TABLE, path)
     assert len(str(refused.value)) < 500
-    report = load(strict_db, TABLE, path, drop_columns=NAMES)
+    report = load(db, TABLE, path, drop_columns=NAMES)
     assert (report.rows, report.notes) == (1, [])
 
 
-def test_errors_in_a_wide_header_are_brief(strict_db, tmp_path):
+def test_errors_in_a_wide_header_are_brief(db, tmp_path):
     with pytest.raises(InvalidArgument, match="contains the column 'c59999' twice"):
-        load(strict_db, TABLE, source_of("csv", tmp_path, [*NAMES, NAMES[-1]]))
+        load(db, TABLE, source_of("csv", tmp_path, [*NAMES, NAMES[-1]]))
     (path := tmp_path / "other.csv").write_text(",".join(NAMES) + "\n")
     with pytest.raises(InvalidArgument, match=r"needs the column 'id', but the columns are c0, .* c19 and 59,980 more"):
-        load(strict_db, TABLE, path, drop_columns=True)
+        load(db, TABLE, path, drop_columns=True)

@@ -49,23 +49,23 @@ def interrupt(db, source, rows, **options):
     pytest.mark.parametrize("format", FORMATS),
     pytest.mark.parametrize("is_file", [False, True]),
 )
-def test_a_continued_load_converts_no_earlier_row(strict_db, tmp_path, made, way, format, is_file):
+def test_a_continued_load_converts_no_earlier_row(db, tmp_path, made, way, format, is_file):
     source = save(tmp_path / "in", format, ITEMS) / f"0.{format}" if is_file else save(tmp_path / "in", format)
     with options_for(way, tmp_path) as options:
-        earlier = interrupt(strict_db, source, 30, **options) and interrupt(strict_db, source, 20, **options)
+        earlier = interrupt(db, source, 30, **options) and interrupt(db, source, 20, **options)
         made.clear()
-        report = load(strict_db, items, source, **options)
-    assert (report.skipped, set(made), stored(strict_db)) == (len(earlier), set(range(90)) - earlier, ITEMS)
+        report = load(db, items, source, **options)
+    assert (report.skipped, set(made), stored(db)) == (len(earlier), set(range(90)) - earlier, ITEMS)
     assert [path.name for path in tmp_path.iterdir()] == ["in"]
-    assert list(strict_db.snapshot().scan_prefix(RESERVED_PREFIX + b"running/")) == []
+    assert list(db.snapshot().scan_prefix(RESERVED_PREFIX + b"running/")) == []
 
 
-def test_a_continued_load_converts_no_earlier_mapping(strict_db, tmp_path, made):
+def test_a_continued_load_converts_no_earlier_mapping(db, tmp_path, made):
     rows, options = list(map(dataclasses.asdict, ITEMS)), {"checkpoint": tmp_path / "state", "max_bytes": 400}
-    earlier = interrupt(strict_db, iter(rows), 70, **options)
+    earlier = interrupt(db, iter(rows), 70, **options)
     made.clear()
-    load(strict_db, items, iter(rows), **options)
-    assert (set(made), stored(strict_db)) == (set(range(90)) - earlier, ITEMS)
+    load(db, items, iter(rows), **options)
+    assert (set(made), stored(db)) == (set(range(90)) - earlier, ITEMS)
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -74,27 +74,27 @@ def test_a_continued_load_converts_no_earlier_mapping(strict_db, tmp_path, made)
     pytest.mark.parametrize("repeated", [0, 31, 59]),
     pytest.mark.parametrize("damage", ["none", "lost", "cut", "changed"]),
 )
-def test_a_continued_load_finds_a_key_of_any_earlier_row(strict_db, tmp_path, way, repeated, damage):
+def test_a_continued_load_finds_a_key_of_any_earlier_row(db, tmp_path, way, repeated, damage):
     rest = [Item(number, f"n{number}") for number in range(60, 130)]
     source = save(tmp_path / "in", "csv", ITEMS[:30], ITEMS[59:29:-1], [*rest, Item(repeated, "other")])
     with options_for(way, tmp_path) as options:
-        interrupt(strict_db, source, 90, **options)
+        interrupt(db, source, 90, **options)
         for keys in tmp_path.glob(".state.keys"):
             data = keys.read_bytes()
             keys.write_bytes({"none": data, "lost": b"", "cut": data[:200], "changed": data[:99] + data[100:]}[damage])
         with pytest.raises(IncompleteWrite, match=r"several rows with (one|the) key"):
-            load(strict_db, items, source, **options)
+            load(db, items, source, **options)
 
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS[:2])
-def test_the_rows_of_a_failed_wave_are_no_repeats_of_themselves(strict_db, tmp_path, way):
+def test_the_rows_of_a_failed_wave_are_no_repeats_of_themselves(db, tmp_path, way):
     source = save(tmp_path / "in", "jsonl", [*ITEMS[:12], Item(99, "n3"), *ITEMS[12:]])
     with options_for(way, tmp_path) as options:
         with pytest.raises(IncompleteWrite):
-            load(strict_db, items, source, **options)
-        report = load(strict_db, items, source, max_errors=1, **options)
-    assert (report.is_complete, report.duplicates, stored(strict_db)) == (True, 0, ITEMS)
+            load(db, items, source, **options)
+        report = load(db, items, source, max_errors=1, **options)
+    assert (report.is_complete, report.duplicates, stored(db)) == (True, 0, ITEMS)
 
 
 def test_a_cancelled_load_leaves_no_keys_in_the_store(db, tmp_path):

@@ -45,6 +45,12 @@ def _has_marked_number(line: str) -> bool:
     return bool(_AFTER_COMMA.search(line) or _AFTER_POINT.search(line))
 
 
+def _ignored_note(names: Sequence[str], table: str) -> str:
+    if len(names) == 1:
+        return f"{names[0]!r} is not a field of table {table!r} and is ignored"
+    return f"{some_of(list(map(repr, names)))} are not fields of table {table!r} and are ignored"
+
+
 def _spellings_of(texts: TextRows[Any]) -> Spellings | None:
     """Return None if a validator or the path of an alias may fill a field from members with other names."""
     cls = texts.records.cls
@@ -58,8 +64,8 @@ def _spellings_of(texts: TextRows[Any]) -> Spellings | None:
 class ObjectReader(Generic[R]):
     """Reads the objects of one file.
 
-    `note` is told once of the members that match no field. `forms` returns the formats of the texts in an object,
-    by field. It is called only if a date or a number needs it, since it reads the whole file.
+    Outside a load, `note` is told once of the members that match no field. `forms` returns the formats of the texts in
+    an object, by field. It is called only if a date or a number needs it, since it reads the whole file.
     """
 
     def __init__(
@@ -220,7 +226,7 @@ class ObjectReader(Generic[R]):
         self._given.update(self.fields_of(names))
         if not self._texts.takes_any_member:
             unknown = [name for name, column in zip(names, columns, strict=True) if column not in self._known]
-            self._note_ignored(unknown, may_be_keys=len(unknown) == len(names))
+            self._note_ignored(unknown)
         if columns != names or self._needs_members:
             return False
         if self._known.isdisjoint(names):
@@ -231,12 +237,12 @@ class ObjectReader(Generic[R]):
         self._plain[names] = wires if records.kind == "struct" and wires != names else None
         return True
 
-    def _note_ignored(self, names: Sequence[str], *, may_be_keys: bool) -> None:
+    def _note_ignored(self, names: Sequence[str]) -> None:
         if self._release:
-            self._texts.note_members(names, may_be_keys=may_be_keys)
+            self._texts.note_dropped(names)
         elif new := [name for name in names if name not in self._ignored]:
             self._ignored.update(new)
-            self._note(self._texts.ignored_note(new, may_be_values=may_be_keys))
+            self._note(_ignored_note(new, self._records.table))
 
     def fields_of(self, names: tuple[str, ...]) -> tuple[str, ...]:
         """Return the fields that the members of an object stand for. Other names are returned as they are."""

@@ -31,7 +31,6 @@ from pytikv.model.records.hints import (
     wire_names_of,
 )
 from pytikv.model.records.pydantic_schemas import code_gets_field, code_gets_record, settings_of
-from pytikv.transfer.csv_head import some_of
 
 
 def unknown_members(hints: Sequence[Any], value: Any) -> Iterator[str]:
@@ -324,12 +323,7 @@ class NestedNames:
         except RecursionError:
             return
         if names:
-            self._release.note_dropped([f"{field}.{name}" for name in names], functools.partial(self._describe, field))
-
-    def _describe(self, field: str, paths: Sequence[str]) -> str:
-        names = some_of([repr(path.removeprefix(f"{field}.")) for path in paths])
-        verdict = "matches no field and is ignored" if len(paths) == 1 else "match no field and are ignored"
-        return f"{names} within field {field!r} of table {self._release.records.table!r} {verdict}"
+            self._release.note_dropped(f"{field}.{name}" for name in names)
 
 
 def _known_names(records: Records[Any]) -> dict[str, KnownNames]:

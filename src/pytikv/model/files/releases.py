@@ -10,11 +10,10 @@ from typing import Any, Final
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY, VERSION
 from pytikv.model.records.hints import aliases_of, input_names, is_model, is_pydantic_dataclass, member_hints, reachable
+from pytikv.transfer.csv_head import letters_of
 
 _MAX_LEFT_OUT: Final = 1000
 """Each object of JSON may have other names, so a load remembers only this many."""
-_MAX_NOTES: Final = 10
-"""The most notes on dropped names. Each note covers a header, or the new names of one row."""
 
 Allowed = bool | Collection[str]
 """All names, none, or some."""
@@ -50,14 +49,11 @@ class Release:
     own: Sequence[str]
     drop_columns: Allowed = False
     reset_fields: Allowed = False
-    strict: bool = False
-    """Whether the client is strict."""
 
     def __post_init__(self) -> None:
         self.drop_columns = _as_set(self.drop_columns)
         self.reset_fields = _as_set(self.reset_fields)
         self._other_names = {**other_names(self.records.cls), **self.renamed}
-        self._drop_notes = 0
         self.given: Mapping[str, Any] | None = None
         """The members that the source has for the row that was read last. None: it is a whole record.
 
@@ -68,11 +64,11 @@ class Release:
         """The fields that may have fields within them."""
         self._needed = {one.name for one in fields if not one.is_required and not self.may_reset(one.name)}
         self._needed.difference_update(self.key, self.own)
-        may_lose = bool(self._needed or self.nested or self.records.has_extras) and self.reset_fields is not True
-        self.follows_rows = self.strict and may_lose
+        may_lose = bool(self._needed or self.nested or self.records.has_extras)
+        self.follows_rows = may_lose and self.reset_fields is not True
         """Whether the readers must set `given` for each row."""
         self.dropped: dict[str, None] = {}
-        """The names in the source that the load has left out without being told to."""
+        """The names in the source that match no field and are not in `drop_columns`. They stop the load."""
         self.left_out: set[str] = set()
         """The names in the source that match no field, also those that the load may drop."""
         self.names = frozenset((VERSION, BODY, *self.renamed))
@@ -105,10 +101,9 @@ class Release:
         return [name for name in self.key if str in (self.records.fields[name].classes or ())]
 
     def note_missing(self, given: Collection[str]) -> None:
-        """Report the fields that a source does not give, because a load resets them in stored rows."""
+        """Report the fields that a source does not give, unless they are in `reset_fields`."""
         if missing := list(map(repr, self._reset_by(given))):
-            effect = "new rows get defaults" if self.strict else "defaults are written, also over stored values"
-            self.note(f"the source lacks {', '.join(missing)}: {effect}")
+            self.note(f"the source lacks {', '.join(missing)}: new rows get defaults")
 
     def may_reset(self, path: str) -> bool:
         """Tell whether the load was told that it may reset a field such as "address.zip", or one that contains it."""
@@ -132,11 +127,11 @@ class Release:
         """Remember a name of the source that matches no field, and tell whether the load may drop it."""
         if name not in self.left_out and len(self.left_out) < _MAX_LEFT_OUT and not self.would_load(name):
             self.left_out.add(name)
-        return _allows(self.drop_columns, name)
+        return self.may_drop(name)
 
-    def goes_on_without(self, name: str) -> bool:
-        """Tell whether the load goes on if a name of the source matches no field."""
-        return not self.strict or _allows(self.drop_columns, name)
+    def may_drop(self, name: str) -> bool:
+        """Return True if `drop_columns` allows the load to leave out a name that matches no field."""
+        return _allows(self.drop_columns, name)
 
     def lists_to_drop(self, name: str) -> bool:
         """Tell whether `drop_columns` has this very name."""
@@ -163,24 +158,17 @@ class Release:
         """Tell whether the class has a place for a name of the source, in any case."""
         return self._is_field(name) or self._is_field(name.lower()) or (self.records.has_extras and "." not in name)
 
-    def note_dropped(self, names: Iterable[str], describe: Callable[[Sequence[str]], str]) -> None:
-        """Report names of the source that match no field, in one note that `describe` words.
+    def would_respell(self, name: str) -> bool:
+        """Return True if the load would take a column of a file for another spelling of a field; see `spellings`."""
+        if self.may_drop(name):
+            return False
+        names = {**self._other_names, **{field: field for field in self.records.fields}}
+        letters = letters_of(name)
+        fields = {field for known, field in names.items() if letters_of(known) == letters}
+        return bool(letters) and len(fields) == 1
 
-        Names that were reported before, or that the load was told to drop, are left out of the note.
-        """
-        if new := [name for name in dict.fromkeys(names) if name not in self.dropped and not self.leave_out(name)]:
-            if len(self.dropped) < _MAX_LEFT_OUT:
-                self.dropped.update(dict.fromkeys(new))
-            self._note_drop(describe(new))
-
-    def note_unnamed(self, note: str) -> None:
-        """Report columns without a name, unless the load was told to drop them."""
-        if not self.leave_out(""):
-            self.dropped[""] = None
-            self._note_drop(note)
-
-    def _note_drop(self, note: str) -> None:
-        self._drop_notes += 1
-        # A strict load stops, and its error names what it would have dropped.
-        if not self.strict:
-            self.note(note if self._drop_notes <= _MAX_NOTES else "further names are ignored too")
+    def note_dropped(self, names: Iterable[str]) -> None:
+        """Record names of the source that match no field. A column without a name is given as an empty string."""
+        new = [name for name in names if name not in self.dropped and not self.leave_out(name)]
+        if len(self.dropped) < _MAX_LEFT_OUT:
+            self.dropped.update(dict.fromkeys(new))

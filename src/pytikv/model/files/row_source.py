@@ -347,7 +347,7 @@ _MAX_IGNORED: Final = 100
 
 
 class MappingReader(Generic[R]):
-    """Reads the mappings of one load. `texts.note` is told of the names that match no field."""
+    """Reads the mappings of one load. `texts.release` is told of the names that match no field."""
 
     def __init__(self, texts: TextRows[R]) -> None:
         self._texts = texts
@@ -398,7 +398,7 @@ class MappingReader(Generic[R]):
         if len(self._seen) < len(self._fields) + _MAX_IGNORED:
             self._seen.update(unknown)
         if not self._texts.takes_any_member:
-            self._texts.note_members(unknown, may_be_keys=not known)
+            self._texts.note_dropped(unknown)
         elif self._texts.release is not None:
             for name in unknown:
                 self._texts.release.leave_out(name)

@@ -1,7 +1,7 @@
 """Match columns such as `Date added`, `orderID` or `_id` to their fields. No I/O.
 
 This is the second step, after names and aliases have been matched. It only acts on a source that the load would
-otherwise refuse, because a load that ignores such a column must go on ignoring it.
+otherwise refuse. A match is a guess, so it does not override `drop_columns`.
 """
 
 from __future__ import annotations

@@ -51,8 +51,7 @@ from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import Field
 from pytikv.model.records.framing import VERSION
 from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
-from pytikv.observe.redaction import with_values
-from pytikv.transfer.csv_head import MAX_LISTED, Wanted, some_of
+from pytikv.transfer.csv_head import Wanted, some_of
 from pytikv.transfer.csv_rows import BadRow, Note, Piece, QuotedText, null_texts
 
 R = TypeVar("R")
@@ -138,7 +137,7 @@ class TextRows(Generic[R]):
         return Spellings(
             wanted,
             required,
-            is_kept=lambda name: keeps_any or release is None or release.goes_on_without(name),
+            is_kept=lambda name: keeps_any or release is None or release.may_drop(name),
             is_listed=lambda name: release is not None and release.lists_to_drop(name),
         )
 
@@ -225,59 +224,26 @@ class TextRows(Generic[R]):
 
     def note_ignored(self, columns: Sequence[str]) -> None:
         """Tell the load of the columns that are no fields."""
-        if self.release is None:
-            return
-        known, given = set(self.wanted.known), set(columns)
-        # In a file without a header, the names are the cells of its first row.
-        may_be_cells = known.isdisjoint(given) or not given.issuperset(self.wanted.required)
-        self._note_unnamed([at for at, name in enumerate(columns) if not name])
-        describe = functools.partial(self.ignored_note, may_be_values=may_be_cells, are_columns=True)
-        self.release.note_dropped([name for name in columns if name and name not in known], describe)
+        known = set(self.wanted.known)
+        self.note_dropped(name for name in columns if name not in known)
 
     def noting_ignored(self, columns: Sequence[str], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
         """Like `note_ignored`, for a file or sheet. A column without a name is only dropped if it has a value."""
         unnamed = [at for at, name in enumerate(columns) if not name]
-        if self.release and not self.release.strict:
-            # A gap in the header may be a mistake, but many programs end each line with a separator.
-            last_named = max((at for at, name in enumerate(columns) if name), default=-1)
-            self._note_unnamed([at for at in unnamed if at < last_named])
-            unnamed = [at for at in unnamed if at > last_named]
         self.note_ignored(list(filter(None, columns)))
         return self._noting_values(unnamed, pieces) if unnamed else pieces
 
     def _noting_values(self, unnamed: Sequence[int], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
-        empty = set(unnamed)
         for piece in pieces:
             rows = () if isinstance(piece, BadRow) else piece[1]
-            filled = sorted(at for at in empty if any(_has_value(cells[at]) for cells in rows))
-            self._note_unnamed(filled)
-            empty.difference_update(filled)
+            if any(_has_value(cells[at]) for cells in rows for at in unnamed):
+                self.note_dropped([""])
             yield piece
 
-    def _note_unnamed(self, positions: Sequence[int]) -> None:
-        if not positions or self.release is None:
-            return
-        numbers = some_of([str(at + 1) for at in positions])
-        if len(positions) == 1:
-            self.release.note_unnamed(f"column {numbers} has no name and is ignored")
-        else:
-            self.release.note_unnamed(f"columns {numbers} have no name and are ignored")
-
-    def ignored_note(self, names: Sequence[str], *, may_be_values: bool = False, are_columns: bool = False) -> str:
-        """Return the note on columns or members that are no fields. `may_be_values`: logs must not show the names."""
-        quoted, table = list(map(repr, names)), self.records.table
-        if len(names) == 1:
-            noun, note = "column", f"{quoted[0]} is not a field of table {table!r} and is ignored"
-        else:
-            noun, note = "columns", f"{some_of(quoted)} are not fields of table {table!r} and are ignored"
-        if are_columns:
-            note = f"{noun} {note}"
-        return with_values(note, *quoted[:MAX_LISTED]) if may_be_values else note
-
-    def note_members(self, names: Iterable[str], *, may_be_keys: bool = False) -> None:
-        """Tell the load of members that are no fields. An object without any field may hold rows by their keys."""
+    def note_dropped(self, names: Iterable[str]) -> None:
+        """Tell the load of columns or members that are no fields."""
         if self.release:
-            self.release.note_dropped(names, functools.partial(self.ignored_note, may_be_values=may_be_keys))
+            self.release.note_dropped(names)
 
     def note_missing(self, columns: Collection[str]) -> None:
         """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
@@ -339,7 +305,7 @@ class TextRows(Generic[R]):
         takes_any = self._model is not None and config.get("extra") != "forbid"
         members = self.release.members(members) if self.release else members
         if not records.has_extras:
-            self.note_members(name for name in members if by_stored_name.get(name, name) not in records.fields)
+            self.note_dropped(name for name in members if by_stored_name.get(name, name) not in records.fields)
         for stored, raw in members.items():
             name, text = by_stored_name.get(stored, stored), bytes(raw).decode()
             if self.nested:

@@ -251,9 +251,14 @@ class EarlierRows:
             return True
         return False
 
-    def incomplete(self) -> dict[int, str]:
-        """Return the parts whose rows lack a value for which the class has a field now, each with such a name."""
-        would_load = functools.cache(self.load.release.would_load)
+    def incomplete(self, *, are_files: bool) -> dict[int, str]:
+        """Return the parts whose rows lack a value that this load would store, each with the name of such a value."""
+        release = self.load.release
+
+        @functools.cache
+        def would_load(name: str) -> bool:
+            return release.would_load(name) or (are_files and release.would_respell(name))
+
         return {part.number: name for part in self.parts for name in left_out_of(part) if would_load(name)}
 
     async def redetected(self, reader: PartReader, new: Sequence[JobPart]) -> dict[int, set[str]]:

@@ -267,7 +267,8 @@ class LoadTerms(NamedTuple):
             f"and files, or delete those rows and {how}"
         )
         careful = Restart(advice, fixed_options=self.key_options)
-        reread = {number: _new_field(rows.parts[number], name) for number, name in rows.incomplete().items()}
+        incomplete = rows.incomplete(are_files=reader is not None)
+        reread = {number: _new_field(rows.parts[number], name) for number, name in incomplete.items()}
         if reader is None:
             return Changes(careful, reread)
         before = self.options if record.options is None else record.options
@@ -289,7 +290,7 @@ class LoadTerms(NamedTuple):
 
 
 def _new_field(part: JobPart, name: str) -> str:
-    return f"the class has gained {name!r} since the earlier run read {part.name}"
+    return f"{name!r} now matches a field, but was left out when the earlier run read {part.name}"
 
 
 def _redetection(part: JobPart, options: set[str]) -> str:

@@ -47,12 +47,12 @@ class Load:
     note: Callable[[str], None]
 
     def __post_init__(self) -> None:
-        options, rows, strict = self.options, self.table.rows, self.db.config.strict
-        self.release = release_of(self.table, self.note, options.drop_columns, options.reset_fields, strict=strict)
+        options, rows = self.options, self.table.rows
+        self.release = release_of(self.table, self.note, options.drop_columns, options.reset_fields)
         self.deferred = DeferredFields(rows, options.defer_fields)
         self.release.note_undroppable()
-        self.losses = Losses(self.db, rows, self.release, keep_last=options.keep_last)
-        self.ending = Ending(self.table.name, self.report, self.losses, self.deferred, strict)
+        self.losses = Losses(rows, self.release, keep_last=options.keep_last)
+        self.ending = Ending(self.table.name, self.report, self.losses, self.deferred)
 
     @property
     def links(self) -> list[Link]:
@@ -100,15 +100,13 @@ def release_of(
     note: Callable[[str], None],
     drop_columns: Allowed = False,
     reset_fields: Allowed = False,
-    *,
-    strict: bool = False,
 ) -> Release:
     """Return the `Release` of a table: what its class expects of the rows that a load reads."""
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
     key = table.schema.key_fields
-    return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, strict)
+    return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields)
 
 
 # --- latest schema ----------------------------------------------------------------------------------------------------

@@ -12,7 +12,6 @@ from pytikv.calls.outcome import settle
 from pytikv.errors import IncompleteWrite, TikvError
 from pytikv.model.loading.losses import DeferredFields, Losses
 from pytikv.observe.redaction import Quoting, quote_error, quoting
-from pytikv.settings import strictness
 
 logger: Final = logging.getLogger("pytikv.load")
 _FIELD: Final = re.compile(r"field '\w+'(?= of table )")
@@ -27,7 +26,7 @@ class Refused(NamedTuple):
 
 @dataclasses.dataclass(slots=True)
 class LoadReport:
-    """The result of a load. It is updated during the load.
+    """The result of a load. It is updated during the load, and is the `result` of IncompleteWrite if the load stops.
 
     Attributes:
         rows: Number of rows written.
@@ -37,7 +36,7 @@ class LoadReport:
         error: The error that stopped the load. An error of the store is NOT_APPLIED only if no row was written.
         done_bytes: Number of bytes read from the file.
         size_bytes: Size of the file, or None if unknown.
-        notes: Remarks on how the source was read, such as columns that match no field. Each is logged as a warning,
+        notes: Remarks on how the source was read, such as fields that have no column. Each is logged as a warning,
             without the cells that it quotes.
         duplicates: Number of rows whose key an earlier row of the source had, without the skipped rows.
     """
@@ -86,7 +85,6 @@ class Ending:
     _report: LoadReport
     _losses: Losses
     _deferred: DeferredFields
-    _strict: bool
     advice: tuple[int, str] | None = None
     """The last line that lacks a parent in another table, and how to load it."""
     has_drafts: bool = False
@@ -94,7 +92,7 @@ class Ending:
     has_new_ids: bool = False
 
     def conclude(self) -> None:
-        """Add the last notes, and log what was not written. Raises IncompleteWrite if a strict load has stopped."""
+        """Add the last notes, and log the skipped rows. Raises IncompleteWrite if the load has stopped."""
         report = self._report
         # The times of drafts are not those of the source.
         if not self._deferred.names:
@@ -106,21 +104,21 @@ class Ending:
         if self.has_new_ids and report.rows and (report.errors or not report.is_complete):
             self._note("the written rows got new ids, so another load would add them again: leave them out of it")
         if not report.is_complete:
-            self._report_stop()
-        elif report.errors:
+            raise self._stop_error()
+        if report.errors:
             logger.warning("%s", _shortfall(self._table, report))
 
     def _note(self, note: str) -> None:
         warn_of(self._report, self._table, note)
 
-    def _report_stop(self) -> None:
+    def _stop_error(self) -> IncompleteWrite:
         done, text = self._report, _shortfall(self._table, self._report)
         kept = ". The written rows stay" if done.rows else ""
         outcome = None if done.error is None else done.error.outcome
         error = IncompleteWrite(text + self._advice_on_stop() + kept, result=done, outcome=outcome)
         error.__cause__ = done.error
         settle(error, done.rows + self.has_drafts)
-        strictness.report(strictness.Hazard.INCOMPLETE_LOAD, error, strict=self._strict, text=text, log=logger)
+        return error
 
     def _advice_on_stop(self) -> str:
         if self._report.error is not None:

@@ -28,7 +28,6 @@ from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
 from pytikv.model.loading.waiting_rows import Form, WaitingRows, Wave, unique_conflicts, waves_of
 from pytikv.model.loading.wave_rows import Given, Taken, WaveRows
 from pytikv.model.storage.dispatch import recorded_in_client
-from pytikv.transfer.large import duplicates_note
 from pytikv.transfer.readers import BadRow
 
 _MORE, _ALL, _STOP = object(), object(), object()
@@ -162,7 +161,7 @@ class Loader:
         return self._conclude()
 
     async def run(self) -> LoadReport:
-        """Load all rows, and return the report."""
+        """Load all rows, and return the report. Raises IncompleteWrite if the load stops."""
         await self.write_all()
         return self._conclude()
 
@@ -258,13 +257,10 @@ class Loader:
                 self._state.save(report.acknowledged)
 
     def _conclude(self) -> LoadReport:
-        report = self.report
-        if report.duplicates and not self._losses.keep_last:
-            self._note(duplicates_note(report.duplicates))
         self._load.note_omitted_ids()
         self._ending.has_new_ids = self._keys.fills
         self._ending.conclude()
-        return report
+        return self.report
 
     def _fill(self, rows: Iterator[Numbered | BadRow], *, may_reuse: bool) -> object:
         """Add rows until the wave is full.

@@ -1,6 +1,6 @@
 """What a load would lose without being told to: columns of its source, stored values, and rows with one key.
 
-A strict client looks for dropped columns and repeated keys before each wave, and then writes no row of it. Stored
+A load looks for dropped columns and repeated keys before each wave, and then writes no row of it. Stored
 values are compared in the transaction that replaces them, so that no other write can come between. The other
 transactions of that wave may commit.
 """
@@ -13,7 +13,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Any, Final
 
 from pytikv.client.txn.batches.record_batches import Operation
-from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.model.errors import ReferenceViolation, shown
 from pytikv.model.files.columns import Numbered
@@ -23,7 +22,6 @@ from pytikv.model.loading.resets import Resets
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.stamps import Updated
-from pytikv.settings.strictness import Hazard, report
 from pytikv.transfer.csv_head import some_of
 from pytikv.transfer.csv_rows import BadRow
 
@@ -40,11 +38,10 @@ class Reset(TikvError):
 class Losses:
     """Watches one load. `keep_last`: of the rows with one key, the last one may replace the others."""
 
-    def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], release: Release, *, keep_last: bool) -> None:
+    def __init__(self, rows: Rows[Any], release: Release, *, keep_last: bool) -> None:
         self._rows = rows
         self._release = release
-        self.keep_last = keep_last
-        self._strict = db.config.strict
+        self._keep_last = keep_last
         self._resets = Resets(release)
         allowed = release.reset_fields
         self._time_field = next((one.field for one in rows.writer.way.participants if isinstance(one, Updated)), "")
@@ -79,7 +76,7 @@ class Losses:
             yield row
 
     def check_record(self, record: object) -> None:
-        """Report a record of a subclass."""
+        """Raise RowError for a record of a subclass."""
         self._rows.records.refuse_subclass(record)
 
     def add(self, operation: Operation, given: Mapping[str, Any] | None) -> None:
@@ -105,12 +102,11 @@ class Losses:
             )
 
     def check_wave(self, duplicates: int) -> None:
-        """Report the losses of a wave, before it is written. `duplicates`: the rows so far that repeat a key."""
+        """Raise InvalidArgument if a wave would lose a column or a row. `duplicates`: the repeated keys so far."""
         if self._release.dropped:
-            report(Hazard.DROPPED_COLUMN, self._dropping(), strict=self._strict)
-        if duplicates and not self.keep_last:
-            text = "the source has several rows with one key: remove the others, or pass keep_last=True"
-            report(Hazard.DUPLICATE_KEY, InvalidArgument(text), strict=self._strict)
+            raise self._dropping()
+        if duplicates and not self._keep_last:
+            raise InvalidArgument("the source has several rows with one key: remove the others, or pass keep_last=True")
 
     def _dropping(self) -> InvalidArgument:
         names = list(self._release.dropped)
@@ -124,11 +120,10 @@ class Losses:
         if names := self._resets.of_row(old, new, given):
             allowed = self._release.reset_fields
             needed = names if isinstance(allowed, bool) else [*allowed, *names]
-            error = Reset(
+            raise Reset(
                 f"the source lacks {', '.join(map(repr, names))}, so the stored row {shown(key)} "
                 f"would lose its value: add it to the source, or pass reset_fields={needed!r}"
             )
-            report(Hazard.RESET_FIELD, error, strict=self._strict)
 
 
 # --- deferred fields --------------------------------------------------------------------------------------------------

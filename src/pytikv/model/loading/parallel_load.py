@@ -40,7 +40,6 @@ from pytikv.model.loading.shared_keys import Shared, SharedKeys
 from pytikv.model.storage.job_ledgers import stored_ledger
 from pytikv.model.storage.layout import given_key
 from pytikv.model.table import Table
-from pytikv.settings import strictness
 
 STEP_ROWS = 1_000_000
 """The most rows of a step, whose keys a worker keeps in memory."""
@@ -232,7 +231,7 @@ class ParallelLoad:
         overlap = known.rows[step.part] - step.first
         if known.admit(step) and (shared := self._keys.add(step.part, step.keys)) and shared.keys > overlap:
             # The caller may have been killed before it compared these keys.
-            self._report_shared(step.part, shared)
+            self._stop_at_shared_key(step.part, shared)
 
     async def _reread_keys(self, steps: LoadSteps, earlier: list[JobPart], known: Coverage) -> None:
         """Let the workers read the written rows whose keys were not kept, as in a load of pytikv 0.3.0."""
@@ -286,24 +285,21 @@ class ParallelLoad:
             self._has_stopped |= not step.report.is_complete or bad > self._load.options.max_errors
         if shared := self._keys.add(step.keys.part, step.keys.keys):
             report.duplicates += 0 if step.report is None else shared.keys
-            self._report_shared(step.keys.part, shared)
+            self._stop_at_shared_key(step.keys.part, shared)
         if isinstance(report.error, (JobCancelled, RestoreUnfinished)):
             raise report.error
         if self._has_stopped:
             raise _Stop
 
-    def _report_shared(self, part: int, shared: Shared) -> None:
+    def _stop_at_shared_key(self, part: int, shared: Shared) -> None:
         key = self._load.table.rows.layout.key_of_row(self._load.row_key(shared.key))
         names = " and ".join(dict.fromkeys(self._parts[number].name for number in sorted((shared.earlier, part))))
         text = (
             f"the source has several rows with the key {shown(given_key(key))}, in {names}, and any of them may be "
             "stored: remove the others, or pass keep_last=True in place of executor"
         )
-        try:
-            strictness.report(strictness.Hazard.DUPLICATE_KEY, InvalidArgument(text), strict=self._db.config.strict)
-        except InvalidArgument as error:
-            self._report.error = self._report.error or error
-            self._has_stopped = self._has_shared_key = True
+        self._report.error = self._report.error or InvalidArgument(text)
+        self._has_stopped = self._has_shared_key = True
 
     def _begin_report(self, earlier: list[JobPart]) -> None:
         report, sums = self._report, totals(earlier)
@@ -331,8 +327,6 @@ class ParallelLoad:
             report.errors.sort()
         if report.error is not None:
             settle(report.error, report.rows)
-        if report.duplicates:
-            self._load.note(f"rows with a duplicate key: {report.duplicates:,}. Of those with one key, any one is kept")
         self._load.note_omitted_ids()
         self._load.ending.conclude()
         return report

@@ -179,7 +179,7 @@ class PlainRows:
 
 
 # --- own rows ---------------------------------------------------------------------------------------------------------
-# Let a strict load write the rows again that its earlier run, or a repeated task, has written.
+# Let a load write the rows again that its earlier run, or a repeated task, has written.
 #
 # If the source lacks a field with a `default_factory`, each attempt gives the row another value, so the stored one
 # would be lost. The row keeps the stored value instead. That loses nothing even if another program has written the row.

@@ -68,7 +68,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"leave out keep_last or executor", "leave out --keep-last, or --processes and --dask"),
     (r"leave out executor", "leave out --processes and --dask"),
     (r"pass keep_last=True", "add --keep-last"),
-    (r"pass drop_columns=True", "add --drop-column for each of them"),
+    (r"pass drop_columns=True", "add --drop-unknown-columns"),
     (r"pass (drop|reset)_(column|field)s=\[(.*)\]", r"add --\1-\2 for each of \3"),
     (r"(pass|with) defer_fields=\[\.\.\.\]", r"\1 --defer-field"),
     (r"with defer_fields=\[([^]]*)\]", r"with --defer-field for each of \1"),

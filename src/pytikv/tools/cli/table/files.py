@@ -73,10 +73,17 @@ class LossFlags:
     drop_column: Annotated[
         list[str] | None, typer.Option(metavar="NAME", help="A column that matches no field, and may be left out.")
     ] = None
+    drop_unknown_columns: Annotated[
+        bool, typer.Option("--drop-unknown-columns", help="Leave out all columns that match no field.")
+    ] = False
     reset_field: Annotated[
         list[str] | None,
         typer.Option(metavar="NAME", help="A field without a column, which may get its default in stored rows."),
     ] = None
+    reset_missing_fields: Annotated[
+        bool,
+        typer.Option("--reset-missing-fields", help="Give all fields without a column their defaults in stored rows."),
+    ] = False
     keep_last: Annotated[bool, typer.Option("--keep-last", help="Of the rows with one key, keep the last.")] = False
     defer_field: Annotated[
         list[str] | None,
@@ -84,10 +91,15 @@ class LossFlags:
     ] = None
 
     def arguments(self) -> dict[str, Any]:
-        """Return the arguments of `pytikv.model.bulk.load`."""
+        """Return the arguments of `pytikv.model.bulk.load`. Raises Failure for flags that exclude each other."""
+        # Names can say more than True does, so neither flag of a pair may override the other.
+        if self.drop_column and self.drop_unknown_columns:
+            raise Failure("--drop-column cannot be combined with --drop-unknown-columns", code=USAGE)
+        if self.reset_field and self.reset_missing_fields:
+            raise Failure("--reset-field cannot be combined with --reset-missing-fields", code=USAGE)
         return {
-            "drop_columns": self.drop_column or False,
-            "reset_fields": self.reset_field or False,
+            "drop_columns": self.drop_column or self.drop_unknown_columns,
+            "reset_fields": self.reset_field or self.reset_missing_fields,
             "keep_last": self.keep_last,
             "defer_fields": self.defer_field or (),
         }
