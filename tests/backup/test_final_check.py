@@ -70,6 +70,7 @@ def test_reading_the_target_with_another_index_does_not_make_that_ready(
 
 
 @pytest.mark.long(on_tikv=True)
+@pytest.mark.filterwarnings("ignore:table .refund. declares upgrade=")
 def test_a_reader_of_the_target_does_not_rely_on_notes_of_the_writers(data, monkeypatch):
     monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
     monkeypatch.setattr("pytikv.model.inferred.catalog.upgrade_proofs._PAGE", 2)
@@ -77,7 +78,7 @@ def test_a_reader_of_the_target_does_not_rely_on_notes_of_the_writers(data, monk
     table = Table("refund", Refund, key="id", index=["city"], version=1)
     upgrade = {1: lambda row: row | {"city": row["city"].title()}}
     later = Table("refund", Refund, key="id", index=["city"], version=2, upgrade=upgrade)
-    with pytikv.TransactionClient.connect(source) as old, pytikv.TransactionClient.connect(target) as new:
+    with pytikv.connect(source) as old, pytikv.connect(target, strict=False) as new:
         table.put_many(old, [Refund(n, "Oslo") for n in range(5)])
         with running(copy, source, target) as follower:
             for _ in range(2):

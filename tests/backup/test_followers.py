@@ -310,7 +310,7 @@ def small_steps(monkeypatch):
 
 
 def write_much(db, *, pipelined, keys=300):
-    options = {"pipelined": True, "flush_keys": 100, "flush_bytes": 1000} if pipelined else {}
+    options = {"pipelined": True, "isolation": "SI", "flush_keys": 100, "flush_bytes": 1000} if pipelined else {}
     with db.begin(**options) as txn:
         txn.batch_put({b"large_%04d" % n: b"%d" % n * (n % 5 + pipelined) for n in range(keys)})
         txn.delete(b"key_0001")

@@ -124,6 +124,29 @@ def test_fixtures_take_the_api_version_from_the_ini_file(tmp_path, monkeypatch, 
     assert said in done.stdout, done.stdout + done.stderr
 
 
+WITH_STRICT = """
+def test_options(tikv, tikv_db):
+    for config in (tikv.config, tikv_db.config):
+        print("options:", config.strict, config.isolation, config.atomic, config.retry_lost_writes)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("ini", "variable", "strict"),
+    [(None, None, True), ("false", None, False), (None, "false", False), ("true", "false", True)],
+)
+def test_fixtures_take_strict_from_the_ini_file_or_the_environment(tmp_path, monkeypatch, ini, variable, strict):
+    if variable:
+        monkeypatch.setenv("PYTIKV_STRICT", variable)
+    (tmp_path / "pytest.ini").write_text(f"[pytest]\npytikv_strict = {ini}\n" if ini else "[pytest]\n")
+    (tmp_path / "test_project.py").write_text(WITH_STRICT)
+    command = [sys.executable, "-m", "pytest", "-qs", "-p", "no:cacheprovider", "-W", "error"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=100, check=False)
+    assert done.stdout.count(f"options: {strict} serializable True False") == 2, done.stdout + done.stderr
+
+
 def test_plugin_imports_nothing_early() -> None:
     code = (
         "import sys; before = set(sys.modules); import pytest; pytest_modules = set(sys.modules);"

@@ -1,9 +1,5 @@
 """Uses of tables for type checkers. `make type` checks this file without running it."""
 
-# The earlier calls keep their types.
-# mypy: disable-error-code="deprecated"
-# pyright: reportDeprecated=false
-
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from typing import Any, assert_type
@@ -11,7 +7,7 @@ from typing import Any, assert_type
 import pydantic
 
 import pytikv
-from pytikv.model import Desc, Index, Page, Prefix, RecordChange, RowExists, Sequence, Table, UniqueViolation
+from pytikv.model import Desc, Index, Page, RecordChange, RowExists, Sequence, Table, UniqueViolation
 from pytikv.proto.metapb_pb2 import Region
 
 
@@ -47,14 +43,14 @@ def blocking(txn: pytikv.Transaction, snapshot: pytikv.Snapshot) -> None:
     assert_type(users.exists(snapshot, 1), bool)
     assert_type(users.by(txn, email="a@b"), User | None)
     assert_type(users.by_for_update(txn, email="a@b"), User | None)
-    assert_type(users.query(txn, age=(18, 30), limit=3, reverse=True), Iterator[User])
-    assert_type(users.query(snapshot, email=Prefix("a"), where=lambda user: user.age > 3), Iterator[User])
-    assert_type(users.first(snapshot, age=3), User | None)
-    assert_type(users.count(txn, age=3), int)
-    assert_type(users.query(txn, users.c.age >= 18, (users.c.id == 1) | ~users.c.id.in_([2])), Iterator[User])
-    assert_type(users.first(txn, users.c.age != 3), User | None)
-    assert_type(users.explain(users.c.age < 3).index_name, str | None)
-    page = users.page(snapshot, limit=10, cursor=None, age=3)
+    assert_type(users.select(age=3).reverse().limit(3).iter(txn), Iterator[User])
+    assert_type(users.select(users.c.email.startswith("a"), lambda user: user.age > 3).iter(snapshot), Iterator[User])
+    assert_type(users.select(age=3).first(snapshot), User | None)
+    assert_type(users.select(age=3).count(txn), int)
+    assert_type(users.select(users.c.age >= 18, (users.c.id == 1) | ~users.c.id.in_([2])).iter(txn), Iterator[User])
+    assert_type(users.select(users.c.age != 3).first(txn), User | None)
+    assert_type(users.select(users.c.age < 3).explain().index_name, str | None)
+    page = users.select(age=3).limit(10).page(snapshot, None)
     assert_type(page, Page[User])
     assert_type(page.rows, list[User])
     assert_type(page.cursor, str | None)
@@ -65,7 +61,7 @@ def blocking(txn: pytikv.Transaction, snapshot: pytikv.Snapshot) -> None:
     assert_type(users.update(txn, 1, age=3), User | None)
     assert_type(users.delete(txn, 1), bool)
     assert_type(users.delete_many(txn, {1, 2}), int)
-    for user in users.query(txn):
+    for user in users.select().iter(txn):
         assert_type(user, User)
 
 
@@ -77,17 +73,17 @@ async def asynchronous(txn: pytikv.AsyncTransaction, snapshot: pytikv.AsyncSnaps
     assert_type(await users.get_for_update(txn, 1), User | None)
     assert_type(await users.exists(snapshot, 1), bool)
     assert_type(await users.by(txn, email="a@b"), User | None)
-    assert_type(users.query(snapshot, age=(18, None)), AsyncIterator[User])
-    assert_type(await users.first(snapshot, age=3), User | None)
-    assert_type(await users.count(txn, age=3), int)
-    assert_type(await users.page(snapshot, limit=10, age=3), Page[User])
+    assert_type(users.select(users.c.age >= 18).iter(snapshot), AsyncIterator[User])
+    assert_type(await users.select(age=3).first(snapshot), User | None)
+    assert_type(await users.select(age=3).count(txn), int)
+    assert_type(await users.select(age=3).limit(10).page(snapshot), Page[User])
     assert_type(await users.put(txn, User(1, "a@b")), User)
     assert_type(await users.put_many(txn, [User(1, "a@b")]), list[User])
     assert_type(await users.insert(txn, User(1, "a@b")), User)
     assert_type(await users.update(txn, 1, age=3), User | None)
     assert_type(await users.delete(txn, 1), bool)
     assert_type(await users.delete_many(txn, [1, 2]), int)
-    async for user in users.query(txn):
+    async for user in users.select().iter(txn):
         assert_type(user, User)
 
 

@@ -1,9 +1,5 @@
 """Calls of the public API for type checkers. `make type` checks this file without running it."""
 
-# The earlier calls keep their types.
-# mypy: disable-error-code="deprecated"
-# pyright: reportDeprecated=false
-
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, assert_type
 
@@ -86,10 +82,6 @@ def transactions(db: pytikv.TransactionClient) -> None:
     assert_type(db.run(count, 3, attempts=2), int)
     db.run(count, "3")  # type: ignore[arg-type]
     assert_type(db.run(lambda txn, key: txn.get(key), b"k"), bytes | None)
-    for attempt in db.attempts(10, pessimistic=True):
-        assert_type(attempt, pytikv.Transaction)
-        with attempt:
-            attempt.put(b"k", b"v")
     snapshot = db.snapshot(db.current_timestamp(), isolation="RC")
     assert_type(snapshot, pytikv.Snapshot)
     assert_type(snapshot.get(b"k"), bytes | None)
@@ -119,10 +111,6 @@ async def asynchronous_transactions() -> None:
         assert_type(txn.scan_prefix(b"a"), AsyncIterator[tuple[bytes, bytes]])
         assert_type(await txn.commit(), None)
     assert_type(await db.begin(), pytikv.AsyncTransaction)
-    async for attempt in db.attempts():
-        assert_type(attempt, pytikv.AsyncTransaction)
-        async with attempt:
-            await attempt.put(b"k", b"v")
     assert_type(await db.run(count_async, 3), int)
     assert_type(await db.snapshot(), pytikv.AsyncSnapshot)
     assert_type(await db.snapshot(isolation="SI").get(b"k"), bytes | None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 import pytikv
+from pytikv.client.txn.for_tables.range_deletes import delete_first
 from tests.support.command_results import run
 
 KEYS = [b"a", b"b1", b"b2", b"b3", b"c", b"\xff\xff"]
@@ -54,6 +55,20 @@ def test_the_keys_are_deleted_and_their_history_stays(url, words, left):
 def test_wrong_usage_deletes_nothing(url, words):
     assert run("txn", *words.split(), "--url", url).exit_code == 2
     assert keys_at(url)[0] == KEYS
+
+
+def test_keys_that_others_insert_meanwhile_make_no_step_fail(url, monkeypatch):
+    late = [b"b00"]
+
+    def delete_beside_an_insert(txn, start, end):
+        keys = delete_first(txn, start, end)
+        with pytikv.connect(url) as other:
+            while late:
+                other.run(pytikv.Transaction.put, late.pop(), b"x")
+        return keys
+
+    monkeypatch.setattr("pytikv.client.txn.for_tables.range_deletes.delete_first", delete_beside_an_insert)
+    assert run("txn", "delete-prefix", "b", "--yes", "--attempts", "1", "--url", url).stdout == "deleted 3 keys\n"
 
 
 def test_a_failure_half_way_says_so(url, monkeypatch):
