@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import itertools
+import re
 
 import msgspec
 import pydantic
@@ -23,6 +24,7 @@ from pytikv.model.records.hints import reachable
 from pytikv.transfer.readers import BadRow
 from tests.support.cases import each_value
 from tests.support.generated_classes import exposed, records
+from tests.support.load_reports import stopped_load
 
 FORMATS = ("jsonl", "csv", "parquet")
 numbers = itertools.count()
@@ -122,6 +124,7 @@ def test_an_unset_field_is_not_exported_as_none(db, name, tmp_path, suffix):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @each_value(each_format, each_kind)
+@pytest.mark.filterwarnings("ignore:.*upgrade=")
 def test_new_fields_load_back_and_a_row_without_its_upgrade_is_refused(db, name, tmp_path, suffix, kind):
     older = class_of(kind, kg=(float, 0.0))
     newer = class_of(kind, kg=(float, 0.0), in_grams=(int, 0), day=(datetime.date | None, None), code=(bytes, b""))
@@ -129,20 +132,20 @@ def test_new_fields_load_back_and_a_row_without_its_upgrade_is_refused(db, name,
     new = Table(name, newer, key="id", version=2, upgrade={1: lambda row: row | {"kg": row["kg"] * 2}})
     old.put(db, older(id=1, kg=1.5))
     apply(db, [old])
+    # A table with upgrade= is refused unless the check is waived.
+    db = db.with_options(strict=False)
     new.put(db, row := newer(id=2, kg=2.5, in_grams=2500, day=datetime.date(2026, 3, 1), code=b"\xff"))
     file = exported(db, name, tmp_path, suffix)
 
     (waiting, current), notes = read(new, file)
     assert "version 1" in waiting.reason
     assert (current, notes) == (row, [])
-    assert not load(db, new, file).is_complete
+    assert "version 1" in stopped_load(db, new, file).errors[0].reason
     assert new.get(db, 1).kg == 3
 
-    rows, notes = read(old, file)
-    assert rows == [older(id=1, kg=1.5), older(id=2, kg=2.5)]
-    (note,) = notes
-    assert note.count(", ") == 2
-    assert note.endswith(f"are not fields of table {name!r} and are ignored")
+    assert read(old, file) == ([older(id=1, kg=1.5), older(id=2, kg=2.5)], [])
+    refused = stopped_load(db, Table(name + "_copy", older, key="id", version=1), file)
+    assert re.search(r"the source has '\w+', '\w+', '\w+', which the class would drop", str(refused.error))
 
 
 @each_value(each_format, each_kind)

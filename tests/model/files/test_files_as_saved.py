@@ -19,12 +19,13 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 import pytikv
-from pytikv.errors import InvalidArgument
+from pytikv.errors import IncompleteWrite, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.model.files.notes import notes_of
 from tests.support.cases import each_pair, each_value
+from tests.support.load_reports import load_report
 
 
 class Status(enum.Enum):
@@ -155,15 +156,12 @@ def test_json_of_other_programs(db: Any, tmp_path: Path, kind: str, text: str) -
     assert str(row.amount) == "1234.50"
 
 
-def test_ignored_columns_are_named(db: Any, tmp_path: Path) -> None:
+def test_unknown_columns_are_named(db: Any, tmp_path: Path) -> None:
     orders = TABLES["Order"]
-    _, report = loaded(db, orders, tmp_path / "x.csv", "id,name,Town,\n1,Ann,Rome,x\n")
-    assert notes_of(report) == [
-        "column 'Town' is not a field of table 'order' and is ignored",
-        "column 4 has no name and is ignored",
-    ]
-    _, report = loaded(db, orders, tmp_path / "x.jsonl", '{"id":1,"town":"Rome"}\n{"id":2,"town":"Oslo"}\n')
-    assert notes_of(report) == ["'town' is not a field of table 'order' and is ignored"]
+    with pytest.raises(IncompleteWrite, match="the source has 'Town', values in a column without a name, which"):
+        loaded(db, orders, tmp_path / "x.csv", "id,name,Town,\n1,Ann,Rome,x\n")
+    with pytest.raises(IncompleteWrite, match="the source has 'town', which"):
+        loaded(db, orders, tmp_path / "x.jsonl", '{"id":1,"town":"Rome"}\n{"id":2,"town":"Oslo"}\n')
 
 
 @pytest.mark.parametrize(
@@ -318,16 +316,16 @@ def test_an_exponent_is_a_whole_number_if_no_digit_is_missing(db: Any, tmp_path:
 
 @pytest.mark.parametrize("kind", TABLES)
 def test_nan_in_json_is_named(db: Any, tmp_path: Path, kind: str) -> None:
-    _, report = loaded(db, TABLES[kind], tmp_path / "x.jsonl", '{"id": 1, "share": NaN}\n')
+    _, report = loaded(db, TABLES[kind], tmp_path / "x.jsonl", '{"id": 1, "share": NaN}\n', max_errors=1)
     assert report.errors == [(1, "field 'share' of table 'order' has NaN, which is not valid JSON: write null")]
 
 
 @pytest.mark.parametrize("max_bytes", [1, 1 << 20])
 def test_duplicate_keys_are_counted(db: Any, tmp_path: Path, max_bytes: int) -> None:
     text = "id,name\n-1,a\n-2,b\n-1,c\n-1,d\n"
-    rows, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", text, max_bytes=max_bytes)
+    rows, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", text, max_bytes=max_bytes, keep_last=True)
     assert ([row.name for row in rows], report.duplicates) == (["b", "d"], 2)
-    assert notes_of(report) == ["2 rows have a duplicate key: of the rows with one key, the last one is kept"]
+    assert notes_of(report) == []
 
 
 def test_a_column_of_times_with_points_is_not_read_as_fractions_of_seconds(db, tmp_path):
@@ -398,7 +396,7 @@ def amounts_loaded(db, path, monkeypatch, kind, texts, *, is_piped, **options):
         lines = ["id;amount", *(f"{at};{text}" for at, text in enumerate(texts))]
     path.write_text("\n".join(lines))
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(path.read_bytes())))
-    report = load(db, TABLES[kind], "-" if is_piped else path, format=path.suffix[1:], **options)
+    report = load_report(db, TABLES[kind], "-" if is_piped else path, format=path.suffix[1:], **options)
     return TABLES[kind].select().all(db), report
 
 

@@ -18,11 +18,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from pytikv.errors import ConfigError, InvalidArgument
+from pytikv.errors import ConfigError, IncompleteWrite, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.files.arrow_input import _of_batches, arrow_values, open_frame
-from tests.model.files.notes import notes_of
+from tests.support.load_reports import stopped_load
 
 NOON = datetime.datetime(2026, 3, 4, 12, tzinfo=datetime.UTC)
 
@@ -85,7 +85,7 @@ def test_pandas_with_its_index_and_missing_values(loaded):
             "unused": [object(), 1j],
         }
     )
-    assert loaded(frame.set_index("ID")) == [
+    assert loaded(frame.set_index("ID"), drop_columns=["unused"]) == [
         Row(1, "", 5, size=Size.SMALL, at=NOON, day=NOON.date(), stock={"a": 1}, other=1),
         Row(2, stock={"b": 2}, other="x"),
     ]
@@ -222,7 +222,7 @@ def test_a_period_of_pandas_is_not_taken_for_its_number(db, table, tmp_path):
     unregistered = _of_batches(pa.schema([marked]), lambda _: [(pa.record_batch({"name": [674]}), None)], "", None)
     assert "period" in next(unregistered.read([0]))[0][0].reason
     for source in (frame, tmp_path / "a.parquet"):
-        assert "convert the periods" in load(db, table, source).errors[0].reason
+        assert "convert the periods" in stopped_load(db, table, source).errors[0].reason
 
 
 def test_columns_are_checked_before_anything_is_written(db, table):
@@ -230,9 +230,9 @@ def test_columns_are_checked_before_anything_is_written(db, table):
         load(db, table, pa.table({"name": ["a"]}))
     with pytest.raises(InvalidArgument, match="the column 'id' twice"):
         load(db, table, pa.table([[1], [2]], names=["id", "id"]))
-    assert notes_of(load(db, table, pa.table({"id": [1], "x": [1]}))) == [
-        "column 'x' is not a field of table 'row' and is ignored"
-    ]
+    with pytest.raises(IncompleteWrite, match="the source has 'x', which"):
+        load(db, table, pa.table({"id": [1], "x": [1]}))
+    assert table.select().all(db) == []
 
 
 def test_a_stream_that_fails_or_is_used_up_is_not_a_complete_load(db, table):
@@ -242,7 +242,7 @@ def test_a_stream_that_fails_or_is_used_up_is_not_a_complete_load(db, table):
         yield batch
         raise OSError("the disk is gone")
 
-    report = load(db, table, pa.RecordBatchReader.from_batches(batch.schema, batches()))
+    report = stopped_load(db, table, pa.RecordBatchReader.from_batches(batch.schema, batches()))
     assert (report.rows, report.is_complete) == (2, False)
     assert "the disk is gone" in str(report.error)
     with pytest.raises(InvalidArgument, match="split reads the rows twice"):
@@ -252,7 +252,7 @@ def test_a_stream_that_fails_or_is_used_up_is_not_a_complete_load(db, table):
 def test_parquet_is_recognized_resumed_and_checked(db, table, tmp_path):
     path, state = tmp_path / "rows.data", tmp_path / "state"
     pq.write_table(pa.table({"id": [1, 2, None, 4]}), path, row_group_size=1)
-    assert load(db, table, path, checkpoint=state, max_bytes=1).acknowledged == 2
+    assert stopped_load(db, table, path, checkpoint=state, max_bytes=1).acknowledged == 2
     report = load(db, table, path, checkpoint=state, max_errors=1)
     assert (report.skipped, report.rows, report.errors[0].line, report.done_bytes) == (2, 1, 3, report.size_bytes)
     (tmp_path / "cut.parquet").write_bytes(path.read_bytes()[:-9])

@@ -13,12 +13,13 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.errors import InvalidArgument, Outcome
+from pytikv.errors import IncompleteWrite, InvalidArgument, Outcome
 from pytikv.model import Sequence, Table
 from pytikv.model.bulk import LoadReport, load
 from pytikv.proto import metapb_pb2 as metapb
 from tests.support.bulk_tables import Flight, flights, made, sharded
 from tests.support.cases import each_value, only
+from tests.support.load_reports import load_report, stopped_load
 from tests.support.table_fixtures import every_driver
 
 HEADER = "carrier,number,day,origin,ticket,delay,unknown\n"
@@ -54,7 +55,7 @@ def test_existing_rows_are_replaced_and_the_last_duplicate_is_kept(driver: Any) 
     driver.do(load(driver.db, flights, made(60)))
     changed = [dataclasses.replace(row, origin="LHR") for row in made(60)]
     doubled = [*made(60), *changed]
-    report = driver.do(load(driver.db, flights, doubled, max_bytes=2000))
+    report = driver.do(load(driver.db, flights, doubled, max_bytes=2000, keep_last=True))
     assert report.is_complete
     assert {row.origin for row in stored(driver)} == {"LHR"}
     found = driver.do(flights.check(driver.db))
@@ -66,20 +67,23 @@ def test_rows_before_damaged_input_are_kept(driver: Any) -> None:
         yield from made(300)
         raise InvalidArgument("the file is incomplete")
 
-    report = driver.do(load(driver.db, flights, cut_short(), max_bytes=10_000))
+    with pytest.raises(IncompleteWrite) as caught:
+        driver.do(load(driver.db, flights, cut_short(), max_bytes=10_000))
+    report = caught.value.result
     assert str(report.error) == "the file is incomplete"
     assert (report.rows, report.acknowledged, report.is_complete) == (300, 300, False)
 
 
 def test_mappings_are_converted_by_the_class(db: Any) -> None:
     rows = [{"carrier": "X", "number": 1, "day": "2013-02-03", "origin": "JFK", "ticket": "T1", "more": 5}]
-    assert load(db, flights, rows).rows == 1
+    assert load(db, flights, rows, drop_columns=["more"]).rows == 1
     with db.begin() as txn:
         found = flights.get(txn, ("X", 1))
     assert found is not None
     assert found.day.isoformat() == "2013-02-03"
-    report = load(db, flights, [{"carrier": "X", "number": "one", "day": "2013-02-03", "origin": "", "ticket": ""}])
-    assert not report.is_complete
+    report = stopped_load(
+        db, flights, [{"carrier": "X", "number": "one", "day": "2013-02-03", "origin": "", "ticket": ""}]
+    )
     assert report.errors[0].line == 1
     assert "number" in report.errors[0].reason
 
@@ -88,7 +92,7 @@ def test_mappings_are_converted_by_the_class(db: Any) -> None:
 def test_csv_and_json_lines(driver: Any, tmp_path: Path) -> None:
     csv = tmp_path / "rows.csv.gz"
     csv.write_bytes(gzip.compress((HEADER + "A,1,2013-01-01,JFK,T1,NA,x\nA,2,2013-01-02,EWR,T2,-1.5,y\n").encode()))
-    report = driver.do(load(driver.db, flights, csv, null="NA"))
+    report = driver.do(load(driver.db, flights, csv, null="NA", drop_columns=["unknown"]))
     assert (report.rows, report.is_complete) == (2, True)
     assert report.size_bytes == csv.stat().st_size
     assert [row.delay for row in stored(driver)] == [None, -1.5]
@@ -110,7 +114,7 @@ def test_bad_rows_are_reported_with_their_lines(db: Any, tmp_path: Path) -> None
         + "A,5,2013-01-01,JFK,T1,,\n"
         + "A,6,2013-01-01,JFK,T6,,\n"
     )
-    report = load(db, flights, path, max_errors=4)
+    report = load(db, flights, path, max_errors=4, drop_columns=["unknown"])
     assert report.is_complete
     assert report.rows == 2
     assert [line for line, _ in report.errors] == [3, 4, 5, 6]
@@ -121,8 +125,7 @@ def test_bad_rows_are_reported_with_their_lines(db: Any, tmp_path: Path) -> None
     ):
         assert word in error.reason
     assert is_sound(db)
-    stopped = load(db, flights, path, max_errors=2)
-    assert not stopped.is_complete
+    stopped = stopped_load(db, flights, path, max_errors=2, drop_columns=["unknown"])
     assert stopped.rows == 1
     assert stopped.acknowledged == 3
     assert len(stopped.errors) == 3
@@ -219,7 +222,7 @@ def test_an_error_of_the_store_ends_the_load(db: Any, tmp_path: Path) -> None:
     load(db, flights, made(1))
     state = tmp_path / "state"
     with pytikv.deadline(0.000001):
-        report = load(db, flights, made(10), checkpoint=state)
+        report = stopped_load(db, flights, made(10), checkpoint=state)
     assert isinstance(report.error, pytikv.DeadlineExceeded)
     assert (report.is_complete, report.rows, report.acknowledged, report.errors) == (False, 0, 0, [])
     assert load(db, flights, made(10), checkpoint=state).rows == 10
@@ -266,7 +269,7 @@ def test_a_row_that_is_too_large_is_a_bad_row(max_errors):
     rows = made(3)
     rows[1] = dataclasses.replace(rows[1], tags=["x" * 7_000_000])
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
-        report = load(db, flights, rows, max_errors=max_errors)
+        report = load_report(db, flights, rows, max_errors=max_errors)
     [(line, reason)] = report.errors
     assert (line, "max_entry_bytes" in reason) == (2, True)
     assert (report.rows, report.error, report.is_complete) == (1 + max_errors, None, bool(max_errors))
@@ -275,7 +278,7 @@ def test_a_row_that_is_too_large_is_a_bad_row(max_errors):
 @pytest.mark.parametrize("max_errors", [0, 1, 2])
 def test_rows_that_the_table_refuses_count_as_errors(db, tmp_path, max_errors):
     rows = [dataclasses.replace(row, ticket=ticket) for row, ticket in zip(made(5), "aabbc", strict=True)]
-    report = load(db, flights, rows, max_errors=max_errors, max_bytes=1, checkpoint=tmp_path / "state")
+    report = load_report(db, flights, rows, max_errors=max_errors, max_bytes=1, checkpoint=tmp_path / "state")
     assert [line for line, _ in report.errors] == [2, 4][: max_errors + 1]
     assert (report.rows, report.acknowledged) == (max_errors + 1, 2 * max_errors + 1)
     assert report.is_complete == (max_errors == 2) != (tmp_path / "state").exists()
@@ -283,16 +286,16 @@ def test_rows_that_the_table_refuses_count_as_errors(db, tmp_path, max_errors):
 
 def test_a_report_counts_duplicates_and_time(db):
     began, seen = time.monotonic(), []
-    report = load(db, flights, made(2) * 2, on_progress=lambda report: seen.append(report.seconds))
+    report = load(db, flights, made(2) * 2, keep_last=True, on_progress=lambda report: seen.append(report.seconds))
     assert 0 <= seen[0] <= report.seconds <= time.monotonic() - began
     assert (report.duplicates, report.skipped, report.done_bytes, report.size_bytes) == (2, 0, 0, None)
-    assert report.notes == ["2 rows have a duplicate key: of the rows with one key, the last one is kept"]
+    assert report.notes == []
     assert (LoadReport(rows=6, seconds=2).rows_per_second, LoadReport(rows=6).rows_per_second) == (3, 0)
 
 
 def test_a_load_that_fails_at_once_reports_no_progress(db):
     with pytikv.deadline(0.000001):
-        report = load(db, flights, made(2))
+        report = stopped_load(db, flights, made(2))
     assert (report.rows, report.duplicates, report.error.outcome) == (0, 0, Outcome.NOT_APPLIED)
 
 
@@ -336,7 +339,7 @@ def test_rows_after_one_that_is_no_object_decide_the_form_and_are_loaded(db, tmp
 def test_rows_after_a_broken_line_of_csv_decide_the_form(db, tmp_path):
     table, path = Table("price", Price, key="id"), tmp_path / "rows.csv"
     path.write_text("id;;amount\n1;;1.250\n1;2;3;4\n2;;2,5\n")
-    assert load(db, table, path, max_errors=1).notes == ["column 2 has no name and is ignored"]
+    assert load(db, table, path, max_errors=1).notes == []
     assert [row.amount for row in table.select().iter(db)] == [1250, 2.5]
 
 
@@ -362,7 +365,7 @@ def test_a_source_that_the_split_has_used_up_is_refused(db):
 def test_an_error_of_the_sequence_ends_the_load(db):
     cls = dataclasses.make_dataclass("Row", [("id", int | None, None)])
     with pytikv.deadline(0.000001):
-        report = load(db, Table("row", cls, key="id", ids=Sequence("row")), [cls(1)])
+        report = stopped_load(db, Table("row", cls, key="id", ids=Sequence("row")), [cls(1)])
     assert isinstance(report.error, pytikv.DeadlineExceeded)
     assert (report.is_complete, report.rows, report.duplicates, report.done_bytes) == (False, 0, 0, 0)
 
@@ -370,7 +373,7 @@ def test_an_error_of_the_sequence_ends_the_load(db):
 def test_a_load_counts_its_bytes_and_ends_at_its_first_bad_row(db, tmp_path):
     table, path = Table("price", Price, key="id"), tmp_path / "rows.csv"
     size = path.write_text("id,amount\n1,1\nx,2\n3,3\n")
-    report = load(db, table, path)
+    report = stopped_load(db, table, path)
     assert (report.rows, report.acknowledged, report.is_complete, report.notes) == (1, 1, False, [])
     report = load(db, table, path, max_errors=1)
     assert (report.rows, report.acknowledged, report.done_bytes, report.size_bytes) == (2, 3, size, size)
@@ -379,14 +382,20 @@ def test_a_load_counts_its_bytes_and_ends_at_its_first_bad_row(db, tmp_path):
 def test_a_load_is_not_complete_while_it_runs_or_if_its_last_wave_is_refused(db):
     table, seen = Table("price", Price, key="id", unique=["amount"]), []
     load(db, table, [Price(1, 5)], on_progress=lambda report: seen.append(report.is_complete))
-    report = load(db, table, [Price(2, 5)])
+    report = stopped_load(db, table, [Price(2, 5)])
     assert (seen, report.is_complete, report.acknowledged) == ([False], False, 0)
 
 
 def test_the_last_good_row_of_a_key_is_kept(db):
     table = Table("price", Price, key="id", unique=["amount"])
     table.put(db, Price(1, 5))
-    report = load(db, table, [Price(2, 1), Price(2, 2), Price(2, 5), Price(2, 5), "bad", Price(3, 3)], max_errors=3)
+    report = load(
+        db,
+        table,
+        [Price(2, 1), Price(2, 2), Price(2, 5), Price(2, 5), "bad", Price(3, 3)],
+        max_errors=3,
+        keep_last=True,
+    )
     assert ([line for line, _ in report.errors], report.rows, report.is_complete) == ([3, 4, 5], 2, True)
     assert table.select().all(db) == [Price(1, 5), Price(2, 2), Price(3, 3)]
 
@@ -407,6 +416,6 @@ def test_a_resumed_load_skips_its_rows_and_reads_no_sample(db, tmp_path):
             return super().__iter__()
 
     table, rows = Table("price", Price, key="id"), Rows([Price(1), Price(2), "bad", Price(3)])
-    load(db, table, rows, split=2, checkpoint=tmp_path / "state")
+    stopped_load(db, table, rows, split=2, checkpoint=tmp_path / "state")
     report = load(db, table, rows, split=2, checkpoint=tmp_path / "state", max_errors=1)
     assert (report.skipped, report.rows, report.acknowledged, rows.readings) == (2, 1, 4, 3)

@@ -1,4 +1,4 @@
-"""A load reports the names that it drops within a field, from every kind of source."""
+"""A load stops before it drops a name within a field, from every kind of source."""
 
 import csv
 import dataclasses
@@ -14,10 +14,11 @@ from typing_extensions import TypedDict
 
 from pytikv.model import Table
 from pytikv.model.bulk import load
+from tests.support.load_reports import load_report, stopped_load
 from tests.support.record_kinds import KINDS, record_class
 
 TYPO = {"town": "Oslo"}
-NOTE = "'town' within field 'value' of table 'row' matches no field and is ignored"
+REFUSAL = "the source has 'value.town', which the class would drop"
 
 
 @dataclasses.dataclass
@@ -88,44 +89,46 @@ def table_of(kind, hint, prefix=b""):
 
 @pytest.mark.long(after=3, on_tikv=True)
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_name_in_any_row_is_reported_and_logged_once(db, source, caplog, kind):
+def test_a_name_in_any_row_stops_the_load(db, source, kind):
     table = table_of(kind, list[record_class(kind, city=(str | None, None))])
     values = [[], [{"city": "Rome"}], [TYPO], [TYPO]]
-    report = load(db, table, source([{"id": at, "value": one} for at, one in enumerate(values, 1)]))
-    assert (report.rows, report.notes) == (4, [NOTE])
-    assert caplog.text.count(NOTE) == 1
+    rows = source([{"id": at, "value": one} for at, one in enumerate(values, 1)])
+    assert REFUSAL in str(stopped_load(db, table, rows).error)
+    report = load(db, table, rows, drop_columns=["value.town"])
+    assert (report.rows, report.notes) == (4, [])
 
 
 @pytest.mark.long(on_tikv=True)
-def test_there_is_a_note_exactly_if_a_value_is_dropped(db, source):
+def test_a_load_stops_exactly_if_a_value_would_be_dropped(db, source):
     before = Annotated[HomeModel, pydantic.BeforeValidator(translated)]
     of_models = [Home, HomeDict, HomeModel | int, Checked, Translating, before, Open, OpenDict, Aliased]
     cases = [("pydantic", hint) for hint in of_models]
     cases += [("dataclass", hint) for hint in (Home, HomeDict, HomeModel, Translating, Renamed, dict[str, Any])]
     for at, (kind, hint) in enumerate(cases):
         table = table_of(kind, dict[str, hint], b"%d/" % at)
-        report = load(db, table, source([{"id": 1, "value": {"first": TYPO}}]))
-        assert report.rows == 1, hint
-        assert report.notes == [NOTE] * ("Oslo" not in repr(table.get(db, 1))), hint
+        rows = source([{"id": 1, "value": {"first": TYPO}}])
+        is_refused = REFUSAL in str(load_report(db, table, rows).error)
+        assert load(db, table, rows, drop_columns=True).rows == 1, hint
+        assert is_refused == ("Oslo" not in repr(table.get(db, 1))), hint
 
 
 def test_a_message_drops_no_name_in_silence(db, source):
     table = Table("row", Type, key="name")
-    assert "matches no" not in str(load(db, table, source([{"name": "a", "fields": [{"typeUrl": "b"}]}])).notes)
-    report = load(db, table, source([{"name": "a", "fields": [TYPO]}]))
-    assert "town" in str([report.notes, report.errors])
+    assert load(db, table, source([{"name": "a", "fields": [{"typeUrl": "b"}]}])).rows == 1
+    report = stopped_load(db, table, source([{"name": "a", "fields": [TYPO]}]))
+    assert "town" in str([report.error, report.errors])
 
 
-def test_the_number_of_notes_is_limited(db):
-    report = load(db, table_of("dataclass", Home), [{"id": 1, "value": dict.fromkeys(map(str, range(500)))}])
-    (note,) = report.notes
-    assert note.endswith("'19' and 480 more within field 'value' of table 'row' match no field and are ignored")
+def test_the_number_of_names_in_the_error_is_limited(db):
+    report = stopped_load(db, table_of("dataclass", Home), [{"id": 1, "value": dict.fromkeys(map(str, range(500)))}])
+    assert "'value.19' and 480 more, which" in str(report.error)
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "struct"])
 def test_a_field_called_model_config_is_not_taken_for_the_settings_of_pydantic(db, kind):
     run = record_class(kind, model_config=(str, "small"))
     table = table_of(kind, run)
-    report = load(db, table, [{"id": 1, "value": {"model_config": "large", **TYPO}}])
-    assert report.notes == [NOTE]
+    rows = [{"id": 1, "value": {"model_config": "large", **TYPO}}]
+    assert REFUSAL in str(stopped_load(db, table, rows).error)
+    load(db, table, rows, drop_columns=["value.town"])
     assert table.get(db, 1).value == run(model_config="large")

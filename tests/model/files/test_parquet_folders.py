@@ -15,6 +15,7 @@ from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.model.files.notes import notes_of
+from tests.support.load_reports import stopped_load
 
 
 @dataclasses.dataclass
@@ -99,9 +100,9 @@ def test_a_part_gets_the_columns_of_its_path(db, sales, tmp_path, monkeypatch, p
 
 def test_the_key_may_be_in_the_names_alone(db, sales, tmp_path):
     write(tmp_path / "id=5/run=1/a", other=[0])
-    notes = notes_of(load(db, sales, tmp_path))
+    assert "the source has 'other', 'run', which" in str(stopped_load(db, sales, tmp_path).error)
+    assert notes_of(load(db, sales, tmp_path, drop_columns=["other", "run"])) == []
     assert rows_of(db, sales) == [Sale(5)]
-    assert notes == ["columns 'other', 'run' are not fields of table 'sale' and are ignored"]
 
 
 def test_a_column_of_the_file_wins_and_a_difference_is_reported(db, sales, tmp_path):
@@ -164,7 +165,7 @@ def test_a_bad_row_names_its_file_and_a_load_resumes_only_in_the_same_files(db, 
     write(folder / "year=1/a.parquet", id=[1, 2])
     write(folder / "year=x/a.parquet", id=[3])
     write(folder / "year=y/country=%FF/year=3/a.parquet", id=[4])
-    [(line, reason)] = load(db, sales, folder, checkpoint=state, max_bytes=1).errors
+    [(line, reason)] = stopped_load(db, sales, folder, checkpoint=state, max_bytes=1).errors
     assert (line, reason.split(": ")[0]) == (3, "row 1 of year=x/a.parquet")
     added = write(folder / "year=0/a.parquet", id=[0])
     with pytest.raises(InvalidArgument, match="belongs to an import of"):

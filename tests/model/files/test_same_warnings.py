@@ -14,8 +14,9 @@ import pytikv
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
+from tests.support.load_reports import load_report, stopped_load
 
-LACKS_PHONE = "the source lacks 'phone': defaults are written, also over stored values"
+LACKS_PHONE = "the source lacks 'phone': new rows get defaults"
 
 
 @dataclasses.dataclass
@@ -83,17 +84,15 @@ def interrupt(report):
 @pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("kind", ["dicts", "csv", "jsonl"])
 def test_each_note_of_a_load_is_logged_once(call, shops, tmp_path, caplog, kind):
-    report = call(load, shops, source_of([{"id": 1, "telephone": "5"}] * 2, kind, tmp_path), max_bytes=1)
-    ignored, lacking, _duplicates = report.notes
-    assert "'telephone' is not a field" in ignored
-    assert lacking == LACKS_PHONE
+    report = call(load, shops, source_of([{"id": 1}, {"id": 2}], kind, tmp_path), max_bytes=1)
+    assert report.notes == [LACKS_PHONE]
     assert caplog.messages == [f"the load into table 'shop': {note}" for note in report.notes]
 
 
 @pytest.mark.parametrize("kind", ["dicts", "csv", "jsonl"])
-def test_a_load_that_ends_early_still_names_the_fields_that_it_has_reset(db, shops, tmp_path, caplog, kind):
+def test_a_load_that_ends_early_still_names_the_fields_that_its_source_lacks(db, shops, tmp_path, caplog, kind):
     rows = [{"id": 1}, {"id": "bad"}, {"id": 3}]
-    assert load(db, shops, source_of(rows, kind, tmp_path)).notes == [LACKS_PHONE]
+    assert stopped_load(db, shops, source_of(rows, kind, tmp_path)).notes == [LACKS_PHONE]
     with pytest.raises(Interrupted):
         load(db, shops, source_of(rows, kind, tmp_path), on_progress=interrupt)
     assert caplog.text.count(LACKS_PHONE) == 2
@@ -102,18 +101,21 @@ def test_a_load_that_ends_early_still_names_the_fields_that_it_has_reset(db, sho
 @pytest.mark.long(after=2, on_tikv=True)
 @pytest.mark.parametrize("cls", [Shop, ShopStruct, ShopModel, OpenShop])
 @pytest.mark.parametrize("kind", ["dicts", "jsonl"])
-def test_there_is_a_note_exactly_if_a_value_is_dropped(db, tmp_path, cls, kind):
+def test_a_load_stops_exactly_if_a_value_would_be_dropped(db, tmp_path, cls, kind):
     shops = Table("shop", cls, key="id")
     for name in ("phone", "tel", "telephone"):
-        report = load(db, shops, source_of([{"id": 1, name: "5"}], kind, tmp_path))
+        shops.delete(db, 1)
+        error = load_report(db, shops, source_of([{"id": 1, name: "5"}], kind, tmp_path)).error
+        report = load(db, shops, source_of([{"id": 1, name: "5"}], kind, tmp_path), drop_columns=True)
         is_dropped = shops.get(db, 1).phone is None
         assert (LACKS_PHONE in report.notes) == is_dropped
-        assert any("is ignored" in note for note in report.notes) == (is_dropped and cls is not OpenShop)
+        assert ("would drop" in str(error)) == (is_dropped and cls is not OpenShop)
 
 
-def test_dicts_with_endless_names_get_few_notes(db, shops):
-    report = load(db, shops, ({"id": n, "phone": "5", f"visit {n}": 1} for n in range(500)))
-    assert len(report.notes) == 11
+def test_dicts_with_endless_names_get_a_short_error_or_no_note(db, shops):
+    rows = [{"id": n, "phone": "5", f"visit {n}": 1} for n in range(500)]
+    assert len(str(stopped_load(db, shops, rows).error)) < 500
+    assert load(db, shops, rows, drop_columns=True).notes == []
 
 
 def test_an_export_that_continues_warns_of_its_old_rows(call, shops, tmp_path, caplog):

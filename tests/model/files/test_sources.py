@@ -107,7 +107,7 @@ def test_a_checkpoint_knows_a_source_by_its_full_path(tmp_path, monkeypatch):
 def test_only_fields_that_a_load_resets_are_reported_as_missing(tmp_path):
     late = ("late", int, dataclasses.field(default=0, init=False))
     cls = dataclasses.make_dataclass("Row", [("size", int), *((name, int, 0) for name in ("id", "rev", "a")), late])
-    note = "the source lacks 'a': defaults are written, also over stored values"
+    note = "the source lacks 'a': new rows get defaults"
     for name, text, notes in [
         ("a.csv", "size\n1\n", [note]),
         ("a.csv", "size,a:json\n1,2\n", []),

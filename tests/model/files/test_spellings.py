@@ -72,16 +72,15 @@ def test_a_required_field_is_found_in_another_spelling(db, source):
     assert orders.select().all(db) == [Order(1, "a", "today")]
 
 
-def test_a_strict_load_matches_the_column_that_it_would_refuse(db, source):
+def test_a_load_matches_the_column_that_it_would_refuse(db, source):
     load(db, orders, source({"id": 1, "order_id": "a", "Date added": "today"}))
     assert orders.select().all(db) == [Order(1, "a", "today")]
 
 
-@pytest.mark.filterwarnings("ignore::UserWarning")
-def test_a_load_that_is_not_refused_still_ignores_the_column(db, source):
-    report = load(db, orders, source({"id": 1, "order_id": "a", "Date added": "today"}))
+def test_a_load_that_may_drop_any_column_does_not_guess(db, source):
+    report = load(db, orders, source({"id": 1, "order_id": "a", "Date added": "today"}), drop_columns=True)
     assert orders.select().all(db) == [Order(1, "a")]
-    assert any("'Date added' is not a field" in note for note in report.notes)
+    assert report.notes == ["the source lacks 'date_added': new rows get defaults"]
 
 
 def test_a_column_to_drop_is_never_matched(db, source):
@@ -108,7 +107,6 @@ def test_a_mapping_may_use_the_aliases_of_a_pydantic_dataclass(db):
         load(db, contacts, [{"id": 2, "phone": "112", "city": "Bonn", "Ort": "Ulm"}])
 
 
-@pytest.mark.filterwarnings("ignore::UserWarning")
 def test_a_validator_still_gets_the_members_of_json_as_they_are(db, tmp_path):
     class Converted(pydantic.BaseModel):
         id: int
@@ -121,7 +119,7 @@ def test_a_validator_still_gets_the_members_of_json_as_they_are(db, tmp_path):
 
     table = Table("converted", Converted, key="id")
     (tmp_path / "rows.jsonl").write_text('{"id": 1, "orderID": 1}')
-    load(db, table, tmp_path / "rows.jsonl")
+    load(db, table, tmp_path / "rows.jsonl", drop_columns=["orderID"])
     assert table.select().values("order_id").all(db) == [2]
 
 

@@ -10,8 +10,6 @@ import pytest
 from pytikv.errors import IncompleteWrite, InvalidArgument
 from pytikv.model import Table
 from pytikv.model.bulk import load
-from pytikv.model.files.row_source import Reading, row_source
-from pytikv.model.loading.load_options import release_of
 
 WIDTH = 60_000
 NAMES = [f"c{at}" for at in range(WIDTH)]
@@ -32,26 +30,18 @@ def source_of(kind, folder, names=NAMES):
     return path
 
 
-def notes_of(source):
-    """Return the notes of a load that goes on without unknown columns."""
-    notes = []
-    with row_source(release_of(TABLE, notes.append), source, Reading()).open() as opened:
-        assert [record for _, record in opened.rows] == [Row(1)]
-    return notes
-
-
 @pytest.mark.parametrize("kind", ["csv", "lines.csv", "jsonl", "mapping", "arrow"])
-def test_ignored_columns_get_one_note(tmp_path, kind):
-    (note,) = notes_of(source_of(kind, tmp_path))
-    assert note.endswith("'c18', 'c19' and 59,980 more are not fields of table 'row' and are ignored")
+def test_unknown_columns_get_one_error(db, tmp_path, kind):
+    with pytest.raises(IncompleteWrite, match="'c18', 'c19' and 59,980 more, which the class would drop"):
+        load(db, TABLE, source_of(kind, tmp_path))
 
 
-def test_columns_without_a_name_get_one_note(tmp_path):
-    (note,) = notes_of(source_of("csv", tmp_path, [""] * WIDTH))
-    assert note.endswith("20, 21 and 59,980 more have no name and are ignored")
+def test_columns_without_a_name_get_one_error(db, tmp_path):
+    with pytest.raises(IncompleteWrite, match="the source has values in a column without a name, which"):
+        load(db, TABLE, source_of("csv", tmp_path, [""] * WIDTH))
 
 
-def test_a_strict_load_refuses_briefly_and_drops_what_it_is_told_to(db, tmp_path):
+def test_a_load_refuses_briefly_and_drops_what_it_is_told_to(db, tmp_path):
     path = source_of("csv", tmp_path)
     with pytest.raises(IncompleteWrite, match=r"'c19' and 59,980 more, which .* drop_columns=True") as refused:
         load(db, TABLE, path)

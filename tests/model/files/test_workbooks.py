@@ -17,6 +17,7 @@ from pytikv.model.bulk import load
 from pytikv.transfer.misread import xlsx
 from tests.model.files.notes import notes_of
 from tests.support.cases import each_value
+from tests.support.load_reports import stopped_load
 from tests.support.workbooks import ERROR, FORMATS, write_workbook
 
 D = decimal.Decimal
@@ -149,14 +150,12 @@ def test_a_number_that_excel_may_have_cut_to_15_digits_is_reported_once(db, item
 def test_the_header_is_found_as_in_csv(db, items, path):
     rows = [[]] * 25 + [[None, None, "Stock"], [], [None, None, " ID", "Code ", None, "remark"]]
     rows += [[None, None, 1, " a ", 5, "x"], [], [None, None, "one"]]
-    report = load(db, items, write_workbook(path, rows), max_errors=1)
+    refused = stopped_load(db, items, write_workbook(path, rows), max_errors=1)
+    assert "the source has 'remark', values in a column without a name, which" in str(refused.error)
+    report = load(db, items, path, max_errors=1, drop_columns=["remark", ""])
     assert rows_of(db, items) == [Item(1, "a")]
     assert [line for line, _ in report.errors] == [31]
-    assert notes_of(report) == [
-        "line 26 is above the header and is ignored",
-        "column 3 has no name and is ignored",
-        "column 'remark' is not a field of table 'item' and is ignored",
-    ]
+    assert notes_of(report) == ["line 26 is above the header and is ignored"]
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -170,7 +169,9 @@ def test_error_cells_and_lost_digits_make_bad_rows(db, items, path):
         [None, 4.5],
         [None, ERROR],
     ]
-    report = load(db, items, write_workbook(path, other=[[ERROR] * 5] * 7, items=rows), max_errors=9)
+    report = load(
+        db, items, write_workbook(path, other=[[ERROR] * 5] * 7, items=rows), max_errors=9, drop_columns=["remark"]
+    )
     assert rows_of(db, items) == [Item(2, "a", D(1))]
     reasons = dict(report.errors)
     assert list(reasons) == [2, 4, 5, 6, 7]
@@ -181,7 +182,7 @@ def test_error_cells_and_lost_digits_make_bad_rows(db, items, path):
 
 
 def test_a_formula_without_a_result_is_not_an_empty_cell(db, items, tmp_path):
-    report = load(db, items, write_workbook(tmp_path / "a.xlsx", [["id", "price", "code"], [1, "=1+1", "a"]]))
+    report = stopped_load(db, items, write_workbook(tmp_path / "a.xlsx", [["id", "price", "code"], [1, "=1+1", "a"]]))
     assert "cannot be a formula without a result" in report.errors[0].reason
 
 
@@ -248,7 +249,7 @@ def test_a_sheet_without_a_header(db, items, tmp_path):
 def test_a_load_resumes_in_its_own_sheet(db, items, tmp_path):
     path, state = tmp_path / "a.xlsx", tmp_path / "state"
     write_workbook(path, one=[["id"], [1], [2], ["x"], [3]], two=[["id"], [9]])
-    assert load(db, items, path, sheet="one", checkpoint=state, max_bytes=1).acknowledged == 2
+    assert stopped_load(db, items, path, sheet="one", checkpoint=state, max_bytes=1).acknowledged == 2
     with pytest.raises(InvalidArgument, match="belongs to an import of sheet 'one'"):
         load(db, items, path, sheet="two", checkpoint=state)
     report = load(db, items, path, sheet="one", checkpoint=state, max_errors=1)

@@ -12,7 +12,7 @@ import pytest
 
 from pytikv.client.txn.batches import record_batches as batches
 from pytikv.embedded.txn import EmbeddedTxn
-from pytikv.errors import InvalidArgument, Outcome
+from pytikv.errors import IncompleteWrite, InvalidArgument, Outcome
 from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import BatchWriter, batch, multi_get
 from pytikv.observe import telemetry
@@ -42,13 +42,14 @@ users = Table("batch-user", User, key="id", unique=["email"], index=["age"], gro
 seats = Table("batch-seat", Seat, key=("flight", "row"))
 
 
-def fill(driver: Any, work: Callable[[Callable[..., Any], Any], None], **options: Any) -> Any:
-    """Run `work(do, writer)` in the writer's block, and return the writer."""
+def fill(driver: Any, work: Callable[[Callable[..., Any], Any], None], *, fails: bool = False, **options: Any) -> Any:
+    """Run `work(do, writer)` in the writer's block, and return the writer. `fails`: some items must fail."""
     writer = driver.db.batch(**options)
     enter, leave = ("__enter__", "__exit__") if isinstance(writer, BatchWriter) else ("__aenter__", "__aexit__")
     driver.do(getattr(writer, enter)())
     work(driver.do, writer)
-    driver.do(getattr(writer, leave)(None, None, None))
+    with pytest.raises(IncompleteWrite) if fails else contextlib.nullcontext():
+        driver.do(getattr(writer, leave)(None, None, None))
     return writer
 
 
@@ -139,17 +140,17 @@ def test_rows_are_written_in_the_order_of_their_keys(
     monkeypatch.setattr(EmbeddedTxn, "prewrite_bytes", 2000)
     table = Table("batch-order", User, key="id", unique=["email"], **options)
 
-    def written(emails: dict[int, str]) -> Any:
+    def written(emails: dict[int, str], *, fails: bool = False) -> Any:
         def work(do: Any, writer: Any) -> None:
             for n in reversed(emails):
                 do(writer.put(table, User(n, emails[n])))
 
-        return fill(driver, work, concurrency=1).result
+        return fill(driver, work, fails=fails, concurrency=1).result
 
     emails = {n: f"u{n}" for n in range(100, 180)}
     assert written(emails).written == 80
     assert written(emails | {102: "u103", 103: "u102", 104: "u105", 105: "u104"}).errors == {}
-    refused = written({n: f"v{n // 2}" for n in range(200, 220)}).errors
+    refused = written({n: f"v{n // 2}" for n in range(200, 220)}, fails=True).errors
     assert sorted(key for _, key in refused) == list(range(201, 220, 2))
 
 
@@ -160,7 +161,7 @@ def test_a_refused_record_does_not_affect_others(driver: Any, duplicates: int) -
         for n in range(200):
             do(writer.put(users, user(n, email="same" if n < duplicates + 1 else f"u{n}")))
 
-    result = fill(driver, work).result
+    result = fill(driver, work, fails=True).result
     assert (result.written, len(result.errors), result.unprocessed) == (200 - duplicates, duplicates, [])
     for (name, key), error in result.errors.items():
         assert name == "batch-user"
@@ -267,6 +268,8 @@ def test_interrupted_work_is_in_the_result(
     assert there.issuperset(set(range(256)) - {key for _, key in result.errors})
     for _, key in result.unprocessed:  # they can be retried safely
         driver.do(writer.put(users, user(key)))
+    # The result covers all flushes, so the next one would raise the earlier errors.
+    result.errors.clear()
     driver.do(writer.flush())
     assert len(stored(driver, users)) == 256
     assert driver.do(users.check(driver.db)).is_sound

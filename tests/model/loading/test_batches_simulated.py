@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import random
 from typing import Any
@@ -10,7 +11,7 @@ import pytest
 
 from pytikv.client.txn.batches import record_batches as batches
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.errors import Outcome, TikvError
+from pytikv.errors import IncompleteWrite, Outcome, TikvError
 from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.storage.tuples import encode
@@ -58,7 +59,9 @@ class Batches(Work):
             before = {key: set(self.may.get(key, {None})) for key in wanted}
             for key, value in wanted.items():  # possible from now on, even if this client crashes
                 self.may[key] = before[key] | {value}
-            result = await writer.flush()
+            with contextlib.suppress(IncompleteWrite):
+                await writer.flush()
+            result = writer.result
             for key, value in wanted.items():
                 self._note(key, value, before[key], result.errors.get(("thing", key)))
             assert result.written + len(result.errors) == len(wanted)

@@ -1,5 +1,6 @@
 """Loads and exports that were killed, also those of an earlier release, end with the data of a plain run."""
 
+import dataclasses
 import signal
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from tests.jobs.counting import process_pool, stored_jobs
 from tests.model.loading import worked_items
 from tests.model.loading.item_files import exported, save
 from tests.model.loading.worked_items import Item, die_at, items
+from tests.support.load_reports import stopped_load
 from tests.support.paths import ROOT
 from tests.support.releases import environment_of
 from tests.support.table_parts import key_ranges_of, row_key_of
@@ -46,7 +48,7 @@ def die(report):
 url, action, path = sys.argv[1:]
 parallel_load.STEP_ROWS = export_steps.PIECE_ROWS = 20
 how = {"executor": concurrent.futures.ThreadPoolExecutor(2), "on_progress": die, "format": "jsonl"}
-{"load": load, "export": export}[action](pytikv.TransactionClient.connect(url, strict=True), items, path, **how)
+{"load": load, "export": export}[action](pytikv.TransactionClient.connect(url), items, path, **how)
 """
 
 
@@ -66,7 +68,7 @@ def test_a_load_and_an_export_survive_kills_and_splits(new_place, db, tmp_path, 
     source, target = save(tmp_path / "in", "jsonl", MANY[:100], MANY[100:200], MANY[200:]), f"{tmp_path}/out/"
     load(db, items, source)
     place = new_place("served v2", stores=3)
-    with place.connect(strict=True) as served, ThreadPoolExecutor(3) as pool:
+    with place.connect() as served, ThreadPoolExecutor(3) as pool:
         with_killed_worker(load, source)
         split(place, 10, 140)
         with_killed_caller("load", source)
@@ -134,7 +136,46 @@ def test_loads_and_exports_that_version_0_3_has_left_continue(new_place, tmp_pat
 
         for name, source, executor in [("file", file, None), ("folder", folder, pool), ("records", iter(MANY), None)]:
             table = Table(name, Item, key="id")
-            report = load(db, table, source, checkpoint=tmp_path / f"{name}.state", executor=executor)
+            options = {"checkpoint": tmp_path / f"{name}.state", "executor": executor}
+            if name == "file":
+                assert "keep_last" in str(stopped_load(db, table, source, **options).error)
+            report = load(db, table, source, keep_last=name == "file", **options)
             assert (report.is_complete, report.skipped > 150, report.duplicates) == (True, True, name == "file")
             assert [row for row in table.select().iter(db.snapshot()) if row.id != 3] == MANY[:3] + MANY[4:]
     assert list(tmp_path.glob("*.state*")) + list(tmp_path.glob(".*")) == []
+
+
+PERMISSIVE = """
+import contextlib, dataclasses, sys
+import pytikv
+from pytikv.model import Table
+from pytikv.model.bulk import load
+
+User = dataclasses.make_dataclass("User", [("id", int), ("date_added", str, "never")])
+with pytikv.TransactionClient.connect(sys.argv[1]) as db:
+    for name in ("unknown", "respelled"):
+        table, stop = Table(name, User, key="id"), lambda report: 1 / (report.rows < 150)
+        with contextlib.suppress(ZeroDivisionError):
+            load(db, table, f"{name}.csv", checkpoint=f"{name}.state", max_bytes=1000, on_progress=stop)
+"""
+
+
+@pytest.mark.long(on_tikv=True)
+def test_a_load_in_which_version_0_6_has_dropped_a_column_continues(new_place, tmp_path):
+    place = new_place("served v2")
+    for name, column in [("unknown", "remark"), ("respelled", "Date added")]:
+        (tmp_path / f"{name}.csv").write_text(f"id,{column}\n" + "".join(f"{id},today\n" for id in range(300)))
+    command = [sys.executable, "-c", PERMISSIVE, place.url]
+    subprocess.run(command, cwd=tmp_path, env=environment_of("8222e7cf", tmp_path), check=True, timeout=120)
+
+    cls = dataclasses.make_dataclass("User", [("id", int), ("date_added", str, "never")])
+    with place.connect() as db:
+        table, source, progress = Table("unknown", cls, key="id"), tmp_path / "unknown.csv", tmp_path / "unknown.state"
+        assert "drop_columns=['remark']" in str(stopped_load(db, table, source, checkpoint=progress).error)
+        report = load(db, table, source, checkpoint=progress, drop_columns=["remark"])
+        assert (report.skipped >= 150, table.select().count(db)) == (True, 300)
+
+        # This column is now matched, so the rows that were written without it are loaded again.
+        table = Table("respelled", cls, key="id")
+        load(db, table, tmp_path / "respelled.csv", checkpoint=tmp_path / "respelled.state")
+        assert table.select().values("date_added").all(db) == ["today"] * 300

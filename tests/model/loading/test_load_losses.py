@@ -1,4 +1,4 @@
-"""A strict load loses nothing without being told to, whatever its source is."""
+"""A load loses nothing without being told to, whatever its source is."""
 
 import csv
 import json
@@ -39,14 +39,8 @@ class Model(pydantic.BaseModel):
         return self
 
 
-items = Table("strict_item", Item, key="id")
-models = Table("strict_model", Model, key="id")
-
-
-@pytest.fixture
-def db(new_place):
-    with new_place().connect(strict=True) as client:
-        yield client
+items = Table("loss_item", Item, key="id")
+models = Table("loss_model", Model, key="id")
 
 
 @pytest.fixture(params=["mappings", "csv", "jsonl", "parquet", "frame"])
@@ -101,7 +95,7 @@ def test_only_a_stored_value_that_would_be_lost_stops_a_load(db, source, table):
 @pytest.mark.parametrize("source", ["mappings", "jsonl"], indirect=True)
 def test_each_object_is_judged_by_its_own_members(db, source):
     # A table with ids reads ahead in its source.
-    numbered = Table("strict_numbered_item", Item, key="id", ids=Sequence("strict_item"))
+    numbered = Table("loss_numbered_item", Item, key="id", ids=Sequence("loss_item"))
     numbered.put_many(db, [Item(1, "a", 5), Item(2, "b", 0)])
     assert load(db, numbered, source({"id": 2, "name": "b"}, {"id": 1, "name": "a", "stock": 0})).rows == 2
     numbered.update(db, 2, stock=7)
@@ -130,10 +124,20 @@ def test_a_key_that_an_earlier_wave_had_stops_the_load_before_it_replaces_the_ro
     assert items.get(db, 1).name == "last"
 
 
-def test_other_clients_only_get_notes(db):
+@pytest.mark.parametrize(
+    ("rows", "advice"),
+    [
+        ([{"id": 1, "name": "b", "stock": 5, "stok": 3}], "drop_columns"),
+        ([{"id": 1, "name": "b"}], "reset_fields"),
+        ([Item(1, "b"), Item(1, "c")], "keep_last"),
+        (["bad"], "max_errors"),
+    ],
+)
+def test_strict_false_allows_no_loss(db, rows, advice):
     items.put(db, Item(1, "a", 5))
-    report = load(db.with_options(strict=False, isolation="SI"), items, [{"id": 1, "name": "a", "stok": 3}] * 2)
-    assert (report.is_complete, len(report.notes), items.get(db, 1).stock) == (True, 3, 0)
+    with pytest.raises(IncompleteWrite, match=f"pass {advice}="):
+        load(db.with_options(strict=False), items, rows)
+    assert items.get(db, 1) == Item(1, "a", 5)
 
 
 def test_a_single_name_needs_brackets(db):

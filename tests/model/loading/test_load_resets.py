@@ -1,4 +1,4 @@
-"""A strict load never resets a stored value that its source does not give, unless it is told to."""
+"""A load never resets a stored value that its source does not give, unless it is told to."""
 
 import csv
 import datetime
@@ -81,12 +81,6 @@ class PageModel(pydantic.BaseModel):
 
 shops = Table("reset_shop", Shop, key="id")
 items = Table("reset_item", Item, key="id")
-
-
-@pytest.fixture
-def db(new_place):
-    with new_place().connect(strict=True) as client:
-        yield client
 
 
 @pytest.fixture(params=["mappings", "jsonl", "csv"])

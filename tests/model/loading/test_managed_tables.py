@@ -15,6 +15,7 @@ from pytikv.model.export import export
 from pytikv.model.migrations import DropField, RenameField
 from tests.model.managed.stores import KINDS, change, create, dataclass, managed, users
 from tests.support.concurrent_migrations import clients, deploy, script
+from tests.support.load_reports import stopped_load
 
 __all__ = ["clients"]
 
@@ -60,7 +61,7 @@ def test_a_half_restored_parent_that_the_class_omits_makes_no_row_bad(db, tmp_pa
     with pytest.raises(Interrupted):
         restore(tmp_path / "backup", db, tables=["user"], replace=True)
 
-    report = load(db, Table("staff", Staff, key="id"), [Staff(id=1, boss=1)], max_errors=1)
+    report = stopped_load(db, Table("staff", Staff, key="id"), [Staff(id=1, boss=1)], max_errors=1)
     assert (report.errors, type(report.error)) == ([], RestoreUnfinished)
 
 

@@ -22,6 +22,7 @@ from pytikv.model.files.arrow_input import arrow_values
 from pytikv.model.loading import loader
 from pytikv.model.loading.plain_rows import PlainRows
 from pytikv.model.storage.key_columns import key_columns, key_fields
+from tests.support.load_reports import load_report
 from tests.support.table_parts import codec_of, key_ranges_of, layout_of, record_access_of
 
 FAR = datetime.datetime(2100, 1, 1, tzinfo=datetime.UTC)
@@ -58,7 +59,10 @@ TABLES = [Table(f"plain{number}", Row, **declaration) for number, declaration in
 def test_the_columns_of_keys_are_those_of_each_row(table, records) -> None:
     layout, fields = layout_of(table), key_fields(layout_of(table))
     picked = map(record_access_of(table).key_picker(fields), records)
-    found = key_columns(layout, dict(zip(fields, zip(*picked, strict=True), strict=True)))
+    found = key_columns(
+        layout,
+        dict(zip(fields, zip(*picked, strict=True), strict=True)),
+    )
     for at, record in enumerate(records):
         key = layout.key_of(record)
         encoded = layout.encoded_key(key)
@@ -92,7 +96,7 @@ def troubled_rows(seed: int) -> list[Any]:
 def outcome(table: Table[Row], rows: Any, **options: Any) -> Any:
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         load(db, table, [Row(250, "old", until=FAR)])
-        report = load(db, table, rows, max_bytes=8000, **options)
+        report = load_report(db, table, rows, keep_last=True, max_bytes=8000, **options)
         snapshot = db.snapshot()
         pairs = [list(snapshot.scan(*span)) for span in key_ranges_of(table)]
         notes = [note for _, note in snapshot.scan_prefix(layout_of(table).sweep_key("until"))]
@@ -193,9 +197,9 @@ def test_an_index_that_only_the_store_knows_gets_its_entries(db) -> None:
 
 
 @pytest.mark.parametrize("is_frame", [False, True])
-def test_a_strict_load_keeps_the_values_that_a_plain_row_would_reset(new_place, plain, is_frame) -> None:
+def test_a_load_keeps_the_values_that_a_plain_row_would_reset(new_place, plain, is_frame) -> None:
     table = Table("plain", Row, key="id")
-    with new_place().connect(strict=True) as db:
+    with new_place().connect() as db:
         load(db, table, [Row(300, "kept")])
         rows = [{"id": number} for number in range(400)]
         with pytest.raises(IncompleteWrite, match="lacks 'name', so the stored row 300 would lose"):

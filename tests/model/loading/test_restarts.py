@@ -249,6 +249,20 @@ def test_rows_are_loaded_again_if_a_dropped_column_becomes_a_field(db, tmp_path,
 
 
 @pytest.mark.long(after=1)
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("is_still_dropped", [False, True])
+def test_rows_are_loaded_again_if_a_dropped_column_is_matched_by_its_spelling(db, tmp_path, way, is_still_dropped):
+    users, source = table_with("date_added"), tmp_path / "in.csv"
+    source.write_text("id,Date added\n" + "".join(f"{id},today\n" for id in range(60)))
+    with options_for(way, tmp_path) as options:
+        with pytest.raises(Stop):
+            load(db, users, source, drop_columns=True, on_progress=stop_at(5), **options)
+        report = load(db, users, source, drop_columns=is_still_dropped, **options)
+    assert users.select().values("date_added").all(db) == ["date_added" if is_still_dropped else "today"] * 60
+    assert bool(report.skipped) == is_still_dropped
+
+
+@pytest.mark.long(after=1)
 @pytest.mark.parametrize("names", [("rebate", "net", "gross"), ("gross", "net")])
 def test_an_export_starts_again_with_another_class(db, tmp_path, monkeypatch, names):
     monkeypatch.setattr(export_steps, "PIECE_ROWS", 50)

@@ -32,6 +32,7 @@ from tests.model.loading.item_files import FORMATS, ITEMS, exported, save, store
 from tests.model.loading.stopped_runs import OneByOne, Stop, stop_at
 from tests.model.loading.worked_items import Item, items
 from tests.support.executors import Elsewhere
+from tests.support.load_reports import stopped_load
 from tests.support.paths import ROOT
 from tests.support.table_parts import inner_table
 
@@ -74,7 +75,7 @@ def test_a_load_starts_again_if_its_earlier_rows_were_deleted(db, tmp_path):
 @pytest.mark.parametrize("is_file", [False, True])
 def test_workers_load_every_row_once(new_place, pool, tmp_path, format, is_file):
     source = save(tmp_path, format, ITEMS) / f"0.{format}" if is_file else save(tmp_path, format)
-    with new_place().connect(strict=True) as db:
+    with new_place().connect() as db:
         report = load(db, items, source, executor=pool)
         assert (report.rows, report.acknowledged, report.duplicates, report.notes) == (90, 90, 0, [])
         assert (report.is_complete, report.done_bytes) == (True, report.size_bytes)
@@ -190,9 +191,9 @@ def test_workers_continue_the_load_of_one_file_and_the_caller_theirs(db, tmp_pat
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("format", ["parquet", "csv"])
 @pytest.mark.parametrize("is_resumed", [False, True])
-def test_a_strict_load_finds_a_key_that_two_files_share(new_place, tmp_path, format, is_resumed):
+def test_a_load_finds_a_key_that_two_files_share(new_place, tmp_path, format, is_resumed):
     save(tmp_path, format, ITEMS[:30], ITEMS[30:60], [*ITEMS[60:], Item(3, "other")])
-    with new_place().connect(strict=True) as db, OneByOne() as pool:
+    with new_place().connect() as db, OneByOne() as pool:
         if is_resumed:
             with pytest.raises(Stop):
                 load(db, items, tmp_path, executor=pool, on_progress=stop_at(1))
@@ -200,14 +201,13 @@ def test_a_strict_load_finds_a_key_that_two_files_share(new_place, tmp_path, for
             load(db, items, tmp_path, executor=pool)
         # The corrected file does not have the key, so the other one must be loaded again.
         assert stored_jobs(db) == []
-        report = load(db.with_options(strict=False, isolation="SI"), items, tmp_path, executor=pool)
-        assert (report.is_complete, report.duplicates) == (True, 1)
-        assert "any one is kept" in report.notes[0]
+        report = load(db, items, tmp_path, keep_last=True)
+        assert (report.duplicates, items.get(db, 3)) == (1, Item(3, "other"))
 
 
 @pytest.mark.long(on_tikv=True)
 def test_a_step_that_runs_twice_repeats_no_key(served, tmp_path):
-    with served.connect(strict=True) as db:
+    with served.connect() as db:
         assert load(db, items, save(tmp_path, "jsonl"), executor=Elsewhere(2)).rows == 90
         assert stored(db) == ITEMS
 
@@ -229,8 +229,7 @@ def test_shared_keys_are_those_of_a_set(steps):
 def test_a_bad_row_names_its_text_file_and_a_corrected_file_is_loaded_again(db, pool, tmp_path, has_workers):
     folder = save(tmp_path / "in", "csv", ITEMS[:30], [*ITEMS[30:50], Item("x", "y")], ITEMS[60:])
     options = {"checkpoint": tmp_path / "state", "executor": pool if has_workers else None, "max_bytes": 400}
-    report = load(db, items, folder, **options)
-    assert not report.is_complete
+    report = stopped_load(db, items, folder, **options)
     assert [(line, reason.split(": ")[0]) for line, reason in report.errors] == [(22, "1.csv")]
 
     (folder / "1.csv").write_text((save(tmp_path / "good", "csv") / "1.csv").read_text())
@@ -245,7 +244,7 @@ def test_a_bad_row_names_its_text_file_and_a_corrected_file_is_loaded_again(db, 
 
 def test_the_bad_rows_of_all_workers_count_together(db, pool, tmp_path):
     save(tmp_path, "jsonl", *([Item("x", "y"), one] for one in ITEMS[:4]))
-    assert not load(db, items, tmp_path, executor=pool, max_errors=3).is_complete
+    stopped_load(db, items, tmp_path, executor=pool, max_errors=3)
     call(db, cancel_job, stored_jobs(db)[0].label.name)
     report = load(db, items, tmp_path, executor=pool, max_errors=4)
     assert (report.is_complete, len(report.errors), report.rows) == (True, 4, 4)
