@@ -119,7 +119,7 @@ def test_a_part_that_nobody_has_judged_is_unsafe():
 def test_every_kind_of_change_has_an_example():
     tested_below = {Change.NUMBER_CHANGED, Change.EXTRAS_CHANGED, Change.OTHER} | OF_UPGRADES
     tested_below |= OF_REFERENCES | {Change.UPDATED_ADDED, Change.UPDATED_REMOVED}
-    # These are in tests/strict.
+    # These are tested in the parent folder.
     tested_below |= {Change.UNFIT_ADDED, Change.COMPUTED_REMOVED, Change.INDEX_LATE, Change.NONE_ALLOWED}
     tested_below |= {Change.READING_CHANGED, Change.FACTORY_CHANGED, Change.PARENT_MISSING, Change.KEY_NARROWED}
     assert {example.change for example in EXAMPLES} | tested_below | OF_MEANINGS | OF_THE_PAST == set(Change)

@@ -1,0 +1,76 @@
+"""`run` warns at the program's line if it takes a keyword that may be meant for its function."""
+
+import asyncio
+import functools
+import sys
+
+import pytest
+
+import pytikv
+
+
+@pytest.fixture
+def db():
+    with pytikv.connect("embedded://:memory:") as client:
+        yield client
+
+
+def open_ticket(txn, number, priority="normal"):
+    return priority
+
+
+@functools.wraps(open_ticket)
+def decorated(*args, **keywords):
+    return open_ticket(*args, **keywords)
+
+
+class Desk:
+    def __call__(self, txn, number, *, priority="normal"):
+        return priority
+
+
+@pytest.mark.parametrize("function", [open_ticket, decorated, Desk(), Desk().__call__, functools.partial(open_ticket)])
+def test_run_warns_of_an_option_that_its_function_names_too(db, function):
+    with pytest.warns(UserWarning, match="run takes priority= as its own option") as caught:
+        assert db.run(function, 1, priority="high") == "normal"
+    assert [one.filename for one in caught] == [__file__]
+
+
+def test_run_warns_if_its_function_takes_any_keyword(db):
+    with pytest.warns(UserWarning, match="run takes priority="):
+        assert db.run(lambda txn, **fields: fields, priority="high") == {}
+
+
+def test_run_warns_of_its_keyword_attempts_too(db):
+    with pytest.warns(UserWarning, match="run takes attempts="):
+        assert db.run(lambda txn, attempts=0: attempts, attempts=3) == 0
+
+
+def test_run_is_quiet_if_the_function_gets_a_value_or_names_no_option(db):
+    assert db.run(open_ticket, 1, "urgent", priority="high") == "urgent"
+    assert db.run(functools.partial(open_ticket, priority="urgent"), 1, priority="high") == "urgent"
+    assert db.run(open_ticket, 1, attempts=3) == "normal"
+    assert db.run(lambda *args, **priority: priority, priority="high") == {}
+    assert db.run(functools.partial(lambda txn, **fields: fields, a=1), priority="high") == {"a": 1}
+    assert db.run(type, priority="high") is pytikv.Transaction
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated when a function is defined")
+def test_run_does_not_need_the_annotations_of_its_function(db):
+    def annotated(txn: OnlyForTypeCheckers, priority="normal"):  # noqa: F821  # the name must be missing
+        return priority
+
+    assert db.run(annotated, "urgent", priority="high") == "urgent"
+
+
+def test_an_asyncio_client_warns_too():
+    async def register(txn, priority="normal"):
+        return priority
+
+    async def main():
+        async with pytikv.connect_async("embedded://:memory:") as db:
+            assert await db.run(register, priority="high") == "normal"
+
+    with pytest.warns(UserWarning, match="own option") as caught:
+        asyncio.run(main())
+    assert [one.filename for one in caught] == [__file__]

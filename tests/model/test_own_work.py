@@ -1,0 +1,87 @@
+"""The library's own jobs and patterns pass its checks, and so does a write that asks for its own transaction."""
+
+from dataclasses import dataclass
+
+import pytest
+
+from pytikv import IncompleteWrite
+from pytikv.model import RowError, SchemaError, Sequence, Table, UniqueViolation, apply
+from pytikv.model.patterns import Counter, Lease
+from tests.support.places import place
+
+__all__ = ["place"]
+
+
+@dataclass
+class Part:
+    id: int
+    code: str = ""
+    limit: int = 0
+
+    @property
+    def size(self):
+        return self.limit
+
+
+parts = Table("own_part", Part, key="id", index=["size"], unique=["code"])
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_range_over_a_property_needs_its_return_type(db, strict):
+    parts.put(db, Part(1))
+    with pytest.raises(RowError, match="without a return type"):
+        parts.select(parts.c.size > 1).all(db.with_options(strict=strict))
+
+
+def test_only_a_write_that_an_unbuilt_unique_index_would_check_is_refused(db):
+    Table("own_late", Part, key="id").put_many(db, [Part(1, "a"), Part(2, "b")])
+    late = Table("own_late", Part, key="id", unique=["code"])
+    late.update(db, 2, limit=1)
+    for write in (lambda: late.put(db, Part(3, "a")), lambda: late.update(db, 2, code="a")):
+        with pytest.raises(SchemaError, match=r"nothing was written: .* run pytikv table apply"):
+            write()
+    with pytest.raises(IncompleteWrite, match="is not built"), db.batch() as writer:
+        writer.put(late, Part(3, "a"))
+    assert late.update(db, 1, limit=2).limit == 2
+    assert late.delete(db, 2)
+
+    apply(db, [late])
+    with pytest.raises(UniqueViolation):
+        late.put(db, Part(3, "a"))
+
+
+def test_a_write_beside_a_transaction_can_be_asked_for(db, new_place):
+    with new_place().connect() as other_store, db.begin():
+        db.run(parts.put, Part(1))
+        parts.put(other_store, Part(1))
+    parts.put(db, Part(2, "b"))
+    assert parts.select().count(db) == 2
+
+
+@pytest.mark.long(after=1, on_tikv=True)
+def test_patterns_and_jobs_work(place):
+    with place.connect() as db:
+        lease, counter, sequence = Lease("job", ttl_s=600), Counter("hits"), Sequence("numbers")
+        assert lease.acquire(db)
+        with db.begin() as txn:
+            lease.guard(txn)
+            lease.renew(db)
+            counter.add(txn, 2)
+            # The same counter could choose the key that the transaction has written.
+            Counter("visits").add_now(db)
+            parts.put_many(txn, [Part(sequence.next(db), str(number)) for number in range(5)])
+        lease.release(db)
+        assert (counter.value(db), Counter("visits").value(db)) == (2, 1)
+
+        assert parts.select().backfill(db, lambda part: {"limit": 7}).changed == 5
+        assert parts.select(code="0").update(db, limit=8) == 1
+        assert parts.select(code="1").delete_in_steps(db).changed == 1
+        parts.migrate(db)
+        parts.build_index(db, "size")
+        assert not parts.check(db, repair=True).problems
+        parts.truncate(db)
+        assert parts.select().count(db) == 0
+
+        db.run(lambda txn: txn.put(b"z", b"v"))
+        db.delete_range(b"z", b"zz")
+        assert db.snapshot().get(b"z") is None
